@@ -34,7 +34,7 @@ func recordToken(log string, token uint64) error {
 		return err
 	}
 	_, first := fmt.Fprintln(file, token)
-	time.Sleep(2 * time.Millisecond) // the work, during which another holder would show up
+	time.Sleep(2 * time.Millisecond) // simulated work, during which a second holder would interleave
 	_, second := fmt.Fprintln(file, token)
 	return errors.Join(first, second, file.Close())
 }
@@ -52,6 +52,7 @@ func TestAllLanguagesContendForOddKeys(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+
 	c, logs := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1}), t.TempDir()
 	shell := c.Hosts[0].Shell(t)
 	shell.MustRun("cd " + logs + " && mkfifo go && exec 8<>go && mkdir $M/orders && setfattr -n user.lockfs.ephemeral -v 1 $M/orders")
@@ -59,12 +60,14 @@ func TestAllLanguagesContendForOddKeys(t *testing.T) {
 		shell.MustRun(fmt.Sprintf(`$BIN run $M/orders/%s -- bash -c 'echo $LOCKFS_TOKEN; read -n 1 -u 8; echo $LOCKFS_TOKEN' >>%d &`, v.Name, i))
 		shell.WaitUntil(fmt.Sprintf("test -s %d", i))
 	}
+
 	var running []*harness.Pending
 	for i, contender := range contenders {
 		other := c.Hosts[i%2].Shell(t)
 		other.MustRun("sync $M")
 		running = append(running, other.Start(fmt.Sprintf("%s $M/orders %s %s %d", contender, vectorsPath(), logs, contentionRounds)))
 	}
+
 	for _, v := range vectors {
 		shell.WaitUntil(fmt.Sprintf(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/orders/%s 2>/dev/null)" = %d ]`, v.Name, len(contenders)))
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// awaitWaiters waits until the key of each language has a number of waiting requests.
+// awaitWaiters waits until each language's key in dir has n waiting requests.
 func awaitWaiters(t *testing.T, shell *harness.Shell, dir string, n int) {
 	t.Helper()
 	for _, l := range languages(t) {
@@ -107,7 +107,8 @@ func TestPartition(t *testing.T) {
 	patient.expect("ready", "held", "released")
 }
 
-// A stopped daemon reports nothing, but the other hosts take over its locks.
+// A stopped daemon cannot report the loss, so the clients must detect it themselves: other hosts
+// will take over their locks.
 func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})
@@ -120,7 +121,8 @@ func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed", "leader")
 }
 
-// A holder that was paused has not heard from the daemon either, but has lost nothing.
+// Like the client of a stopped daemon, a paused holder has not heard from the daemon for a while,
+// but it must not conclude that its lock is lost.
 func TestPausedHolderKeepsItsLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

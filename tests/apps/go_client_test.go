@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// runGoClient is the client program of Go: see language.
+// runGoClient is the client program for Go. The language type documents its commands.
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{"lock": lockInGo, "lead": leadInGo, "contend": contendInGo}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
@@ -29,7 +29,7 @@ func runGoClient(args []string) int {
 	return 1
 }
 
-// errorClass returns the name of an error in Python and Node.js.
+// errorClass returns the name of the error class that corresponds to err in Python and Node.js.
 func errorClass(err error) string {
 	for kind, class := range map[error]string{
 		client.ErrBusy: "BusyError", client.ErrTimeout: "LockTimeoutError", client.ErrLost: "LostError",
@@ -54,10 +54,12 @@ func lockInGo(locks *client.Locks, args []string) error {
 	if err != nil {
 		return err
 	}
+
 	o := client.LockOptions{Try: seconds == 0}
 	if !math.IsInf(seconds, 1) {
 		o.Timeout = time.Duration(seconds * float64(time.Second))
 	}
+
 	waitForFile(context.Background(), start)
 	err = locks.Do(context.Background(), key, o, func(ctx context.Context, _ *client.KeyLock) error {
 		fmt.Println("held")
@@ -85,6 +87,7 @@ func contendInGo(locks *client.Locks, args []string) error {
 	if err := errors.Join(vectorsErr, roundsErr); err != nil {
 		return err
 	}
+
 	results := make(chan error)
 	for i, v := range vectors {
 		go func() {

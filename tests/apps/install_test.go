@@ -21,10 +21,11 @@ func installShell(t *testing.T) *harness.Shell {
 
 func TestPythonPackageInstalls(t *testing.T) {
 	t.Parallel()
-	const python = "/usr/bin/python3" // the one that apt installs these modules for
+	const python = "/usr/bin/python3" // the interpreter for which apt installs these modules
 	if err := exec.Command(python, "-c", "import setuptools, wheel, pip").Run(); err != nil {
 		t.Skip("needs Python with pip, setuptools and wheel")
 	}
+
 	shell := installShell(t)
 	pip := func(command, arguments string) {
 		shell.MustRun(python + " -m pip " + command + " --quiet --no-index --no-cache-dir --no-build-isolation " + arguments)
@@ -32,6 +33,7 @@ func TestPythonPackageInstalls(t *testing.T) {
 	pip("install", `--target from-git "git+file://$PWD/lockfs#subdirectory=fs/python"`)
 	pip("wheel", "./lockfs/fs/python")
 	pip("install", "--target from-wheel lockfs-*-py3-none-any.whl")
+
 	shell.MustRun("rm -rf lockfs")
 	for _, target := range []string{"from-git", "from-wheel"} {
 		shell.MustRun("ls " + target + "/lockfs/py.typed && find " + target + " -name LICENSE | grep .")

@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// top is the top of the checkout.
+// top is the absolute path of the repository's root.
 var top string
 
 func TestMain(m *testing.M) {
@@ -26,9 +26,10 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"client": runGoClient})
 }
 
-// A language is one way to use a package. Its client program takes these commands, prints "ready"
-// once it has opened DIR, and prints an error with the name of its class. A DIR named kept keeps
-// values, and SECONDS may be inf.
+// A language is one of the client APIs under test. Each has a client program that accepts the
+// commands below. The program prints "ready" once it has opened DIR, and prefixes any error with
+// the name of its class. If DIR is named kept, it is opened with the option to keep values. SECONDS
+// is the timeout, and may be inf.
 //
 //	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
 //	                                  once END exists, releases it and prints "released"
@@ -37,7 +38,8 @@ func TestMain(m *testing.M) {
 //	                                  LOGS/N, where N is the key's index
 type language struct{ name, client string }
 
-// python starts Python with the package of the checkout, and leaves no files there.
+// python returns a command that runs Python with this checkout's package, without writing bytecode
+// files to the checkout.
 func python() string { return "env PYTHONPATH=" + top + "/fs/python python3 -B" }
 
 func languages(t *testing.T) []language {

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// examples returns a page's blocks of code in one language, with /locks replaced by the mount.
+// examples returns a manual page's code blocks in one language, with /locks replaced by d's mount
+// point. It fails the test unless there are exactly count blocks.
 func examples(t *testing.T, d *harness.Daemon, page, language string, count int) (blocks []string) {
 	t.Helper()
 	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(readFile(t, top+"/"+page), -1) {
@@ -24,8 +25,8 @@ func examples(t *testing.T, d *harness.Daemon, page, language string, count int)
 
 const manualPage = "cmd/manual/applications.md"
 
-// The programs that surround the examples. Each charge prints the key, whether it got a token, and
-// the number of the key's holders.
+// These templates wrap the manual's examples into complete programs. Their charge function prints
+// the key, whether it received a fencing token, and the number of the key's holders.
 const (
 	pythonProgram = `import os, sys, unittest
 order_id, self = "1234", unittest.TestCase()
@@ -80,6 +81,7 @@ func TestManualExamples(t *testing.T) {
 			t.Errorf("%s\nexited with %d and printed %q, want %q", program, r.Code, r.Out, want)
 		}
 	}
+
 	inPython := examples(t, d, manualPage, "python", 3)
 	for i, want := range []string{charged, "due True\n", ""} {
 		run(python(), "example.py", fmt.Sprintf(pythonProgram, "import lockfs\n"+inPython[i]), want)

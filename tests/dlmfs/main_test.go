@@ -1,5 +1,5 @@
-// Package dlmfs tests the view dlmfs with the lockfs program: programs of libo2dlm, and the
-// behaviour of the kernel's dlmfs call by call.
+// Package dlmfs tests the dlmfs view with the lockfs binary. It runs libo2dlm programs, and checks
+// call by call that the view behaves like the kernel's dlmfs.
 package dlmfs
 
 import (
@@ -16,8 +16,8 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"actor": actor.Program})
 }
 
-// TestPlays runs each play on a mount of its own. They describe the behaviour of the kernel's
-// dlmfs.
+// TestPlays runs each actor script (a "play") on a fresh mount. The scripts describe the behavior
+// of the kernel's dlmfs.
 func TestPlays(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/*.play")
@@ -35,7 +35,7 @@ func TestPlays(t *testing.T) {
 	}
 }
 
-// buildProgram compiles a program of libo2dlm and the preload that it needs.
+// buildProgram compiles a libo2dlm program and the LD_PRELOAD library that it needs.
 func buildProgram(t *testing.T, source string) (program, preload string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -51,8 +51,8 @@ func buildProgram(t *testing.T, source string) (program, preload string) {
 	return program, preload
 }
 
-// TestProgram runs a program that was written for the kernel's dlmfs. A preloaded library answers
-// its two questions to the kernel module.
+// TestProgram runs a program that was written for the kernel's dlmfs. A preloaded library fakes the
+// results of its two checks for the kernel module.
 func TestProgram(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "o2dlm.c")

@@ -11,18 +11,18 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// limit is for every single command; none takes so long on any machine.
+// limit is the timeout for a single command. It is generous enough for any machine.
 const limit = 3 * time.Minute
 
-// startHosts starts two hosts with the views dlmfs and lock.
+// startHosts starts two hosts with the dlmfs and lock views.
 func startHosts(t *testing.T) (a, b *harness.Daemon) {
 	t.Helper()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Views: []string{"dlmfs", "lock"}})
 	return c.Hosts[0], c.Hosts[1]
 }
 
-// TestLeaveDomain removes locks and a domain on one host while another host still has them. They
-// disappear on the first host only.
+// TestLeaveDomain removes locks and a domain on one host while another host is still using them.
+// They disappear only on the host that removed them.
 func TestLeaveDomain(t *testing.T) {
 	t.Parallel()
 	one, two := startHosts(t)
@@ -32,6 +32,7 @@ func TestLeaveDomain(t *testing.T) {
 	if out := b.MustRun("ls $D $D/dom"); strings.Contains(out, "only-a") || !strings.Contains(out, "dom\n") || !strings.Contains(out, "a\n") {
 		t.Errorf("the other host lists names that it does not use:\n%s", out)
 	}
+
 	b.MustRun("exec 9<$D/dom/a")
 	b.MustExit(1, "rm $D/dom/a") // in use here
 	b.MustExit(1, "rmdir $D/dom")
@@ -44,22 +45,23 @@ func TestLeaveDomain(t *testing.T) {
 		t.Errorf("the host that stays has\n%s", out)
 	}
 
-	// When the host creates the domain again, it gets the lock of the other host, not a new one.
+	// When the host recreates the domain, it gets the other host's existing lock, not a new one.
 	b.MustRun("mkdir $D/dom")
 	b.MustExit(1, "test -e $D/dom/a")
 	if out := b.MustRun("exec 9<>$D/dom/a; tr -d '\\0' <&9; exec 9>&-"); out != "hello\n" {
 		t.Errorf("the value after the host has created the domain again: %q", out)
 	}
 
-	// The lock disappears with the last host that has it. The next one with this name is new.
+	// The lock is deleted when the last host removes it. A later lock with the same name starts out
+	// empty.
 	a.MustRun("rm $D/dom/*; rmdir $D/dom")
 	b.MustRun("rm $D/dom/a; test -z \"$(ls $M/dom)\"")
 	b.MustRun("test -z \"$(tr -d '\\0' <>$D/dom/a)\"")
 	b.MustRun("rm $D/dom/a; rmdir $D/dom; test -z \"$(ls $M)\"")
 }
 
-// TestLeaveDomainTogether removes the locks of a domain, and the domain, on two hosts at once. No
-// removal fails.
+// TestLeaveDomainTogether removes a domain and its locks on two hosts concurrently. No removal may
+// fail.
 func TestLeaveDomainTogether(t *testing.T) {
 	t.Parallel()
 	one, two := startHosts(t)
@@ -82,8 +84,8 @@ func TestLeaveDomainTogether(t *testing.T) {
 	}
 }
 
-// TestProgramOnTwoHosts runs a program of libo2dlm on two hosts at once, which counts in a value.
-// No count is lost, also when one host leaves first.
+// TestProgramOnTwoHosts runs a libo2dlm program that increments a counter on two hosts
+// concurrently. No increment is lost, even when one host leaves the domain first.
 func TestProgramOnTwoHosts(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "counter.c")
@@ -92,9 +94,11 @@ func TestProgramOnTwoHosts(t *testing.T) {
 	const rounds = 50
 	for range 3 {
 		for _, s := range shells {
-			// so that the host that ends first does not remove the counter
+			// Join on both hosts up front, so that the host that finishes first does not delete the
+			// counter.
 			s.MustRun("mkdir -p $D/mydomain; touch $D/mydomain/counter")
 		}
+
 		run := fmt.Sprintf("LD_PRELOAD=%s %s $D/ %d", preload, program, rounds)
 		var counts []int
 		for host, p := range []*harness.Pending{shells[0].Start(run), shells[1].Start(run)} {

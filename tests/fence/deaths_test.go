@@ -13,14 +13,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// This file tests which killed holders count as dead.
+// The tests in this file check when the guard considers a killed holder to be dead.
 
 const (
 	diedLine     = "killed the holder of a fenced lock"
 	survivedLine = "the watchdog would have reset this machine"
 )
 
-// awaitVerdict waits until the guard has logged one of the two lines, and compares it.
+// awaitVerdict waits until the guard has logged either diedLine or survivedLine, and checks that
+// the log contains want.
 func awaitVerdict(t *testing.T, d *harness.Daemon, want string) {
 	t.Helper()
 	harness.WaitUntil(t, time.Minute, "the guard has logged", func() (string, bool) {
@@ -36,8 +37,8 @@ func startResetHost(t *testing.T) (*harness.Daemon, *harness.Shell) {
 	return d, sh
 }
 
-// holdWithOtherMount starts a holder that opens the file value through a mount of bindfs, which is
-// the process $other.
+// holdWithOtherMount is a script that starts a holder, which then opens the file value through a
+// bindfs mount. It sets $other to the PID of bindfs.
 const holdWithOtherMount = `mkdir $T/other
 	unshare -m bash -c 'bindfs -f $M $T/other & echo $! >$T/other.pid; until mountpoint -q $T/other; do sleep 0.02; done
 		flock -F $M/reset/a sh -c "touch $T/held; exec <>$T/other/value; touch $T/read; exec sleep 1000"; :' &>/dev/null 9>&- & disown
@@ -46,7 +47,7 @@ const holdWithOtherMount = `mkdir $T/other
 func TestHolderThatWaitsForAnotherFUSEMountIsAlive(t *testing.T) {
 	t.Parallel()
 	d, sh := startResetHost(t)
-	sh.MustRun(`exec 9<>$M/value; ` + holdWithOtherMount) // so bindfs cannot answer
+	sh.MustRun(`exec 9<>$M/value; ` + holdWithOtherMount) // this lock blocks bindfs, so it cannot reply
 	defer sh.MustRun(`kill -KILL $other; exec 9>&-`)
 	sh.MustRun(`await eval 'ls $M/.lockfs/waiting/value | grep -q EX'; $BIN revoke $M/reset/a`)
 	awaitVerdict(t, d, survivedLine)
@@ -74,8 +75,8 @@ func TestFirstProcessOfAContainerThatWaitsForItsDeadChildrenIsDead(t *testing.T)
 func TestFrozenHolderIsDead(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)
-	// Linux has the freezer of version 1 unless it is built without, and mounts it any number of
-	// times.
+	// Linux provides the cgroup v1 freezer unless it was built without it, and allows it to be
+	// mounted any number of times.
 	root := t.TempDir()
 	fixture.Must(t, unix.Mount("none", root, "cgroup", 0, "freezer"))
 	t.Cleanup(func() { fixture.Must(t, unix.Unmount(root, unix.MNT_DETACH)) })
@@ -85,6 +86,7 @@ func TestFrozenHolderIsDead(t *testing.T) {
 		fixture.Must(t, os.WriteFile(filepath.Join(dir, "freezer.state"), []byte("THAWED"), 0))
 		fixture.Eventually(t, "the cgroup is empty", func() bool { return unix.Rmdir(dir) == nil })
 	})
+
 	d, sh := startResetHost(t)
 	sh.MustRun(`hold $M/reset/a; echo $child >` + dir + `/cgroup.procs; echo FROZEN >` + dir + `/freezer.state`)
 	sh.MustRun(`await grep -qx FROZEN ` + dir + `/freezer.state; $BIN revoke $M/reset/a`)

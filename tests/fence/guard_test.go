@@ -26,13 +26,13 @@ func TestWritersEndWithAHolderThatIsKilled(t *testing.T) {
 	t.Parallel()
 	cgroup := makeCgroup(t)
 	_, sh := startHost(t, func(d *harness.Daemon) []string {
-		// The command fails at its first call.
+		// The fence command fails the first time it is called.
 		return []string{"--fence-cgroup", d.PosixMount + "/kill=" + cgroup, "--fence-command",
 			d.LockMount + "/kill/a=cd " + d.Dir + "; echo $LOCKFS_PATH,$LOCKFS_PID >>calls; test $(wc -l <calls) = 2"}
 	})
 	sh.MustRun(`sleep 1000 & writer=$!; disown; echo $writer >` + cgroup + `/cgroup.procs`)
 
-	// A holder that ends by itself leaves all alone, also if one of its helpers was killed.
+	// A holder that exits normally triggers no fencing, even if one of its helpers was killed.
 	sh.MustExit(1, `flock $M/kill/a false`)
 	sh.MustRun(`exec 9>$P/kill/a; flock 9; yes | head -1; flock -u 9; exec 9>&-`)
 	sh.MustRun(`flock -n $M/kill/a true && alive $writer && test ! -e $T/calls`)
@@ -93,6 +93,7 @@ func TestWritersEndWhenRunGivesUpOnAHostThatIsCutOff(t *testing.T) {
 			return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]}
 		},
 	})
+
 	d := c.Hosts[1]
 	d.ExpectFenceGuard()
 	_, next := d.LaunchSuccessor("--take-over", "--fence-cgroup", d.LockMount+"/kill/whole="+cgroups["whole"], "--fence-cgroup", d.LockMount+"/kill/range="+cgroups["range"])
@@ -103,6 +104,7 @@ func TestWritersEndWhenRunGivesUpOnAHostThatIsCutOff(t *testing.T) {
 		sh.MustRun(`sleep 1000 & disown; writers+=" $!"; echo $! >` + cgroups[name] + `/cgroup.procs`)
 		sh.MustRun(`$BIN run ` + flag + ` $M/kill/` + name + ` sh -c 'touch $0; exec sleep 1000' $T/` + name + ` &>/dev/null & disown; await test -e $T/` + name)
 	}
+
 	c.Network.CutLink(1)
 	c.Hosts[0].MustRunScript(t, `flock $M/kill/whole true && $BIN run --fcntl $M/kill/range true`)
 	sh.MustRun(`for pid in $writers; do gone $pid || echo $pid lives; done | (! grep .)`)
@@ -119,7 +121,7 @@ func TestGuardSparesTheDaemonInACgroup(t *testing.T) {
 func TestHolderStaysFencedThroughReloadsAndNewGuards(t *testing.T) {
 	t.Parallel()
 	d, sh := startHost(t, withArgs("--session-ttl", "4s"))
-	// Only the daemon that saw the parent exit can know this holder.
+	// Only the daemon that saw the parent exit can know about this holder.
 	sh.MustRun(`flock $M/kill/a setsid -f sh -c 'echo $$ >$T/heir; exec sleep 1000'; await test -s $T/heir; guard=$(fact guard-pid)`)
 	_, next := d.LaunchSuccessor("--take-over", "--session-ttl", "4s")
 	<-next.Ready
@@ -194,7 +196,7 @@ func TestMissingCgroupIsShown(t *testing.T) {
 func TestRunReportsTheLossOfAFencedLock(t *testing.T) {
 	t.Parallel()
 	_, sh := startHost(t, withArgs())
-	// Both processes of run are stopped, so the guard is the one that kills.
+	// Stop both `lockfs run` and its reaper, so that it is the guard that kills the command.
 	sh.MustRun(`$BIN run --grace 10ms $M/kill/a sh -c 'trap "" TERM; echo $$ $PPID >$T/pids; exec sleep 1000' & run=$!`)
 	sh.MustRun(`await test -s $T/pids; read command reaper <$T/pids
 		for p in $run $reaper; do await eval "grep -qsx lockfs-watcher /proc/$p/task/*/comm"; done; kill -STOP $run $reaper`)
@@ -208,7 +210,7 @@ func TestStatusPageShowsFences(t *testing.T) {
 	sh.MustRun(`hold $M/kill/a`)
 	port := regexp.MustCompile(`msg=HTTP address=127\.0\.0\.1:(\d+)`).FindStringSubmatch(d.Log())[1]
 	sh.MustRun(`get() { (exec 3<>/dev/tcp/127.0.0.1/` + port + `; printf 'GET %s HTTP/1.0\r\nHost: localhost\r\n\r\n' $1 >&3; cat <&3); }`)
-	// The host has one, and the lock.
+	// The fence appears twice: once for the host and once for the lock.
 	sh.WaitUntil(`test $(get / | grep -c '<td>kill</td>'),$(get /status.json | grep -o '"fence":"kill"' | wc -l) = 2,2`)
 }
 

@@ -2,8 +2,8 @@ package fence
 
 import "testing"
 
-// heirFunctions add to functions. Each process that they start writes its PID to a file of its
-// name.
+// heirFunctions defines more shell functions, to be loaded after those in functions. The processes
+// that detach and stay start write their PID to $T/NAME, for which started waits.
 const heirFunctions = `
 export M P T
 detach() { (setsid sh -c 'echo $$ >$T/$0; exec sleep 1000' $1 &); }
@@ -30,8 +30,8 @@ func TestProcessThatLeavesAfterTheDaemonIsKilled(t *testing.T) {
 		job 'exec 9<>$P/kill/b; flock 9; echo $$ >$T/b; eval "$OUTAGE"; detach heir-b'
 		job 'exec 9<>$P/kill/c; flock 9; stay heir-c & eval "$OUTAGE"'
 		started a b heir-c`)
-	// These have the first file open without its lock. They start children after the daemon's death
-	// too.
+	// These processes have the first file open but do not hold its lock, so they must be spared.
+	// One of them also starts a child after the daemon has died.
 	sh.MustRun(`job 'exec 9<>$P/kill/a; echo $$ >$T/waiter; flock 9; detach child; stay waiter'
 		job 'exec 9<$P/kill/a; detach reader'; started waiter reader`)
 	sh.MustRun(`sleep 0.05 # the age of a process is known to 20 ms
@@ -50,7 +50,7 @@ os.set_inheritable(fd, True)
 fcntl.lockf(fd, fcntl.LOCK_EX)
 os.execlp("bash", "bash", "-c", "detach heir-$0; stay holder-$0", sys.argv[2])'`)
 	sh.MustRun(`job 'exec python3 -SIc "$LOCK" $P/kill/a a'; started heir-a holder-a`)
-	// This lock belongs to one worker, not to the others that have the descriptor.
+	// This lock belongs to one worker, not to the other processes that share the descriptor.
 	sh.MustRun(`job 'exec 9<>$P/kill/b; python3 -SIc "$LOCK" 9 b & started holder-b; detach sibling; stay parent'; started heir-b sibling parent`)
 	sh.MustRun(`for f in a b; do $BIN revoke $M/kill/$f && await gone $(<$T/heir-$f) && await gone $(<$T/holder-$f); done`)
 	sh.MustRun(`await eval 'test $(fact fence-holders) = 0'; alive $(<$T/sibling) && alive $(<$T/parent) && kill $(<$T/sibling) $(<$T/parent)`)

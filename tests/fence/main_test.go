@@ -1,5 +1,5 @@
-// Package fence tests the guard of fenced locks on real mounts, in a PID namespace of its own. No
-// test here opens a watchdog: watchdog.sh does that in an emulated machine.
+// Package fence tests the fence guard on real mounts, in a separate PID namespace. No test here
+// opens a watchdog device; watchdog.sh does that in an emulated machine.
 package fence
 
 import (
@@ -19,7 +19,7 @@ func TestMain(m *testing.M) {
 	harness.Main(m, nil)
 }
 
-// functions are those of the shells of these tests.
+// functions defines the shell functions that this package's tests share.
 const functions = `
 fence() { mkdir -p $M/$1 && setfattr -n user.lockfs.fence -v $1 $M/$1; }
 alive() { grep -qs '^State:.[^ZX]' /proc/$1/status; }
@@ -33,7 +33,8 @@ hold() {
 	holder=$!; disown; await test -s $T/child; child=$(<$T/child)
 }`
 
-// startHost starts a host that has the directory kill with that fence, and a shell.
+// startHost starts a host with a directory named kill that has a kill fence, and returns the host
+// and a shell on it.
 func startHost(t *testing.T, args func(d *harness.Daemon) []string) (*harness.Daemon, *harness.Shell) {
 	t.Helper()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}})
@@ -47,7 +48,7 @@ func withArgs(args ...string) func(*harness.Daemon) []string {
 	return func(*harness.Daemon) []string { return args }
 }
 
-// makeCgroup returns the directory of a new cgroup.
+// makeCgroup creates a cgroup for the duration of the test and returns its directory.
 func makeCgroup(t *testing.T) string {
 	t.Helper()
 	fixture.NeedRoot(t)

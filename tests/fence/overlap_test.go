@@ -13,10 +13,11 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// writer appends its first argument to the file of its second, while a pipe of that name exists.
+// writer is a script that keeps appending its first argument to the file named by its second, for
+// as long as the named pipe $2.fifo exists.
 const writer = `exec 8<>$2.fifo; while test -p $2.fifo; do echo $1 >>$2; read -t 0.03 -u 8; done`
 
-// holders are ways to run the command $W under the lock $F, by name.
+// holders maps a name to a way of running the command $W under the lock $F.
 var holders = map[string]string{
 	"flock":         `flock $F $W`,
 	"no-descriptor": `flock -o $F setsid -w $W`,
@@ -51,6 +52,7 @@ func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 					return []string{"--insecure", "--session-ttl", []string{"30s", "5s"}[host]}
 				},
 			})
+
 			dir := c.Hosts[0].Dir
 			fixture.Must(t, os.WriteFile(dir+"/writer", []byte(writer), 0o600))
 			next, old := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
@@ -60,6 +62,7 @@ func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 			awaitWriters(t, dir, "old", 1)
 			mustContain(t, next.MustRun(`$BIN hosts --json $M | grep -o '"fence":"kill"' | wc -l`), "2")
 			startWriters(next, dir, "new")
+
 			fault(t, c)
 			awaitWriters(t, dir, "new", 10)
 			for name := range holders {
@@ -67,6 +70,7 @@ func TestNoWriteOfTheOldHolderFollowsOneOfTheNext(t *testing.T) {
 					t.Errorf("%s: %d writes of the old holder came after the first of the next", name, strings.Count(after, "old"))
 				}
 			}
+
 			history := filepath.Join(c.Hosts[1].Dir, "data/history")
 			next.WaitUntil(`grep -q ' killed mode=EX by=b:[0-9]* comm=flock path=/kill/flock token=.* reason=the.040session' ` + history)
 			next.MustRun(`rm $T/*.fifo`)
@@ -83,7 +87,7 @@ func startWriters(sh *harness.Shell, dir, word string) {
 	}
 }
 
-// awaitWriters waits until each writer has written its word some times.
+// awaitWriters waits until every writer has written word at least the given number of times.
 func awaitWriters(t *testing.T, dir, word string, times int) {
 	t.Helper()
 	harness.WaitUntil(t, time.Minute, "all "+word+" holders write", func() (string, bool) {

@@ -1,6 +1,6 @@
-// Package join types the commands of the pages on clusters and their secret, on machines that are
-// namespaces. Scripts stand in for ssh, sudo and systemd there; make test-systemd has the real
-// systemd.
+// Package join runs the commands from the manual's pages on clusters and their secret, on machines
+// that are simulated by namespaces. Scripts stand in for ssh, sudo and systemd; `make test-systemd`
+// uses the real systemd.
 package join
 
 import (
@@ -17,10 +17,10 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m, nil) }
 
-// scriptTime ends a script that would never end by itself.
+// scriptTime is the timeout after which a hung script is killed.
 const scriptTime = 10 * time.Minute
 
-// TestScripts runs each script of testdata in namespaces of its own, after machines.bash.
+// TestScripts runs each script in testdata in its own namespaces, after sourcing machines.bash.
 func TestScripts(t *testing.T) {
 	harness.NeedMounts(t)
 	scripts, err := filepath.Glob("testdata/*.sh")

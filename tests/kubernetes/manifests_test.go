@@ -11,7 +11,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// newObject returns an empty object for each kind that the manifests have.
+// newObject maps each API version and kind in the manifests to a function that returns an empty
+// object.
 var newObject = map[string]func() any{
 	"v1 Namespace":             func() any { return &core.Namespace{} },
 	"v1 Service":               func() any { return &core.Service{} },
@@ -21,8 +22,8 @@ var newObject = map[string]func() any{
 	"apps/v1 DaemonSet":        func() any { return &apps.DaemonSet{} },
 }
 
-// TestManifestsAreValid decodes each object of each manifest. A field that the API does not have,
-// or that is given twice, is an error.
+// TestManifestsAreValid strictly decodes every object in every manifest. Unknown and duplicate
+// fields are errors.
 func TestManifestsAreValid(t *testing.T) {
 	files, err := filepath.Glob("../../examples/kubernetes/*.yaml")
 	if err != nil || len(files) < 2 {
@@ -33,6 +34,7 @@ func TestManifestsAreValid(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+
 		for document := range bytes.SplitSeq(text, []byte("\n---\n")) {
 			var kind struct{ APIVersion, Kind string }
 			if err := yaml.Unmarshal(document, &kind); err != nil {
@@ -43,6 +45,7 @@ func TestManifestsAreValid(t *testing.T) {
 				t.Errorf("%s: this test does not know %q", file, name)
 				continue
 			}
+
 			object := newObject[name]()
 			if err := yaml.UnmarshalStrict(document, object); err != nil {
 				t.Errorf("%s: %s: %v", file, name, err)
@@ -54,17 +57,20 @@ func TestManifestsAreValid(t *testing.T) {
 	}
 }
 
-// checkUpdates checks what the next pod needs to take over, and what the API server would refuse.
+// checkUpdates checks that a DaemonSet lets a new pod take over from the old one, and that it
+// avoids mistakes that the API server would reject.
 func checkUpdates(t *testing.T, set *apps.DaemonSet) {
 	pod, update := set.Spec.Template.Spec, set.Spec.UpdateStrategy.RollingUpdate
 	if !pod.HostPID || !pod.HostNetwork || update.MaxSurge.IntValue() != 1 || update.MaxUnavailable.IntValue() != 0 {
 		t.Errorf("%s: the next pod cannot take over", set.Name)
 	}
+
 	for key, value := range set.Spec.Selector.MatchLabels {
 		if set.Spec.Template.Labels[key] != value {
 			t.Errorf("%s: the selector does not match the label %s", set.Name, key)
 		}
 	}
+
 	volumes := map[string]bool{}
 	for _, v := range pod.Volumes {
 		volumes[v.Name] = true

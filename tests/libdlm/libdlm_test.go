@@ -1,5 +1,5 @@
-// Package libdlm tests the C library of fs/libdlm with programs that are compiled against Debian's
-// header of the kernel DLM's library.
+// Package libdlm tests the C library in fs/libdlm, using programs that are compiled against the
+// header of the kernel DLM's library from Debian's libdlm-dev.
 package libdlm
 
 import (
@@ -16,20 +16,22 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m, nil) }
 
-const limit = 3 * time.Minute // for a single command
+const limit = 3 * time.Minute // timeout for a single command
 
-// TestLibrary builds the library, and programs against Debian's header, and runs them.
+// TestLibrary builds the library, compiles test programs against Debian's header, and runs them.
 func TestLibrary(t *testing.T) {
 	probe := exec.Command("cc", "-fsyntax-only", "-include", "sys/types.h", "-include", "libdlm.h", "-xc", "/dev/null")
 	if out, err := probe.CombinedOutput(); err != nil {
 		t.Skipf("NOT TESTED: needs gcc and libdlm-dev: %v\n%s", err, out)
 	}
+
 	dir := t.TempDir()
 	run(t, "make", "-s", "-C", "../..", "libdlm", "LIBDLM="+dir)
 	for _, name := range []string{"calls", "counter", "cache", "hosts"} {
 		run(t, "cc", "-Wall", "-Wextra", "-Werror", "-pthread", "-o", filepath.Join(dir, name), "testdata/"+name+".c", "-L"+dir, "-ldlm")
 	}
 	run(t, "cc", "-Wall", "-Wextra", "-Werror", "-o", filepath.Join(dir, "volume"), "testdata/volume.c", "-L"+dir, "-ldlm_lt")
+
 	t.Run("persistent locks", func(t *testing.T) { t.Parallel(); testPersistentLocks(t, dir) })
 	t.Run("header", func(t *testing.T) { t.Parallel(); testHeader(t) })
 	t.Run("calls", func(t *testing.T) { t.Parallel(); testCalls(t, dir) })
@@ -45,12 +47,14 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// command returns the command line of a program on the host of a shell.
+// command returns a shell command that runs a test program from dir, with the library in dir and
+// the mount of the shell's host.
 func command(dir, line string) string {
 	return "LOCKFS_MOUNT=$M LD_LIBRARY_PATH=" + dir + " " + dir + "/" + line
 }
 
-// testHeader compares both headers: what programs compile in, and the prototypes of all functions.
+// testHeader checks that our header and Debian's agree on everything that gets compiled into
+// programs, and on the prototypes of all functions.
 func testHeader(t *testing.T) {
 	dir := t.TempDir()
 	var shown [2]string
@@ -62,6 +66,7 @@ func testHeader(t *testing.T) {
 	if shown[0] != shown[1] {
 		t.Errorf("by Debian's header\n%s\nby ours\n%s", shown[0], shown[1])
 	}
+
 	sources, err := filepath.Glob("../../fs/libdlm/*.c")
 	if err != nil || len(sources) == 0 {
 		t.Fatal("no sources", err)
@@ -94,9 +99,9 @@ func testCalls(t *testing.T, dir string) {
 	}
 }
 
-// testThreeHosts runs programs on three hosts at once. One counts in a value block, and no count is
-// lost. In the other one host keeps its lock until the others want it. At last one program makes
-// calls on all three.
+// testThreeHosts runs three scenarios across three hosts. First, all hosts increment a counter in a
+// value block, and no increment is lost. Next, one host keeps its lock until the others request it.
+// Finally, a single program makes calls on all three hosts.
 func testThreeHosts(t *testing.T, dir string) {
 	c := harness.StartCluster(t, harness.ClusterOptions{
 		Args: func(int, string) []string { return []string{"--deadlock-wait", "200ms"} },
@@ -105,12 +110,14 @@ func testThreeHosts(t *testing.T, dir string) {
 	for _, host := range c.Hosts {
 		shells = append(shells, host.Shell(t))
 	}
-	// Directories made by hand keep the values of resources, whichever host has the last lock.
+	// Create the files by hand, so that their values persist no matter which host releases the last
+	// lock.
 	shells[0].MustRun("mkdir $M/lvm_vg0 $M/cache; touch $M/lvm_vg0/VGLK $M/cache/data")
 	for _, s := range shells {
 		s.WaitUntil("test -e $M/cache/data")
 	}
 	runAll := func(lines ...string) (outputs []string) {
+
 		t.Helper()
 		var pending []*harness.Pending
 		for i, line := range lines {
@@ -125,6 +132,7 @@ func testThreeHosts(t *testing.T, dir string) {
 		}
 		return outputs
 	}
+
 	counts := runAll("counter 20", "counter 20", "counter 20")
 	if !slices.Contains(counts, "60") {
 		t.Errorf("the hosts counted to %v, want 60", counts)

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// testPersistentLocks runs the program volume on three hosts, one run after the other.
+// testPersistentLocks runs the program in testdata/volume.c on three hosts, one invocation at a
+// time.
 func testPersistentLocks(t *testing.T, dir string) {
 	cluster := harness.StartCluster(t, harness.ClusterOptions{})
 	a, b, c := cluster.Hosts[0], cluster.Hosts[1], cluster.Hosts[2]

@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDeadlockWithInheritedLock lets a shell wait for its own lock. Other processes have inherited
-// the lock and could release it, so this is no certain deadlock. After --deadlock-wait the wait
-// ends with EDEADLK all the same.
+// TestDeadlockWithInheritedLock has a shell wait for its own lock. Other processes have inherited
+// the lock and could release it, so the deadlock is not certain. The request must still fail with
+// EDEADLK after --deadlock-wait.
 func TestDeadlockWithInheritedLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}})

@@ -1,5 +1,6 @@
-// Package process tests the lockfs program when it knows little about the processes that use its
-// mounts: they are in another PID namespace, or their locks were inherited by others.
+// Package process tests the lockfs daemon when it knows little about the processes that use its
+// mounts, because they are in another PID namespace or have passed their locks on to other
+// processes.
 package process
 
 import (

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// runInNamespaces is a script that runs a command in new PID and mount namespaces with their own
-// /proc. It passes SIGTERM on to the command, which dies with the script.
+// runInNamespaces is a script that runs a command in new PID and mount namespaces, with a private
+// /proc. It forwards SIGTERM to the command, and the command dies when the script does.
 const runInNamespaces = `
 setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child "$@" &
 child=$!
@@ -19,8 +19,8 @@ trap 'read -r daemon < /proc/$child/task/$child/children; kill $daemon' TERM
 while kill -0 $child 2>/dev/null; do wait $child; code=$?; done
 exit $code`
 
-// startInNamespaces starts a daemon that cannot see the processes of the test. The function that it
-// returns starts a shell that uses the mounts.
+// startInNamespaces starts a daemon in its own PID namespace, where it cannot see the test's
+// processes. The returned function starts a shell that has access to the daemon's mounts.
 func startInNamespaces(t *testing.T, views []string, args ...string) (d *harness.Daemon, shell func() *harness.Shell) {
 	t.Helper()
 	d = harness.Prepare(t, harness.Options{Views: views, CommandPrefix: []string{"bash", "-c", runInNamespaces, "apart"}})
@@ -43,9 +43,9 @@ func onlyChild[ID int | string](t *testing.T, pid ID) string {
 	return strings.TrimSpace(string(children))
 }
 
-// TestUnseenWriter writes from another PID namespace. The values are committed. But they are valid
-// only after an explicit commit, since the daemon cannot distinguish a close from the death of the
-// process.
+// TestWriterInAnotherPIDNamespace checks that values written from outside the daemon's PID
+// namespace are committed, but are valid only after an explicit commit. The daemon cannot tell
+// whether such a process closed the file or died.
 func TestUnseenWriter(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"})
@@ -65,12 +65,13 @@ func TestUnseenWriter(t *testing.T) {
 		}
 	}
 
-	// The view dlmfs shows an invalid value as empty. So here a value from an unknown process stays
-	// valid.
+	// The dlmfs view shows an invalid value as empty, so it treats a value from an unknown process
+	// as valid.
 	s.MustRun(`echo one > $D/domain/a`)
 	if got := s.MustRun(`tr -d '\0' < $D/domain/a`); got != "one\n" {
 		t.Errorf("dlmfs: %q after echo one", got)
 	}
+
 	if log := d.Log(); strings.Count(log, "another PID namespace") != 1 {
 		t.Errorf("the log must mention another PID namespace once:\n%s", log)
 	}
@@ -79,8 +80,8 @@ func TestUnseenWriter(t *testing.T) {
 	}
 }
 
-// TestUnseenDeadlock makes deadlocks of processes that the daemon cannot see. With --deadlock-wait
-// they are broken.
+// TestDeadlockInAnotherPIDNamespace checks that --deadlock-wait breaks deadlocks between processes
+// that the daemon cannot see.
 func TestUnseenDeadlock(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"}, "--deadlock-wait", "500ms")
@@ -97,9 +98,8 @@ func TestUnseenDeadlock(t *testing.T) {
 	}
 }
 
-// TestUnseenHolderAtRestart kills a daemon and starts it again, while a process that the daemon
-// cannot see holds a lock of the former run. The lock is not granted to others before the old
-// session ends.
+// TestRestartWithHolderInAnotherPIDNamespace kills and restarts a daemon while a process that it
+// cannot see holds a lock. Nobody else may get the lock until the old session expires.
 func TestUnseenHolderAtRestart(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock"}, "--session-ttl", "1h")
@@ -113,40 +113,44 @@ func TestUnseenHolderAtRestart(t *testing.T) {
 	holder.MustRun(`exec 9>&-`)
 }
 
-// TestUnseenHoldersAreToldApart has two shells that the daemon cannot see share a lock, and a third
-// one wait for it. Listings give each holder a number, and name it in the same way as the obstacle
-// of the third shell.
+// TestHoldersInAnotherPIDNamespaceAreDistinguished has two shells that the daemon cannot see share
+// a lock, while a third waits for it. Listings give each holder a pseudo-PID, and use the same one
+// when they name it as a blocker.
 func TestUnseenHoldersAreToldApart(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"})
 	x, y, z := shell(), shell(), shell()
 	x.MustRun(`touch $M/a; exec 9<$M/a@pr`)
 	y.MustRun(`exec 9<$M/a@pr`)
+
 	waiting := z.Start(`flock $M/a true`)
 	x.WaitUntil(`ls $M/.lockfs/waiting/a | grep -q .`)
 	names := strings.Fields(x.MustRun(`ls $M/.lockfs/held/a`))
 	if len(names) != 2 || names[0] == names[1] {
 		t.Fatalf("held: %q", names)
 	}
-	// /proc here is that of the daemon's PID namespace
+	// The shell's /proc belongs to the daemon's PID namespace, so mount a fresh one for `lockfs
+	// why`.
 	why := x.MustRun(`unshare -m sh -c 'mount -t proc proc /proc && $BIN why $M/a'`)
 	for _, name := range names {
 		holder := strings.TrimPrefix(name, "PR@")
 		_, number, ok := strings.Cut(holder, ":0#")
 		if text := x.MustRun(`cat "$M/.lockfs/held/a/` + name + `"`); !ok || !strings.Contains(text, "\npid=0\nunseen="+number+"\n") {
+
 			t.Errorf("%s: %s", name, text)
 		}
 		if !strings.Contains(why, "held PR by "+holder+" (root, in another PID namespace)") || !strings.Contains(why, "blocked by "+holder+"\n") {
 			t.Errorf("why does not name %s as holder and as obstacle: %s", holder, why)
 		}
 	}
+
 	x.MustRun(`exec 9<&-`)
 	y.MustRun(`exec 9<&-`)
 	waiting.WaitWithin(time.Minute)
 }
 
-// lockRanges locks a byte of a file by fcntl(2), then waits until another process has done the same
-// with a second byte, and requests that.
+// lockRanges is a command that takes the arguments MINE OTHER PATH. It locks byte MINE with
+// fcntl(2), waits until another process has locked byte OTHER, and then requests that byte too.
 const lockRanges = `python3 -c '
 import fcntl, os, sys, time
 mine, other, path = int(sys.argv[1]), int(sys.argv[2]), sys.argv[3]
@@ -158,8 +162,9 @@ try: fcntl.lockf(f, fcntl.LOCK_EX, 1, other); print("granted")
 except OSError as e: print(e.strerror)
 ' `
 
-// TestUnseenDeadlockOfRanges crosses fcntl(2) locks of two processes that the daemon cannot see.
-// Since each request names its owner, one of the two gets EDEADLK without --deadlock-wait.
+// TestRangeDeadlockInAnotherPIDNamespace deadlocks two processes that the daemon cannot see, using
+// fcntl(2) locks. Each such request identifies its lock owner, so one of them fails with EDEADLK
+// even without --deadlock-wait.
 func TestUnseenDeadlockOfRanges(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock", "posix"})

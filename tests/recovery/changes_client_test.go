@@ -15,19 +15,19 @@ import (
 	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
-// Kinds of change that a client makes. It prints "> KIND FILE N" before a change and "< KIND FILE N
-// TOKEN" once the call has returned.
+// The kinds of change that a client makes. It prints "> KIND FILE N" before each change, and "<
+// KIND FILE N TOKEN" once the call has returned.
 const (
-	// FILE's value is "FILE N", committed by close(2) or, every other time, by fsync(2)
+	// FILE's value is "FILE N", committed by close(2) if N is odd and by fsync(2) if it is even.
 	valueChange = "value"
-	countChange = "count" // the value of the file that all clients share is N, one more than before
-	posixChange = "posix" // FILE's value is "FILE N", written through the view posix
+	countChange = "count" // the counter that all clients share is incremented to N
+	posixChange = "posix" // FILE's value is "FILE N", written through the posix view
 	fileCreated = "made"  // the file FILE.N exists
 	fileRemoved = "gone"  // the file FILE.N does not exist
 )
 
-// changesProgram ID FROM LOCK-MOUNT POSIX-MOUNT makes random changes until an error ends it. N
-// begins after FROM.
+// changesProgram ID FROM LOCK-MOUNT POSIX-MOUNT makes random changes until one fails. It numbers
+// them from FROM+1.
 func changesProgram(args []string) int {
 	id := args[0]
 	n, err := strconv.Atoi(args[1])
@@ -35,6 +35,7 @@ func changesProgram(args []string) int {
 		clientproc.PrintError(err)
 		return 2
 	}
+
 	c := changer{lockMount: args[2], posixMount: args[3], created: map[string]int{}}
 	rnd := rand.New(rand.NewPCG(uint64(n), uint64(len(id))))
 	return clientproc.Run(func() error {
@@ -65,7 +66,7 @@ func printDone(kind, file string, n int, token uint64) {
 	clientproc.Print("< %s %s %d %d", kind, file, n, token)
 }
 
-// openLocked opens a file for EX and returns the token of the lock.
+// openLocked opens a file with an EX lock, and returns the descriptor and the fencing token.
 func openLocked(path string) (fd int, token uint64, err error) {
 	if fd, err = clientproc.Open(path, unix.O_RDWR|unix.O_CREAT); err != nil {
 		return -1, 0, err
@@ -90,6 +91,7 @@ func (c *changer) setValue(name string, n int) error {
 	if err != nil {
 		return err
 	}
+
 	printBegun(valueChange, name, n)
 	text := fmt.Sprintf("%s %d\n", name, n)
 	if n%2 != 0 {
@@ -99,6 +101,7 @@ func (c *changer) setValue(name string, n int) error {
 		printDone(valueChange, name, n, token)
 		return nil
 	}
+
 	if _, err := unix.Pwrite(fd, []byte(text), 0); err != nil {
 		return err
 	}
@@ -115,6 +118,7 @@ func (c *changer) count() error {
 	if err != nil {
 		return err
 	}
+
 	text := make([]byte, 100)
 	length, err := unix.Pread(fd, text, 0)
 	if err != nil {
@@ -122,6 +126,7 @@ func (c *changer) count() error {
 	}
 	n, _ := strconv.Atoi(strings.TrimSpace(string(text[:length]))) // a new file is empty: 0
 	n++
+
 	printBegun(countChange, name, n)
 	if err := commit(fd, fmt.Sprintf("%d\n", n)); err != nil {
 		return err
@@ -144,7 +149,7 @@ func (c *changer) setPosixValue(name string, n int) error {
 	return nil
 }
 
-// createFile creates NAME.N and removes the file that it created before with this name.
+// createFile creates NAME.N and removes the previous file that it created for NAME.
 func (c *changer) createFile(name string, n int) error {
 	path := func(n int) string { return filepath.Join(c.lockMount, name+"."+strconv.Itoa(n)) }
 	printBegun(fileCreated, name, n)
@@ -152,6 +157,7 @@ func (c *changer) createFile(name string, n int) error {
 		return err
 	}
 	printDone(fileCreated, name, n, 0)
+
 	if old := c.created[name]; old > 0 {
 		printBegun(fileRemoved, name, old)
 		if err := unix.Unlink(path(old)); err != nil {
@@ -163,11 +169,11 @@ func (c *changer) createFile(name string, n int) error {
 	return nil
 }
 
-// changeHistory is what clients have printed, over all runs of the daemon.
+// changeHistory collects the clients' output across all restarts of the daemon.
 type changeHistory struct {
 	acknowledged map[string]int // by "KIND FILE": the highest N
-	begun        map[string]int // likewise, acknowledged or not
-	// by file name; a file whose last change was not acknowledged is missing here
+	begun        map[string]int // the same, including unacknowledged changes
+	// exists is keyed by file name. It omits files whose last change was not acknowledged.
 	exists map[string]bool
 	tokens map[string]uint64 // the highest token of each file
 	counts map[int]bool      // every acknowledged N of countChange
@@ -180,8 +186,8 @@ func newChangeHistory() *changeHistory {
 	}
 }
 
-// record adds the lines that a client has printed in one run of the daemon. It returns the errno
-// that ended the client.
+// record adds the complete output of one client to the history. It returns the errno that made the
+// client exit.
 func (h *changeHistory) record(t *testing.T, lines []string) string {
 	t.Helper()
 	for i, line := range lines {
@@ -192,6 +198,7 @@ func (h *changeHistory) record(t *testing.T, lines []string) string {
 		if len(f) < 4 {
 			t.Fatalf("a client printed %q", line)
 		}
+
 		begun, kind, name, n := f[0] == ">", f[1], f[2], int(parseNumber(f[3]))
 		key, file := kind+" "+name, name+"."+f[3]
 		h.lastN = max(h.lastN, n)

@@ -10,13 +10,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// containerArgs are the flags of a daemon in a container. The instance is the same after a restart
-// of the container.
+// containerArgs returns the flags for a daemon in a container. The instance name stays the same
+// when the container is restarted.
 func containerArgs(instance string) []string {
 	return []string{"--take-over=if-running", "--instance", instance}
 }
 
-// isIdle reports whether a run has handed over and waits for its end.
+// isIdle reports whether a daemon process has handed over and is waiting to be terminated.
 func isIdle(r harness.Process) bool {
 	command, _ := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", r.PID())) // empty if it has exited
 	return string(command) == "lockfs\x00idle\x00"
@@ -27,8 +27,8 @@ func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Process) {
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
-// mustEnd ends an idle run. If it has just become idle, the signal itself ends it, else it must
-// exit with 0.
+// mustEnd sends SIGTERM to an idle daemon process, which must exit with 0. If it has only just
+// become idle, it may be killed by the signal instead.
 func mustEnd(t *testing.T, r harness.Process) {
 	t.Helper()
 	r.Terminate()
@@ -42,9 +42,9 @@ func mustEnd(t *testing.T, r harness.Process) {
 	}
 }
 
-// TestRollingUpdate starts a daemon in its container, then the next one with the same command line,
-// which takes over. The first container stays until it is told to end. If it starts again before,
-// it does not take over again.
+// TestRollingUpdate starts a daemon in a container, and then a second container with the same
+// command line, which takes over. The first container idles until it is terminated. If it is
+// restarted before then, it must not take the mounts back.
 func TestRollingUpdate(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
@@ -77,8 +77,8 @@ func TestRollingUpdate(t *testing.T) {
 	}
 }
 
-// TestKilledContainerIsReplaced kills a daemon. The next one sees the dead mount, which its mount
-// namespace has a copy of, and replaces it for all others, too.
+// TestKilledContainerIsReplaced kills a daemon. Its successor finds a copy of the dead mount in its
+// own mount namespace, and must replace the mount in all namespaces.
 func TestKilledContainerIsReplaced(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(containerArgs("first")...)
@@ -95,8 +95,8 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 	}
 }
 
-// TestContainersStartAtOnce starts two daemons of one host at the same time: one serves, and hands
-// over to the other.
+// TestContainersStartConcurrently starts two daemons for one host at the same time. One of them
+// mounts, and then hands over to the other.
 func TestContainersStartAtOnce(t *testing.T) {
 	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)
@@ -111,13 +111,14 @@ func TestContainersStartAtOnce(t *testing.T) {
 	d.Shell(t).MustRun(`until $BIN ready --data-dir $T/data; do sleep 0.02; done; flock -n $M/x true`)
 }
 
-// TestContainerStartsWhileAnotherEnds ends a daemon just before the next one starts. It gives the
-// holder of a lock time, and the next one waits for that.
+// TestContainerStartsWhileAnotherEnds terminates a daemon just before its successor starts. The
+// successor must wait until the first daemon has drained its locks.
 func TestContainerStartsWhileAnotherEnds(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(append(containerArgs("first"), "--drain", hour)...)
 	holder, s := d.Shell(t), d.Shell(t)
 	holder.MustRun(`exec 9<>$M/held`)
+
 	d.Terminate()
 	s.WaitUntil(`! flock -n $M/other true`)
 	first, next := d.LaunchSuccessor(containerArgs("next")...)

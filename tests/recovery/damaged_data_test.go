@@ -15,7 +15,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// readTree returns everything in a directory as one text: names, modes, times and contents.
+// readTree returns the names, modes, times and contents of everything below dir, as one string.
 func readTree(t *testing.T, dir string) string {
 	t.Helper()
 	var b strings.Builder
@@ -43,8 +43,7 @@ func readTree(t *testing.T, dir string) string {
 	return b.String()
 }
 
-// firstMatch returns the first file that matches a pattern. The parts of the pattern are joined to
-// a path.
+// firstMatch joins parts into a glob pattern and returns the first matching path in sorted order.
 func firstMatch(t *testing.T, parts ...string) string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(parts...))
@@ -55,7 +54,7 @@ func firstMatch(t *testing.T, parts ...string) string {
 	return list[0]
 }
 
-// editFile replaces the contents of a file by the result of change.
+// editFile replaces a file's contents with the result of applying change to them.
 func editFile(t *testing.T, path string, change func([]byte) []byte) {
 	t.Helper()
 	b, err := os.ReadFile(path)
@@ -67,9 +66,9 @@ func editFile(t *testing.T, path string, change func([]byte) []byte) {
 	}
 }
 
-// TestDamagedData starts daemons with a damaged data directory. Each refuses to start, says what is
-// damaged and what to do, and changes nothing. The tests of package cluster cover every kind of
-// damage; this one checks the messages and exit codes of the program.
+// TestDamagedData starts daemons on damaged data directories. Each refuses to start, says what is
+// damaged and what to do, and changes nothing. The tests in package cluster cover every kind of
+// damage; this one checks the binary's messages and exit codes.
 func TestDamagedData(t *testing.T) {
 	t.Parallel()
 	original := prepareDaemon(t)
@@ -85,10 +84,12 @@ func TestDamagedData(t *testing.T) {
 		return fmt.Sprint(list, err), len(list) > 0
 	})
 	a.MustReturn("ok", "close f")
-	// After a kill there could be a log segment that the snapshot has replaced. Damage to that is
-	// no fault.
+
+	// Shut down cleanly. A kill could leave behind a log segment that the snapshot has superseded,
+	// and damage to such a segment is not an error.
 	original.Terminate()
 	original.WaitExit(margin)
+
 	middle := func(b []byte) []byte { b[bytes.LastIndexByte(b, 'x')/2] ^= 0x40; return b }
 	for _, x := range []struct {
 		name   string
@@ -116,7 +117,7 @@ func TestDamagedData(t *testing.T) {
 			}
 		}, "snapshot"},
 		{"a bit of the stable store", func(t *testing.T, dir string) {
-			// old pages have it too
+			// Replace every occurrence, because obsolete pages contain the key too.
 			editFile(t, filepath.Join(dir, "lockfs.db"), func(b []byte) []byte {
 				return bytes.ReplaceAll(b, []byte(`"cluster"`), []byte(`"clusteR"`))
 			})
@@ -130,6 +131,7 @@ func TestDamagedData(t *testing.T) {
 			if out, err := exec.Command("cp", "-a", data, dir).CombinedOutput(); err != nil {
 				t.Fatalf("%v: %s", err, out)
 			}
+
 			x.damage(t, dir)
 			before := readTree(t, dir)
 			d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Data: dir})
@@ -142,7 +144,8 @@ func TestDamagedData(t *testing.T) {
 			}
 		})
 	}
-	original.Start() // the undamaged one
+
+	original.Start() // the undamaged original still works
 	if a.Call("size a") != "262079" {
 		t.Error("the undamaged data directory has lost its value")
 	}

@@ -28,8 +28,8 @@ func mountSmallDisk(t *testing.T, size string) string {
 	return dir
 }
 
-// fillDisk fills a file system with one file, except for a number of bytes. It returns the path of
-// this file.
+// fillDisk creates a file that fills the file system, except for leave bytes. It returns the file's
+// path.
 func fillDisk(t *testing.T, dir, name string, leave int64) string {
 	t.Helper()
 	var st unix.Statfs_t
@@ -50,9 +50,9 @@ func fillDisk(t *testing.T, dir, name string, leave int64) string {
 	return path
 }
 
-// TestFullDisk fills the disk with the data directory. Operations that need more space get ENOSPC.
-// Reads, locks, releases and removals still succeed, also past the time to live of the session.
-// When there is space again, everything works.
+// TestFullDisk fills the disk that holds the data directory. Operations that need more space fail
+// with ENOSPC. Reads, locks, releases and removals keep working, even for longer than the session
+// TTL. Everything works again once space is freed.
 func TestFullDisk(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t, "40m")
@@ -66,17 +66,18 @@ func TestFullDisk(t *testing.T) {
 	holder.MustReturn("ok", "open f rdwr a")
 
 	first := fillDisk(t, dir, "ballast", 2<<20)
-	waitForResult(t, p, "ENOSPC", "pwrite f 0 one") // the daemon checks the free space at intervals
+	waitForResult(t, p, "ENOSPC", "pwrite f 0 one") // the daemon checks free space periodically
 	a.MustReturn("ENOSPC", "mknod new")
 	a.MustReturn("ENOSPC", "mkdir new")
 	a.MustReturn("ENOSPC", "open g rdwr,creat new")
 	p.MustReturn("ENOSPC", "pwrite f 0 two")
 	holder.MustReturn("ENOSPC", "pwrite f 0 two")
 	holder.MustReturn("ENOSPC", "fsync f")
+
 	second := fillDisk(t, dir, "more", 0)
 	a.MustReturn(`"one"`, "open r rdonly a", "pread r 0 10")
 	a.MustReturn("EAGAIN", "flock r ex,nb")
-	holder.Call("close f") // returns the error of its write, and releases the lock
+	holder.Call("close f") // reports the failed write, but releases the lock
 	a.MustReturn("ok", "flock r ex,nb", "flock r un")
 	a.MustReturn("ok", "unlink gone")
 	for begin := time.Now(); time.Since(begin) < ttl*3/2; time.Sleep(100 * time.Millisecond) {
@@ -92,6 +93,7 @@ func TestFullDisk(t *testing.T) {
 	waitForResult(t, a, "ok", "mknod new")
 	a.MustReturn("ok", "open g rdwr a", "pwrite g 0 two", "close g")
 	p.MustReturn("ok", "pwrite f 0 two")
+
 	d.Kill()
 	d.Start()
 	if got := readValue(a, "a"); got != "two" {

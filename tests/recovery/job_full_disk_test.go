@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestJobThatFillsTheDiskRecordsItsFailure also checks that the next run adds it to the history,
-// for which there was no space.
+// TestJobThatFillsTheDiskRecordsItsFailure also checks that the job's next run adds the failure to
+// the history, which had no space for it at the time.
 func TestJobThatFillsTheDiskRecordsItsFailure(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t, "40m")

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestKilledUnderLoad kills the daemon again and again while clients make changes, and starts it
-// with the same data and mount points. All acknowledged changes are still there, tokens have grown,
-// and no client hangs.
+// TestKilledUnderLoad repeatedly kills the daemon while clients make changes, and restarts it with
+// the same data directory and mount points. All acknowledged changes survive, fencing tokens keep
+// increasing, and no client hangs.
 func TestKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	rounds := 8
@@ -24,6 +24,7 @@ func TestKilledUnderLoad(t *testing.T) {
 	seed := rand.Uint64()
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()}})
 	history := newChangeHistory()
 	acknowledged, slowest := 0, time.Duration(0)
@@ -34,14 +35,16 @@ func TestKilledUnderLoad(t *testing.T) {
 		if round > 0 {
 			history.check(t, d)
 		}
+
 		var clients []*clientproc.Process
 		for id := range 4 {
 			clients = append(clients, clientproc.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
 		}
-		// so that some changes are acknowledged, however busy the disk is
+		// Make sure that some changes are acknowledged, however busy the disk is.
 		clientproc.WaitForMoreLines(t, 4, clients...)
 		time.Sleep(time.Duration(rnd.IntN(600)) * time.Millisecond)
 		d.Kill()
+
 		for _, p := range clients {
 			lines := p.Wait()
 			for _, line := range lines {
@@ -54,6 +57,7 @@ func TestKilledUnderLoad(t *testing.T) {
 			}
 		}
 	}
+
 	d.Start()
 	history.check(t, d)
 	t.Logf("%d acknowledged changes over %d kills, slowest start %v", acknowledged, rounds, slowest)
@@ -62,7 +66,8 @@ func TestKilledUnderLoad(t *testing.T) {
 	}
 }
 
-// check compares the history with the files of a daemon.
+// check compares the history with the files in daemon d's mount, and checks that fencing tokens
+// have increased.
 func (h *changeHistory) check(t *testing.T, d *harness.Daemon) {
 	t.Helper()
 	a := actor.Start(t, d.LockMount)
@@ -78,12 +83,14 @@ func (h *changeHistory) check(t *testing.T, d *harness.Daemon) {
 			t.Errorf("%s: %q, acknowledged %d, begun %d", key, text, acknowledged, h.begun[key])
 		}
 	}
+
 	for file, want := range h.exists {
 		if got := a.Call("size "+file) != "ENOENT"; got != want {
 			t.Errorf("%s exists: %v, want %v", file, got, want)
 		}
 	}
-	// the open waits until the session of the dead daemon has ended
+
+	// Each open blocks until the dead daemon's session has ended.
 	for file, old := range h.tokens {
 		a.MustReturn("ok", "open f rdwr "+file)
 		if token := parseNumber(a.Call("token f")); token <= old {
@@ -93,7 +100,7 @@ func (h *changeHistory) check(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// readValue returns a file's value without the end of its line, or the errno if the file cannot be
+// readValue returns a file's value without its trailing newline, or the errno if the file cannot be
 // opened.
 func readValue(a *actor.Actor, file string) string {
 	if got := a.Call("open v rdonly " + file); got != "ok" {

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// changeNamesProgram ID DIR creates, renames and removes names in a directory until an error ends
-// it. It prints every eighth number.
+// changeNamesProgram ID DIR creates, renames and removes names in a directory until a call fails.
+// It prints a line every eight iterations.
 func changeNamesProgram(args []string) int {
 	id, dir, n := args[0], args[1], 0
 	return clientproc.Run(func() error {
@@ -34,10 +34,10 @@ func changeNamesProgram(args []string) int {
 	})
 }
 
-// TestKilledUnderNames kills the daemon while twelve clients change names in one directory, through
-// two mounts. The daemon reports each change to the kernel in the other mount, so at any time most
-// clients and the daemon itself wait in the kernel for the lock of the directory. All clients end,
-// and the next daemon starts.
+// TestKilledUnderNames kills the daemon while twelve clients change names in one directory through
+// two mounts. The daemon notifies the other mount's kernel of each change, so at any moment most
+// clients, and the daemon itself, are waiting for the kernel's directory lock. All clients must
+// exit, and a new daemon must be able to start.
 func TestKilledUnderNames(t *testing.T) {
 	t.Parallel()
 	const rounds, clients = 6, 12
@@ -52,6 +52,7 @@ func TestKilledUnderNames(t *testing.T) {
 			all = append(all, clientproc.Start(t, "change-names", string(rune('a'+i)), filepath.Join(mount, name)))
 		}
 		clientproc.WaitForMoreLines(t, 3, all...)
+
 		d.Kill()
 		for _, p := range all {
 			if errno := clientproc.LastLine(p.Wait()); errno != "ENOTCONN" && errno != "ECONNABORTED" {

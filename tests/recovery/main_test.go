@@ -1,5 +1,5 @@
-// Package recovery tests what a lockfs daemon leaves behind when it stops, and what the next one
-// makes of it: after kill -9, after SIGTERM, with a damaged data directory and on a full disk.
+// Package recovery tests what a lockfs daemon leaves behind when it stops, and how its successor
+// recovers: after kill -9, after SIGTERM, with a damaged data directory, and on a full disk.
 package recovery
 
 import (
@@ -18,26 +18,27 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// time to live of sessions whose end a test may wait for; a busy disk delays renewals for less
-	// than that
+	// ttl is the session TTL for tests that may wait for a session to expire. It is longer than a
+	// busy disk delays a renewal.
 	ttl    = 5 * time.Second
-	hour   = "1h"            // time to live of sessions whose end no test may wait for
-	margin = 3 * time.Minute // the limit for every single wait
+	hour   = "1h"            // a session TTL or drain that no test may wait out
+	margin = 3 * time.Minute // timeout for any single wait
 )
 
-// prepareDaemon creates the directories of a daemon with all views.
+// prepareDaemon returns a daemon with all three views. It creates the directories but does not
+// start the daemon.
 func prepareDaemon(t *testing.T, args ...string) *harness.Daemon {
 	t.Helper()
 	return harness.Prepare(t, harness.Options{Views: []string{"lock", "posix", "dlmfs"}, Args: args})
 }
 
-// parseNumber returns the number in a text, or 0 if there is none.
+// parseNumber parses s as a decimal number. It returns 0 if s is not a number.
 func parseNumber(s string) uint64 {
 	n, _ := strconv.ParseUint(s, 10, 64)
 	return n
 }
 
-// waitForResult repeats a call until it has the wanted result.
+// waitForResult repeats an actor's call until it returns want.
 func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	t.Helper()
 	harness.WaitUntil(t, margin, call+" returns "+want, func() (string, bool) {
@@ -46,8 +47,8 @@ func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	})
 }
 
-// mustRefuseStart starts the daemon, which must exit with this code and a message that has these
-// words.
+// mustRefuseStart starts the daemon, and checks that it exits with the given code and a message
+// that contains all the given words.
 func mustRefuseStart(t *testing.T, d *harness.Daemon, code int, words ...string) {
 	t.Helper()
 	r := d.MustRefuse()

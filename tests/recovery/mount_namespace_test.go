@@ -9,17 +9,18 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// prepareApart returns a daemon whose every run is in a mount namespace of its own, as containers
-// are. The directory of its mount points is shared with them.
+// prepareApart returns a daemon that gets a new mount namespace each time it starts, as in a
+// container. The directory that contains its mount points is shared with those namespaces.
 //
-// Its test must not be parallel. A new namespace gets copies of the mounts of all running tests,
-// whose daemons then find their old mounts in use.
+// The calling test must not be parallel: a new namespace gets copies of all running tests' mounts,
+// whose daemons would then find their old mounts still in use.
 func prepareApart(t *testing.T) *harness.Daemon {
 	t.Helper()
 	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test
 	d := harness.Prepare(t, harness.Options{
 		Views: []string{"lock", "posix"}, CommandPrefix: []string{"unshare", "--mount", "--propagation", "unchanged"},
 	})
+
 	run := func(command ...string) {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
 			t.Fatalf("%v: %v\n%s", command, err, out)
@@ -35,8 +36,8 @@ func prepareApart(t *testing.T) *harness.Daemon {
 	return d
 }
 
-// TestTakeOverInAnotherMountNamespace replaces a daemon by one in another mount namespace, twice,
-// while a lock is held and awaited.
+// TestTakeOverInAnotherMountNamespace reloads a daemon twice, each time into another mount
+// namespace, while one process holds a lock and another waits for it.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	d := prepareApart(t)
 	d.Start()
@@ -45,6 +46,7 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	token := holder.MustRun(`$BIN token 9`)
 	waits := waiter.Start(`flock $M/held cat $M/held`)
 	waits.MustWait(100 * time.Millisecond)
+
 	for range 2 {
 		d.TakeOver()
 		waits.MustWait(100 * time.Millisecond)
@@ -52,10 +54,12 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 			t.Errorf("the token is %s, was %s", again, token)
 		}
 	}
+
 	holder.MustRun(`exec 9>&-`)
 	if r := waits.Wait(); r.Code != 0 || strings.TrimSpace(r.Out) != "kept" {
 		t.Errorf("the request that waited: %d %s", r.Code, r.Out)
 	}
+
 	d.Terminate()
 	if code := d.WaitExit(margin); code != 0 {
 		t.Errorf("the daemon ends with %d", code)
@@ -65,8 +69,8 @@ func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	}
 }
 
-// TestTakeOverWithoutTheMountIsRefused starts the next run where it does not see the mounts. The
-// running daemon goes on.
+// TestTakeOverWithoutTheMountIsRefused starts a new daemon in a namespace where the mounts are not
+// visible. The reload is refused, and the running daemon keeps serving.
 func TestTakeOverWithoutTheMountIsRefused(t *testing.T) {
 	d := prepareApart(t)
 	d.Start()

@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRolledBackRecordEndsNoNewerSession restores a data directory from before the daemon's last
-// restart, without a reboot. Nobody uses the mount that it names, but a process still works under
-// the newer session.
+// TestRolledBackRecordEndsNoNewerSession restores the data directory to a state from before the
+// daemon's last restart, without a reboot. Nobody uses the mount recorded there, but a process is
+// still working under the newer session, so the daemon must not close that session.
 func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: time.Hour})
@@ -20,13 +20,13 @@ func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	image := d.SaveDisk()
 	d.Terminate()
 	d.WaitExit(margin)
-	fixture.MountTmpfs(t, "size=4k") // takes the device number of the old mount
+	fixture.MountTmpfs(t, "size=4k") // occupies the old mount's device number
 	d.Start()
 	actor.Start(t, d.LockMount).MustReturn("ok", "open f rdwr,creat job")
 	d.Kill()
 	d.RestoreDisk(image)
 	d.Start()
-	d.MustRunScript(t, "touch $M/barrier") // follows any proposal to end the session
+	d.MustRunScript(t, "touch $M/barrier") // is committed after any proposal to close the session
 	actor.Start(t, other.LockMount).MustReturn("EAGAIN", "open f rdwr,nonblock job")
 }
 

@@ -9,12 +9,12 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOldSessionKeepsLocksInUse kills the daemon while a process holds a lock, and starts it again.
-// The process may still work under the lock, so no request is granted until the old session has
-// ended by time.
+// TestOldSessionKeepsLocksInUse kills and restarts the daemon while a process holds a lock. The
+// process may still be working under the lock, so no conflicting request is granted until the old
+// session has expired.
 func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	t.Parallel()
-	const ttl = 2 * ttl // a try may take a second, and must end before the session does
+	const ttl = 2 * ttl // a try-lock may take a second, and must finish before the session expires
 	d := prepareDaemon(t, "--session-ttl", ttl.String())
 	d.Start()
 	holder, other := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
@@ -24,6 +24,7 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	holder.MustReturn("ok", "open p rdwr,creat "+d.PosixMount+"/p")
 	holder.MustReturn("ok", "lock p w 0 10")
 	token := parseNumber(holder.Call("token f"))
+
 	d.Kill()
 	killed := time.Now()
 	d.Start()
@@ -38,6 +39,7 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	if kept < ttl*3/4 {
 		t.Errorf("the lock of the old session was granted after %v", kept)
 	}
+
 	other.MustReturn("ok", "lockw p w 5 1")
 	if now := parseNumber(other.Call("token g")); now <= token {
 		t.Errorf("token %d after %d", now, token)
@@ -57,12 +59,12 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 	holder.MustReturn(`"new"`, "open f rdonly a", "pread f 0 10")
 }
 
-// TestOldSessionEndsWithoutProcesses kills the daemon and the only process that uses its mounts,
-// and starts it again. The old session ends at once. Only the value of the lock that the process
-// held is invalid, not those of cached locks.
+// TestOldSessionEndsWithoutProcesses kills both the daemon and the only process that uses its
+// mounts, and restarts the daemon. The old session is closed immediately. Only the value whose lock
+// the process held becomes invalid, not those whose locks were merely cached.
 //
-// This needs a mount namespace without copies elsewhere, see harness.EnterMountNamespace. Else the
-// daemon could not know all processes that use its mounts.
+// The test needs mounts that have no copies in other namespaces; see harness.EnterMountNamespace.
+// Otherwise the daemon could not find all processes that use them.
 func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", hour, "--log-level", "debug")
@@ -81,8 +83,9 @@ func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	b.MustReturn("1", "xattr a user.lockfs.valid")
 }
 
-// TestCountsOfEarlierRunDecideNothing reloads a daemon while /dev/shm is full, and kills it while a
-// process holds EX. The first run has noted there that no process does.
+// TestStaleHolderCountsAreIgnoredAfterCrash reloads a daemon while /dev/shm is full, and then kills
+// it while a process holds EX. The counts in /dev/shm are still those of the first daemon process,
+// which say that no process holds a lock. The restarted daemon must not trust them.
 func TestCountsOfEarlierRunDecideNothing(t *testing.T) {
 	harness.UseOwnSharedMemory(t)
 	for _, holderLives := range []bool{true, false} {
@@ -105,8 +108,8 @@ func TestCountsOfEarlierRunDecideNothing(t *testing.T) {
 	}
 }
 
-// TestWaitingCallsEndWithTheDaemon kills the daemon while calls of each kind wait for it. Each
-// returns an error, and so does every later call.
+// TestWaitingCallsEndWithTheDaemon kills the daemon while each kind of call is blocked on it. Each
+// one returns an error, and so does every later call.
 func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", ttl.String())
@@ -114,6 +117,7 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 	holder := actor.Start(t, d.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a", "open p rdwr,creat "+d.PosixMount+"/p", "lock p w 0 10", "mkdir "+d.DlmfsMount+"/dom",
 		"open d rdwr,creat "+d.DlmfsMount+"/dom/l")
+
 	waits := map[string][]string{
 		"open g rdwr a":                          nil,
 		"open g rdonly a@cr":                     nil,
@@ -124,6 +128,7 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 		"poll g pri 60000":                       {"open g rdwr,creat b"},
 		"read g 100":                             {"open c rdwr,creat c", "open g rdonly c@events"},
 	}
+
 	actors := map[string]*actor.Actor{}
 	for call, before := range waits {
 		a := actor.Start(t, d.LockMount)
@@ -139,6 +144,7 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 			delete(actors, call)
 		}
 	}
+
 	d.Kill()
 	for call, a := range actors {
 		switch got := a.WaitResultWithin(margin); got {
@@ -150,14 +156,15 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 		a.MustReturn("ENOTCONN", "mkdir x")
 		a.MustReturn("ENOTCONN", "statfs .")
 	}
-	d.Start() // on the mount points of the dead mounts
+
+	d.Start() // mounts over the dead mounts' mount points
 	for _, a := range actors {
 		a.MustReturn("0", "size a")
 	}
 }
 
-// TestTerminatedDaemonReleasesLocks stops the daemon by SIGTERM and starts it again. The values of
-// all files are valid, and all locks are free at once.
+// TestTerminatedDaemonReleasesLocks stops the daemon with SIGTERM and restarts it. All values are
+// valid, and all locks are immediately available.
 func TestTerminatedDaemonReleasesLocks(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--session-ttl", hour)
@@ -166,6 +173,7 @@ func TestTerminatedDaemonReleasesLocks(t *testing.T) {
 	a.MustReturn("ok", "open f rdwr,creat a", "write f one")
 	token := parseNumber(a.Call("token f"))
 	a.MustReturn("ok", "close f", "open f rdwr,creat b", "write f two", "close f")
+
 	d.Signal(syscall.SIGTERM)
 	if code := d.WaitExit(margin); code != 0 {
 		t.Errorf("exit code %d", code)

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// mustEndCleanly waits until the daemon exits by itself, which must be with 0 and without its
-// mounts.
+// mustEndCleanly waits for the daemon to exit, and checks that its exit code is 0 and that it left
+// no mounts behind.
 func mustEndCleanly(t *testing.T, d *harness.Daemon, limit time.Duration) {
 	t.Helper()
 	if code := d.WaitExit(limit); code != 0 {
@@ -22,9 +22,9 @@ func mustEndCleanly(t *testing.T, d *harness.Daemon, limit time.Duration) {
 	}
 }
 
-// TestDrain sends SIGTERM to a daemon with --drain while its processes hold locks. The daemon
-// grants no more locks and exits when the holders have released theirs. Values that they commit
-// until then are kept.
+// TestDrain sends SIGTERM to a daemon with --drain while processes hold locks. The daemon stops
+// granting locks, and exits once the holders have released theirs. Values committed during the
+// drain are kept.
 func TestDrain(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--drain", hour)
@@ -34,6 +34,7 @@ func TestDrain(t *testing.T) {
 	other.MustReturn("ok", "open g rdwr,creat b", "close g", "open g rdonly b")
 	waiter.StartCall("open f rdwr a")
 	waiter.MustWait()
+
 	d.Signal(syscall.SIGTERM)
 	if got := waiter.WaitResultWithin(margin); got != "ENOLCK" {
 		t.Errorf("the waiting request gets %s", got)
@@ -41,12 +42,14 @@ func TestDrain(t *testing.T) {
 	other.MustReturn("ENOLCK", "open f rdwr b")
 	other.MustReturn("ENOLCK", "flock g sh")
 	other.MustReturn("ENOLCK", "open p rdwr "+d.PosixMount+"/b", "lock p w 0 1")
-	other.MustReturn(`""`, "pread g 0 10") // reads and changes of names still work
+	other.MustReturn(`""`, "pread g 0 10") // reads and name changes still work
 	other.MustReturn("ok", "mkdir d", "rmdir d")
 	other.MustReturn("ok", "close g", "close p")
+
 	holder.MustReturn("[]", "poll f err 0")
 	holder.MustReturn("ok", "pwrite f 0 two", "fsync f", "close f")
 	mustEndCleanly(t, d, margin)
+
 	d.Start()
 	if got := readValue(other, "a"); got != "two" {
 		t.Errorf("the value is %s", got)
@@ -54,8 +57,8 @@ func TestDrain(t *testing.T) {
 	other.MustReturn("1", "xattr a user.lockfs.valid")
 }
 
-// TestDrainEndsByTime sends SIGTERM while a process holds a lock and does not release it. When the
-// time of --drain is over, the lock is lost.
+// TestDrainTimesOut sends SIGTERM while a process holds a lock that it never releases. The lock is
+// lost when --drain has elapsed.
 func TestDrainEndsByTime(t *testing.T) {
 	t.Parallel()
 	const drain = 1500 * time.Millisecond
@@ -63,6 +66,7 @@ func TestDrainEndsByTime(t *testing.T) {
 	d.Start()
 	holder := actor.Start(t, d.LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat a", "write f one", "fsync f", "write f two")
+
 	begin := time.Now()
 	d.Signal(syscall.SIGTERM)
 	holder.StartCall(fmt.Sprintf("poll f pri %d", (drain + margin).Milliseconds()))
@@ -74,6 +78,7 @@ func TestDrainEndsByTime(t *testing.T) {
 	if took := time.Since(begin); took < drain {
 		t.Errorf("the holder had only %v", took)
 	}
+
 	mustEndCleanly(t, d, margin)
 	for _, call := range []string{"write f three", "fsync f"} {
 		if got := holder.Call(call); got != "ENOTCONN" && got != "EIO" {
@@ -81,6 +86,7 @@ func TestDrainEndsByTime(t *testing.T) {
 		}
 	}
 	holder.Call("close f")
+
 	d.Start()
 	if got := readValue(holder, "a"); got != "one" {
 		t.Errorf("the value is %s", got)
@@ -88,8 +94,8 @@ func TestDrainEndsByTime(t *testing.T) {
 	holder.MustReturn("ok", "open f rdwr,nonblock a")
 }
 
-// TestSecondSignalEndsDrain sends a second signal while the daemon waits for holders. It exits at
-// once.
+// TestSecondSignalEndsDrain checks that a second signal during the drain makes the daemon exit
+// immediately.
 func TestSecondSignalEndsDrain(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t, "--drain", hour)

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSlotWaiterOutlastsItsPlace gives a stopped process the first place in the queue of a
-// semaphore, until the time to live of that place ends. A slow reload has the same effect. The
-// process queues again.
+// TestSlotWaiterRequeuesAfterItsPlaceExpires stops a process that is first in a semaphore's queue,
+// until its lock on that position expires. A slow reload has the same effect. When the process
+// resumes, it must queue again.
 func TestSlotWaiterOutlastsItsPlace(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "lock").Shell(t)

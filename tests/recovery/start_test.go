@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSecondDaemon starts two daemons with one data directory. The second one refuses to start
-// while the first one runs.
+// TestSecondDaemon checks that a daemon refuses to start while another is using the same data
+// directory.
 func TestSecondDaemon(t *testing.T) {
 	t.Parallel()
 	d := prepareDaemon(t)
@@ -21,7 +21,7 @@ func TestSecondDaemon(t *testing.T) {
 	mustRefuseStart(t, second, 69, filepath.Join(d.Dir, "data"))
 	a.MustReturn("ok", "write f one", "close f")
 	d.Kill()
-	second.Start() // the kernel has released the lock of the killed daemon
+	second.Start() // the kernel has released the killed daemon's lock on the data directory
 	if got := readValue(actor.Start(t, second.LockMount), "a"); got != "one" {
 		t.Errorf("the value is %s", got)
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestTakeOver replaces the daemon twice while programs hold locks, wait for them, write and read
-// notices.
+// TestTakeOver reloads the daemon twice while programs hold locks, wait for locks, write values and
+// read notices.
 func TestTakeOver(t *testing.T) {
 	d := harness.Start(t, "lock", "posix")
 	holder, writer, feeder, waiter, watcher := d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t)
@@ -37,6 +37,7 @@ func TestTakeOver(t *testing.T) {
 		}
 		holder.MustExit(1, `flock -n $P/held true`)
 	}
+
 	feeder.MustRun(`exec 8>&-`)
 	written.Wait()
 	if value := holder.MustRun(`cat $M/value`); value != "one,two,three" {
@@ -52,14 +53,15 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestBindMountOnTheMountPoint covers a mount by a bind mount of itself, as container runtimes do.
-// Inotify events and take-overs go on, and the daemon leaves no dead mount behind.
+// TestBindMountOnTheMountPoint bind-mounts a mount over itself, as container runtimes do. Inotify
+// events and reloads keep working, and the daemon leaves no dead mount behind.
 func TestBindMountOnTheMountPoint(t *testing.T) {
 	d := harness.Start(t, "lock", "posix")
 	watcher, other := d.Shell(t), d.Shell(t)
 	other.MustRun(`mount --bind $M $M`)
 	watcher.MustRun(`exec 9< <(exec inotifywait -m -e create --format %f $M 2>&1); pid=$!
 		until [[ $line = *established* ]]; do read -u9 line || exit; done`)
+
 	for _, name := range []string{"before", "after"} {
 		other.MustRun(`touch $P/` + name)
 		if got := watcher.MustRun(`read -u9 line; printf %s $line`); got != name {
@@ -67,20 +69,22 @@ func TestBindMountOnTheMountPoint(t *testing.T) {
 		}
 		d.TakeOver()
 	}
+
 	watcher.MustRun(`kill $pid`)
 	d.Terminate()
 	d.WaitExit(margin)
 	other.MustExit(1, `grep " $M " /proc/self/mountinfo`)
 }
 
-// TestTakenOverUnderLoad lets the next run take over while clients make changes, and kills one of
-// the two processes at a random moment. Then one of them serves, or none does, as after a crash:
-// never both, and no client hangs. All acknowledged changes are still there.
+// TestTakenOverUnderLoad starts a reload while clients make changes, and kills the old or the new
+// daemon at a random moment. Afterwards either one daemon is serving or, as after a crash, neither
+// is; never both. No client hangs, and all acknowledged changes survive.
 func TestTakenOverUnderLoad(t *testing.T) {
 	t.Parallel()
 	seed := rand.Uint64()
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	t.Logf("seed %d", seed)
+
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()}})
 	history := newChangeHistory()
 	ends := map[string]int{}
@@ -92,6 +96,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			clients = append(clients, clientproc.Start(t, "changes", harness.HostName(id), strconv.Itoa(history.lastN), d.LockMount, d.PosixMount))
 		}
 		clientproc.WaitForMoreLines(t, 4, clients...)
+
 		before, next := d.LaunchTakeOver()
 		victim := []string{"none", "before", "next"}[round%3]
 		if victim != "none" {
@@ -100,15 +105,17 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			killed.Kill()
 			<-killed.Exited
 		}
+
 		select {
 		case <-before.Exited:
 		case <-next.Exited:
 		case <-time.After(margin):
 			t.Fatal("two daemons run")
 		}
+
 		server := "nothing"
 		if before.IsRunning() {
-			// it may be about to end, because the next run had taken over before it was killed
+			// The old daemon may be about to exit, if the new one took over before it was killed.
 			select {
 			case <-before.Exited:
 			case <-time.After(ttl / 2):
@@ -125,14 +132,15 @@ func TestTakenOverUnderLoad(t *testing.T) {
 				t.Fatal("the next run neither serves nor ends")
 			}
 		}
+
 		if server != "nothing" {
 			ended := clientproc.MoreLinesOrEnd(t, 4, clients...)
 			switch {
 			case ended == nil:
 				d.Kill()
 			case victim == "before" && server == "next":
-				// it was killed just after its decision, which aborted a mount: then the next run
-				// ends
+				// The old daemon was killed just after it committed the handover, which aborted a
+				// mount. The new daemon must then exit too.
 				server = "nothing"
 				select {
 				case <-next.Exited:
@@ -143,6 +151,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 				t.Fatalf("%s was killed and %s serves: %v ended with %q", victim, server, ended, ended.LastLine())
 			}
 		}
+
 		ends[victim+" killed, "+server+" serves"]++
 		for _, p := range clients {
 			if errno := history.record(t, p.Wait()); errno != "ENOTCONN" && errno != "ECONNABORTED" {
@@ -150,6 +159,7 @@ func TestTakenOverUnderLoad(t *testing.T) {
 			}
 		}
 	}
+
 	d.Start()
 	history.check(t, d)
 	t.Logf("%v", ends)
@@ -158,11 +168,11 @@ func TestTakenOverUnderLoad(t *testing.T) {
 	}
 }
 
-// TestClusterIsReloaded replaces the daemons of three hosts one after the other, while one host
-// holds a lock and the others wait for it.
+// TestClusterIsReloaded reloads the daemons of three hosts in turn, while one host holds a lock and
+// the other two wait for it.
 func TestClusterIsReloaded(t *testing.T) {
 	t.Parallel()
-	// a quarter of it limits a take-over
+	// Use a long session TTL, because a reload may take only a quarter of it.
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
 	holder, second, third := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2].Shell(t)
 	holder.MustRun(`exec 9<>$M/a; $BIN value 9 --set 0`)
@@ -171,6 +181,7 @@ func TestClusterIsReloaded(t *testing.T) {
 	waits[0].MustWait(200 * time.Millisecond)
 	waits = append(waits, third.Start(add))
 	waits[1].MustWait(200 * time.Millisecond)
+
 	for i, d := range c.Hosts {
 		d.TakeOver()
 		holder.MustRun(`$BIN token 9`)
@@ -181,6 +192,7 @@ func TestClusterIsReloaded(t *testing.T) {
 			t.Errorf("a try on another host says %q", got)
 		}
 	}
+
 	holder.MustRun(`exec 9>&-`)
 	for _, w := range waits {
 		if r := w.Wait(); r.Code != 0 {

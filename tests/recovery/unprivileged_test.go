@@ -7,15 +7,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// asUser runs a command as an ordinary user.
+// asUser is a command prefix that runs a command as an unprivileged user.
 const asUser = "setpriv --reuid=65534 --regid=65534 --clear-groups"
 
-// TestUnprivilegedUser mounts as an ordinary user, which needs fusermount3. inotifywait of this
-// user reports changes that come through another mount. The daemon starts again after it was
-// killed.
+// TestUnprivilegedUser mounts as an unprivileged user, which requires fusermount3. It checks that
+// this user's inotifywait reports changes made through another mount, and that the daemon can
+// restart after being killed.
 //
-// It changes /dev/fuse for this process and its children, so it does not run in parallel with
-// others.
+// The test replaces /dev/fuse for this process and its children, so it cannot run in parallel with
+// other tests.
 func TestUnprivilegedUser(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()},
 		CommandPrefix: []string{"setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"}})
@@ -24,16 +24,18 @@ func TestUnprivilegedUser(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+
 	mustRun := func(script string) {
 		t.Helper()
 		if r := d.RunScript(t, "set -e; U='"+asUser+"'\n"+script, 0); r.Code != 0 {
 			t.Fatalf("%s: %d\n%s", script, r.Code, r.Out)
 		}
 	}
-	// In the mount namespace of this process /dev/fuse gets the permissions that udev gives it:
-	// everybody may open it.
+
+	// Within this process's mount namespace, make /dev/fuse accessible to all users, as udev does.
 	mustRun(`mkdir $T/dev; mount -t tmpfs tmpfs $T/dev; mknod -m 666 $T/dev/fuse c 10 229; mount --bind $T/dev/fuse /dev/fuse`)
 	t.Cleanup(func() { d.RunScript(t, `umount -l /dev/fuse; umount -l $T/dev`, 0) })
+
 	for _, name := range []string{"one", "two"} {
 		d.Start()
 		mustRun(`! ls $M 2>/dev/null # root is another user, too

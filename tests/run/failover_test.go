@@ -10,9 +10,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// BenchmarkFailOver measures the time from the death of a host to the start of a command that waits
-// for its lock on another host. To the others, a dead host is one whose link is cut. The third host
-// runs a command under another lock: "ended" counts how often that one was ended too.
+// BenchmarkFailOver measures the time from a host's failure until a command that is waiting for its
+// lock starts on another host. It simulates the failure with a partition, which looks the same to
+// the other hosts. The third host runs a command under an unrelated lock; the "ended" metric counts
+// how often that command was terminated too.
 func BenchmarkFailOver(b *testing.B) {
 	for _, ttl := range []time.Duration{10 * time.Second, 6 * time.Second, 5 * time.Second, 4 * time.Second, 3 * time.Second} {
 		for _, role := range []string{"follower", "leader"} {
@@ -39,8 +40,8 @@ func BenchmarkFailOver(b *testing.B) {
 	}
 }
 
-// failOver lets a host die while it has a lock, and brings it back. It returns the time until the
-// next holder, and whether the command on the third host was ended.
+// failOver partitions a host while it holds a lock, and then reconnects it. It returns the time
+// until the next holder ran, and whether the command on the third host was terminated.
 func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (took time.Duration, isEnded bool) {
 	others := c.OtherHosts(host)
 	old, next, third := c.Hosts[host].Shell(b), c.Hosts[others[0]].Shell(b), c.Hosts[others[1]].Shell(b)
@@ -48,7 +49,7 @@ func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (to
 	old.MustRun(fmt.Sprintf(hold, "lock"))
 	third.MustRun(fmt.Sprintf(hold, "other"))
 	waiter := next.Start("$BIN run -q $M/lock true")
-	waiter.MustWait(ttl/4 + rand.N(ttl/4)) // the host dies at any time between two renewals
+	waiter.MustWait(ttl/4 + rand.N(ttl/4)) // so the failure comes at a random point between two renewals
 
 	began := time.Now()
 	c.Network.CutLink(host)
@@ -65,5 +66,5 @@ func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (to
 	return took, isEnded
 }
 
-// exitLost is the exit code of a run that has ended its command.
+// exitLost is the exit code of `lockfs run` after it has lost its lock and terminated the command.
 const exitLost = 74

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHealthyJobSurvives stops all processes of a job for longer than a session, while the leader
-// fails and the job's daemon is replaced. A second job runs meanwhile.
+// TestHealthyJobSurvives stops the processes that supervise a job for longer than the session TTL,
+// while the leader fails and the job's daemon is reloaded. A second job keeps running throughout.
+// Neither may be terminated.
 func TestHealthyJobSurvives(t *testing.T) {
 	t.Parallel()
 	const ttl = 8 * time.Second
@@ -21,22 +22,24 @@ func TestHealthyJobSurvives(t *testing.T) {
 		for n in running stopped; do $BIN run $M/$n -c "touch $n; read line <$n.end; exit 7" & jobs+=($!); await test -e $n; done
 		$C holder context $M/go go & jobs+=($!); await test -s go
 		stopped="${jobs[1]} $(reaper_of ${jobs[1]}) ${jobs[2]}"; kill -STOP $stopped`)
+
 	sessionOver := time.After(ttl)
 	if !host.TryTakeOver() {
 		t.Fatal("the next daemon has not taken over")
 	}
 	c.Hosts[leader].Kill()
 	<-sessionOver
+
 	sh.MustRun(`kill -CONT $stopped`)
-	sh.Start(`wait -n ${jobs[@]}; true`).MustWait(ttl / 5) // longer than they wait for an answer
+	sh.Start(`wait -n ${jobs[@]}; true`).MustWait(ttl / 5) // longer than their timeout for a response from the daemon
 	out := s.shell(host).MustRun(`echo >running.end; echo >stopped.end; $BIN run -q $M/running $BIN run -q $M/stopped true`)
 	if out != "" {
 		t.Error(out)
 	}
 }
 
-// TestCommandThatReleasedItsLockGoesOn checks that the deadline is that of the lock, not of the
-// run.
+// TestCommandThatReleasedItsLockKeepsRunning checks that the lease deadline no longer applies to a
+// command once it has released its lock.
 func TestCommandThatReleasedItsLockGoesOn(t *testing.T) {
 	t.Parallel()
 	const ttl = 3 * time.Second
@@ -46,8 +49,9 @@ func TestCommandThatReleasedItsLockGoesOn(t *testing.T) {
 	sh, other := s.shell(d), s.shell(d)
 	other.MustRun("mkfifo end")
 	job := sh.Start(`flock $M/a $BIN run --reentrant $M/a -c 'flock -u $LOCKFS_FD; touch released; read line <end'`)
+
 	other.MustRun("await test -e released")
-	job.MustWait(ttl / 2) // run asks five times meanwhile
+	job.MustWait(ttl / 2) // run polls the lock five times meanwhile
 	d.Pause(t)
 	job.MustWait(ttl)
 	d.Continue()
@@ -57,7 +61,8 @@ func TestCommandThatReleasedItsLockGoesOn(t *testing.T) {
 	}
 }
 
-// TestCommandBehavesAsUnderFlock checks what the second process must not change.
+// TestCommandBehavesAsUnderFlock checks that the reaper process between `lockfs run` and its
+// command does not change how the command behaves, compared with flock(1).
 func TestCommandBehavesAsUnderFlock(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))
@@ -87,15 +92,17 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 	}
 }
 
-// TestSignalAtAPersistentGrant ends a run while it waits, and when it has been granted its lock and
-// has not started its command.
+// TestSignalAtAPersistentGrant sends SIGTERM to `lockfs run --persistent` while it is waiting, and
+// again after the grant but before the command starts. It must leave no orphan lock unless the
+// command ran.
 func TestSignalAtAPersistentGrant(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))
 	sh.MustRun(`waits() { $BIN ls $M/a | grep -q waiting; }`)
 	sh.MustExit(143, `exec 9<>$M/a; $BIN run -q --persistent $M/a touch ran 9<&- & await waits; kill $!; wait $!`)
-	// The message of --verbose after the grant waits for room in a pipe. If run notices the signal
-	// only after the start, the signal ends the command.
+
+	// A full pipe blocks the message that --verbose prints after the grant. If run notices the
+	// signal only after starting the command, the signal terminates the command instead.
 	sh.MustRun(`mkfifo full; exec 8<>full; dd if=/dev/zero of=full bs=4096 oflag=nonblock 2>/dev/null
 		$BIN run -q --verbose --persistent $M/a -c ': >ran; exec sleep 1000' 2>full 8<&- 9<&- & job=$!
 		await waits; exec 9<&-; await grep -qs pipe_write /proc/$job/task/*/{wchan,stack}; kill $job

@@ -81,11 +81,14 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 		}
 		return at
 	}
-	// A later hold expires only after a step of the clock, which also fixes the end of the first.
+
+	// A later hold expires only when the state's clock advances, which also starts the first hold's
+	// countdown.
 	const step = "$BIN hold $M/step --for 1ms && $BIN run $M/step true"
 	sh.MustRun("$BIN hold $M/freeze --for 1h && " + step)
 	before := end()
-	const unrecorded = 5 * time.Second // the clock makes no step in this time
+
+	const unrecorded = 5 * time.Second // the state's clock does not advance during this time
 	time.Sleep(unrecorded)
 	if !d.TryTakeOver() {
 		t.Fatal(d.Log())
@@ -96,7 +99,7 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 	}
 }
 
-// The command ignores SIGTERM, so only force frees its lock.
+// The command ignores SIGTERM, so only a forced revocation frees its lock.
 func TestRevokeSucceedsOnlyOnceTheLockIsGone(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

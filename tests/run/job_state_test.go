@@ -17,8 +17,8 @@ import (
 
 var jobSeed = flag.Uint64("job-seed", 0, "seed of TestJobsAgreeWithWhatHappened; 0: a random one")
 
-// jobPrelude defines attempt, which makes one call of a job with a fault, and leaves the evidence in
-// the files N.started, N.finished, N.err and N.code.
+// jobPrelude defines the shell function attempt, which invokes a job once and injects a fault. It
+// records what happened in the files NAME.started, NAME.finished, NAME.err and NAME.code.
 const jobPrelude = `
 has_ended() { ! grep -qs '^State:.[^Z]' /proc/$1/status; }
 record() { getfattr --absolute-names -n user.lockfs-job $M/$1 2>&1; }
@@ -38,7 +38,7 @@ attempt() { # NAME EXIT-CODE STEP DELAY FAULT FLAGS
 } 2>/dev/null
 `
 
-// A jobAttempt is one call of a job, and the fault that hits it.
+// A jobAttempt describes one invocation of a job, and the fault to inject at one of its steps.
 type jobAttempt struct {
 	name        string
 	exitCode    int
@@ -48,7 +48,8 @@ type jobAttempt struct {
 	isPaused    bool // a hold is put on the job afterward
 }
 
-// hardCases are part of every round, because each takes a path of its own to mark the value.
+// hardCases are included in every round, because each uses a different code path to record its
+// outcome in the job's value.
 var hardCases = []jobAttempt{
 	{fault: "kill -KILL $run", flags: "--max-outage 1s"},
 	{fault: "[ ! -e long-outage ] || await has_ended $run", flags: "--max-outage 1s"},
@@ -84,9 +85,10 @@ func listRuns(t *testing.T, sh *harness.Shell, flags string) map[string][]listed
 	return byName
 }
 
-// TestJobsAgreeWithWhatHappened hits runs with random faults at random steps, and stops or kills the
-// daemon under some of them. The files that the commands leave are the truth. The seed does not
-// control the timing, so the rules hold for every interleaving.
+// TestJobsAgreeWithWhatHappened injects random faults into runs at random steps, and stops or kills
+// the daemon during some of them. It checks `lockfs jobs` against the marker files that the
+// commands leave behind. The seed does not control timing, so the checks must hold for every
+// interleaving.
 func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	t.Parallel()
 	seed := *jobSeed
@@ -95,12 +97,14 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	}
 	t.Logf("-job-seed %d", seed)
 	r := rand.New(rand.NewPCG(seed, 0))
+
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--drain", "0s", "--session-ttl", "3s"}})
 	d.Start()
 	s := newSite(t)
 	sh := s.shell(d)
 	sh.MustRun(jobPrelude)
 	histories := map[string][]listedRun{}
+
 	rounds := 12
 	if testing.Short() {
 		rounds = 3 // one for each kind of outage
@@ -116,6 +120,7 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 			sh.MustRun(fmt.Sprintf("attempt %s %d %s %f '%s' '%s' &", a.name, a.exitCode, a.step, a.delay.Seconds(), a.fault, a.flags))
 		}
 		sh.MustRun("for i in {0..11}; do await test -e job$i.ready; done")
+
 		if round%3 == 1 {
 			d.Kill()
 		} else {
@@ -127,12 +132,14 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 			sh.MustRun("touch outage")
 		}
 		d.Start()
+
 		sh.MustRun("wait; for i in {0..11}; do $BIN run -q $M/job$i true & done; wait")
 		for _, a := range attempts {
 			if a.isPaused {
 				sh.MustRun("$BIN hold -q $M/" + a.name)
 			}
 		}
+
 		// A cached lock looks like a run that is about to write the value.
 		sh.MustRun("for try in {1..300}; do $BIN jobs $M | grep -q running || break; sleep 0.1; done")
 		states, after := listRuns(t, sh, ""), listRuns(t, sh, "--history")
@@ -160,12 +167,14 @@ func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) strin
 	_, hasFinished := read(".finished")
 	code, _ := read(".code")
 	messages, _ := read(".err")
+
 	if !hasStarted && slices.Equal(before, after) {
-		return "" // the fault came before the record
+		return "" // the fault struck before the run was recorded
 	}
 	if len(after) != len(before)+1 || !slices.Equal(after[1:], before) {
 		return "the history has not grown by exactly this run"
 	}
+
 	run := after[0]
 	isUndisturbed := hasFinished && code == fmt.Sprint(a.exitCode) && messages == ""
 	switch {
@@ -183,8 +192,8 @@ func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) strin
 	return ""
 }
 
-// TestWaitingRetryFailsIfItsPeriodNeverSucceeded stops the waiting call until the next period's run
-// has started, on a host whose clock is ahead.
+// TestWaitingRetryFailsIfItsPeriodNeverSucceeded stops a waiting --retry-failed invocation until a
+// host whose clock is ahead has started the next period's run.
 func TestWaitingRetryFailsIfItsPeriodNeverSucceeded(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(startSingleHost(t, "lock"))

@@ -1,5 +1,5 @@
-// Package run tests that `lockfs run` and the Go client end the work of a holder before the next
-// holder starts, and leave a healthy one alone.
+// Package run tests that `lockfs run` and the Go client stop a holder's work before the next holder
+// starts, and that they leave healthy holders alone.
 package run
 
 import (
@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"holder": holderProgram})
 }
 
-// prelude has what the scripts share. They run in a directory of the test.
+// prelude defines the shell functions and variables that all scripts in this package share.
 const prelude = `
 await() { until "$@"; do sleep 0.02; done; }
 reaper_of() { cat /proc/$1/task/*/children; }
@@ -30,7 +30,7 @@ code() { "$@"; echo "exit code $?"; }
 export WRITER='trap "" TERM; exec 7<><(:); while echo old >>$0; do read -t 0.02 -u 7; done'
 `
 
-// A site is the directory in which the holders of a test write.
+// A site is a test's working directory, in which lock holders write their files.
 type site struct {
 	t   *testing.T
 	dir string
@@ -38,14 +38,15 @@ type site struct {
 
 func newSite(t *testing.T) site { return site{t, t.TempDir()} }
 
-// shell starts a shell with the prelude on a host.
+// shell starts a shell on host d, in the site's directory and with the prelude loaded.
 func (s site) shell(d *harness.Daemon) *harness.Shell {
 	sh := d.Shell(s.t)
 	sh.MustRun("cd " + s.dir + prelude)
 	return sh
 }
 
-// mustNotOverlap checks that the next holder has written to a file, and the old one not after it.
+// mustNotOverlap checks that the next holder has written to the named file, and that the old holder
+// did not write after it.
 func (s site) mustNotOverlap(name string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.dir, name))
@@ -55,7 +56,8 @@ func (s site) mustNotOverlap(name string) {
 	}
 }
 
-// nextHolder is a command that takes a lock, and holds it for longer than a writer pauses.
+// nextHolder returns a command that takes the named lock and appends "new" to the file of that
+// name. It holds the lock for longer than the interval between $WRITER's writes.
 func nextHolder(name string) string {
 	return fmt.Sprintf(`$BIN run -q $M/%s -c 'echo new >>%[1]s; sleep 0.2'`, name)
 }
@@ -69,19 +71,22 @@ func mustContain(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// holderProgram takes a lock with the Go client, and writes to a file until it is told to stop:
-// holder lost|context LOCK FILE. It then prints why.
+// holderProgram lost|context LOCK FILE takes a lock with the Go client and appends to FILE until it
+// loses the lock, and then prints the cause. The first argument selects whether it learns of the
+// loss from the lock's Lost channel or from its context.
 func holderProgram(args []string) int {
 	l, err := client.Lock(context.Background(), args[1], client.EX)
 	if err != nil {
 		fmt.Println(err)
 		return 1
 	}
+
 	file, err := os.OpenFile(args[2], os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 	if err != nil {
 		fmt.Println(err)
 		return 1
 	}
+
 	stop, cause := l.Lost(), l.Err
 	if args[0] == "context" {
 		ctx, cancel := l.Context(context.Background())
@@ -96,6 +101,7 @@ func holderProgram(args []string) int {
 			_, err = file.WriteString("old\n")
 		}
 	}
+
 	fmt.Println(err)
 	if !errors.Is(err, client.ErrLost) {
 		return 1

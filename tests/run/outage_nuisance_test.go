@@ -25,6 +25,7 @@ func TestKeyedLockNeedsNoReaderOfStandardError(t *testing.T) {
 		for n in survivor:5 closed-reader:5 stalled-reader:6; do
 			$BIN run --max-outage 1h $M/${n%:*} bash -c "$JOB" ${n%:*} 2>&${n#*:} & pid[${n%:*}]=$!; await test -s ${n%:*}
 		done`)
+
 	stopDaemon(d)
 	d.Start()
 	sh.MustRun("for n in *-reader; do await is $n held; $BIN revoke $M/$n & done")
@@ -37,7 +38,8 @@ func TestKeyedLockNeedsNoReaderOfStandardError(t *testing.T) {
 	sh.MustExit(141, "$BIN run --max-outage 1h $M/pipe yes >&5")
 }
 
-// TestReaperReleasesDespiteSIGTERM does what systemd does when the main process of a service dies.
+// TestReaperReleasesDespiteSIGTERM kills `lockfs run` and then sends SIGTERM to its reaper, as
+// systemd does when a service's main process dies. The reaper must still release the lock.
 func TestReaperReleasesDespiteSIGTERM(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(startSingleHost(t, "lock"))
@@ -56,12 +58,14 @@ func TestKeyedLockFollowsARename(t *testing.T) {
 	for n, mount := range paths {
 		sh.MustRun(fmt.Sprintf(`n=%s; $BIN run --max-outage 1h %s/old/$n bash -c "$JOB" $n 2>$n.out & pid[$n]=$!; await test -s $n`, n, mount))
 	}
+
 	sh.MustRun("mv $P/old $P/0; mkdir $M/old; touch $M/old/replaced")
 	for i := range 5 { // the search for the new path races with the daemon's shutdown
 		stopDaemon(d)
 		d.Start()
 		sh.MustRun(fmt.Sprintf("for n in ${!pid[@]}; do await is %d/$n held; done; mv $P/%[1]d $P/%d", i, i+1))
 	}
+
 	sh.MustRun("mv $P/5 $P/new")
 	stopDaemon(d)
 	sh.MustExit(137, "kill -KILL ${pid[killed]}; wait ${pid[killed]}")

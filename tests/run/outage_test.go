@@ -9,13 +9,15 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// outagePrelude has a command that writes until the file "finish" exists, and then exits with 3.
+// outagePrelude defines $JOB, a command that writes until the file "finish" exists and then exits
+// with 3.
 const outagePrelude = `
 export JOB='echo $LOCKFS_TOKEN >$0.token; exec 7<><(:); until [ -e finish ]; do echo old >>$0; read -t 0.02 -u 7; done; exit 3'
 is() { $BIN ls $M/$1 2>/dev/null | grep -q " $2 "; } # PATH STATE
 `
 
-// startOutageCluster returns a cluster whose daemons stop without a drain, and two of its followers.
+// startOutageCluster starts a cluster whose daemons shut down without a drain, and returns it with
+// the indexes of its two followers.
 func startOutageCluster(t *testing.T, hasNetwork bool) (c *harness.Cluster, first, second int) {
 	c = harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second, Network: hasNetwork, Args: func(int, string) []string {
 		return []string{"--insecure", "--drain", "0s"}
@@ -29,8 +31,8 @@ func stopDaemon(d *harness.Daemon) {
 	d.WaitExit(time.Minute)
 }
 
-// TestCommandSurvivesAnOutage lets each outage last until it has terminated a command without
-// --max-outage.
+// TestCommandSurvivesAnOutage checks that commands with --max-outage survive each kind of outage.
+// Each outage lasts until a canary command without that flag has been terminated.
 func TestCommandSurvivesAnOutage(t *testing.T) {
 	t.Parallel()
 	type step func(c *harness.Cluster, host int)
@@ -90,8 +92,9 @@ func TestCommandSurvivesAnOutage(t *testing.T) {
 	}
 }
 
-// TestLongOutageTerminatesTheCommandFirst has outages that never end. A daemon that stops ends its
-// session at once, long before the lease that the command counts on.
+// TestLongOutageTerminatesTheCommandFirst checks that in a permanent outage, the command is dead
+// before the next holder starts. The hard case is a daemon that shuts down: it closes its session
+// immediately, long before the end of the lease that the command relies on.
 func TestLongOutageTerminatesTheCommandFirst(t *testing.T) {
 	t.Parallel()
 	for name, begin := range map[string]func(t *testing.T, c *harness.Cluster, host int){
@@ -140,6 +143,7 @@ func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 		sh.MustRun("wait $next")
 		s.mustNotOverlap(n)
 	}
+
 	mustContain(t, sh.MustRun("cat revoked.out"), "the lock was lost: revoked by root")
 	sh.MustExit(69, "printf '#!/missing\n' >broken; chmod +x broken; $BIN run --max-outage 1h $M/broken ./broken")
 	sh.MustRun(`$BIN run -n $M/broken true && $BIN run --max-outage 1h $M/variables -c 'test -z "$LOCKFS_FD$LOCKFS_RUNS$LOCKFS_REAPER_KEY"'`)
@@ -147,7 +151,8 @@ func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 		await test -e batch; $BIN run -q $M/batch true`)
 }
 
-// TestOnlyForceTakesAKeptLock tries everything that ends other orphan locks.
+// TestOnlyForceTakesAKeptLock checks that an orphaned keyed lock withstands everything that
+// releases other orphan locks, except `revoke --force`.
 func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)
@@ -158,6 +163,7 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 			read -r n path flags <<<"${job/:/ }"
 			$BIN run --max-outage 1h $flags $M/$path bash -c "$JOB" $n 2>$n.out & pid[$n]=$!; await test -s $n
 		done`)
+
 	stopDaemon(c.Hosts[first])
 	other.MustRun(outagePrelude + "await is asked kept")
 	mustContain(t, other.MustRun("$BIN why $M/asked"), "/asked is kept for "+harness.HostName(first), "whose command may still be running, for another 1h")
@@ -182,8 +188,9 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	other.MustRun("$BIN leave --force --mount $M " + harness.HostName(first) + " && is pool kept")
 }
 
-// TestOutageBeforeTheStartLeavesNoLock lets the cluster commit the key after run has lost its lock.
-// The followers find that entry in their sockets when they continue.
+// TestOutageBeforeTheStartLeavesNoLock has the cluster commit a keyed lock's key after `lockfs run`
+// has already lost the lock. The paused followers find that entry in their socket buffers when they
+// resume.
 func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// holders are commands that write to the file $n under the lock $M/$n, with what is done to their
-// process $job before the fault.
+// holders lists commands that write to the file $n while holding the lock $M/$n. The optional harm
+// script is applied to the command's process, $job, before the host fails.
 var holders = map[string]struct{ command, harm string }{
 	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
 	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},
@@ -24,7 +24,8 @@ var holders = map[string]struct{ command, harm string }{
 	"go-context":     {command: `$C holder context $M/$n $n`},
 }
 
-// TestOldHolderIsDeadBeforeTheNextStarts lets each kind of holder meet each fault of its host.
+// TestOldHolderIsDeadBeforeTheNextStarts tests each kind of holder against each kind of host
+// failure.
 func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(t *testing.T, c *harness.Cluster, host int){
@@ -43,6 +44,7 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 			for n := range holders {
 				next.MustRun(nextHolder(n) + " &") // for the slot this is a lock on its directory
 			}
+
 			fault(t, c, hosts[0])
 			if out := next.MustRun("wait"); out != "" {
 				t.Error(out)
@@ -50,7 +52,8 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 			for n := range holders {
 				s.mustNotOverlap(n)
 			}
-			// The messages do not wait for a stopped daemon.
+
+			// The holders must report the loss without waiting for a stopped daemon.
 			next.MustRun(`for n in plain go-lost go-context; do await grep -q 'the lock was lost' $n.out; done`)
 			if name != "daemon killed" {
 				mustContain(t, next.MustRun("cat plain.out"), "the session was not renewed in time; bash was ended")
@@ -59,7 +62,8 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 	}
 }
 
-// TestCommandEndsWithItsRun kills either process of a run, the job as a group, and the command.
+// TestCommandEndsWithItsRun kills `lockfs run`, its reaper, their process group or the command. In
+// every case, the command's descendants must be dead before the next holder starts.
 func TestCommandEndsWithItsRun(t *testing.T) {
 	t.Parallel()
 	d, s := harness.Start(t, "lock"), newSite(t)
@@ -74,7 +78,7 @@ func TestCommandEndsWithItsRun(t *testing.T) {
 		"stopped-reaper": {orphan, "kill -STOP $(reaper_of $job); kill -KILL $job"},
 		"both":           {`-c 'bash -c "$WRITER" $n; :'`, "kill -STOP $job; kill -KILL $(reaper_of $job) $job"},
 	} {
-		// The command does not have the descriptor, so only run keeps the next holder waiting.
+		// The command does not inherit the descriptor, so only run keeps the next holder waiting.
 		sh.MustRun(fmt.Sprintf("export n=%s; setsid $BIN run -o --end-children=%v $M/$n %s & job=$!; await test -s $n", n, n == "exit", c.command))
 		sh.MustRun(nextHolder(n) + " & next=$!")
 		sh.MustExit(137, c.harm+"; wait $job")
@@ -94,7 +98,8 @@ func TestChildrenOutliveACommandThatEndsInAnOrdinaryWay(t *testing.T) {
 	}
 }
 
-// TestNextHolderWaitsForTheGrace takes locks from commands that ignore the first signal.
+// TestNextHolderWaitsForTheGrace takes locks away from commands that ignore SIGTERM. The next
+// holder must wait until they have been killed at the end of the grace period.
 func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	t.Parallel()
 	d, s := harness.Start(t, "lock"), newSite(t)
@@ -115,8 +120,8 @@ func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	}
 }
 
-// TestNextHolderOfARangeWaitsForTheGrace takes a byte range from a command that ignores the first
-// signal.
+// TestNextHolderOfARangeWaitsForTheGrace is like TestNextHolderWaitsForTheGrace, but for a
+// byte-range lock.
 func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	t.Parallel()
 	c, s := harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second}), newSite(t)
@@ -124,7 +129,7 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
 	for _, fault := range []struct{ name, harm string }{
 		{"revoked", "$BIN revoke $M/$n " + harness.HostName(hosts[0])},
-		{"aborted", "umount -f $M"}, // it fails, because the mount is busy
+		{"aborted", "umount -f $M"}, // aborts the connection, then fails because the mount is busy
 	} {
 		old.MustRun("export n=" + fault.name + `; $BIN run --fcntl $M/$n bash -c "$WRITER" $n 2>$n.out & job=$!; await test -s $n`)
 		next.MustRun("n=" + fault.name + `; $BIN run -q --fcntl $M/$n -c "echo new >>$n; sleep 0.2" & next=$!`)
@@ -135,8 +140,9 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	}
 }
 
-// TestProcessOfAnotherUser checks a descendant that run may not signal. It is killed if run may
-// make cgroups, and else named.
+// TestProcessOfAnotherUser checks a descendant that `lockfs run` has no permission to signal. If
+// run can create cgroups, it kills the process that way; otherwise its error message names the
+// process.
 func TestProcessOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))
@@ -147,7 +153,7 @@ func TestProcessOfAnotherUser(t *testing.T) {
 
 	if sh.Run(`own=$(findmnt -nfo TARGET -t cgroup2)$(sed -n 's/^0:://p' /proc/self/cgroup)
 		[[ $own = /sys/fs/cgroup* ]] && cgroup=$(mktemp -d -p $own) && { test -e $cgroup/cgroup.kill || ! rmdir $cgroup; }`).Code != 0 {
-		return // the machine has no such cgroups
+		return // this machine has no cgroup v2 with cgroup.kill
 	}
 	defer sh.MustRun(`find $cgroup -depth -type d -delete`)
 	out = sh.MustExit(74, `sh -c 'echo $$ >$0/cgroup.procs; exec "$@"' $cgroup $run "$job"`)

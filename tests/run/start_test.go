@@ -10,13 +10,14 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// BenchmarkStart runs true(1) under a cached lock, in turns by flock(1) and by lockfs run. Empty Go
-// programs, which take no lock, show the limit. It reports the medians of the CPU time.
+// BenchmarkStart reports the median CPU time for running true(1) under a cached lock, alternating
+// between flock(1) and `lockfs run`. Empty Go programs that take no lock provide a lower bound.
 func BenchmarkStart(b *testing.B) {
 	lock, empty := filepath.Join(harness.Start(b, "lock").LockMount, "lock"), filepath.Join(b.TempDir(), "empty")
 	if out, err := exec.Command("go", "build", "-o", empty, "./testdata/empty").CombinedOutput(); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
+
 	commands := map[string][]string{
 		"flock":     {"flock", lock, "/bin/true"},
 		"run":       {harness.Binary(), "run", lock, "/bin/true"},
@@ -24,6 +25,7 @@ func BenchmarkStart(b *testing.B) {
 		"one-empty": {empty, "/bin/true"},
 		"two-empty": {empty, empty, "/bin/true"},
 	}
+
 	times := map[string][]time.Duration{}
 	for b.Loop() {
 		for name, argv := range commands {
@@ -34,6 +36,7 @@ func BenchmarkStart(b *testing.B) {
 			times[name] = append(times[name], cmd.ProcessState.UserTime()+cmd.ProcessState.SystemTime())
 		}
 	}
+
 	b.ReportMetric(0, "ns/op")
 	for name, all := range times {
 		slices.Sort(all)

@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// TestEntryThatCrashesLeavesAWayOut runs a program with a planted fault. It must name the entry at
-// each start, and save the state before it. The mended program must go on with all entries.
+// TestEntryThatCrashesLeavesAWayOut runs a binary with a planted bug that crashes on one log entry.
+// The binary must name that entry at every start, and be able to save a snapshot of the state
+// before it. A fixed binary must then apply the whole log.
 func TestEntryThatCrashesLeavesAWayOut(t *testing.T) {
 	t.Parallel()
 	faulty := released.BuildFaulty(t)

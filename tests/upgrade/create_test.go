@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// Version 0.6 knows neither create nor ttl=. After a downgrade it must keep the locks that were
-// taken with them, and fail the opens that still wait instead of granting something else.
+// Version 0.6 supports neither the create nor the ttl= option. After a downgrade, it must keep the
+// locks that were taken with them, and fail the opens that are still waiting instead of granting
+// them with different semantics.
 func TestDowngradeFailsWaitingOpensWithNewOptions(t *testing.T) {
 	t.Parallel()
 	old := released.V06.BuildProgram(t)

@@ -13,25 +13,25 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// testdata has a directory for each release, with what that release wrote:
+// testdata has a directory for each release, containing files that the release wrote:
 //
 //	stopped    a data directory after a clean stop
 //	killed     the same after kill -9, while a process held locks
 //	snapshot   a snapshot that `lockfs snapshot save` wrote
 //	listing    the tree as that release showed it
 //
-// Each later version must open them all and show the same tree. To add a release, name it in
-// package tests/released, and write the directory once:
+// Every later version must be able to open them all and show the same tree. To add a release, list
+// it in package tests/released, and generate its directory once:
 //
 //	go test ./tests/upgrade -run TestFixturesOpen -write
 var write = flag.Bool("write", false, "write the fixtures of the released version")
 
-// releasedFixtures has the fixtures of the last release.
+// releasedFixtures is the directory with the latest release's fixtures.
 var releasedFixtures = fixturesOf(released.Last)
 
 func fixturesOf(v released.Version) string { return "testdata/" + v.Name }
 
-// makeTree makes one of each kind of thing that lasts.
+// makeTree is a script that creates one of each kind of persistent object and attribute.
 const makeTree = `set -e
 cd $P
 printf 'a line\n' >text
@@ -55,7 +55,8 @@ $BIN hold --shared endless
 $BIN run --once-per month succeeded true
 $BIN run --once-per month failed sh -c 'exit 3' || true`
 
-// checkHolds checks what makeHolds and the keyed lock have left, and prints what is wrong.
+// checkHolds is a script that verifies the results of makeHolds and the keyed lock. It prints a
+// line for each problem.
 const checkHolds = `cd $M
 for f in timed endless keyed; do flock -n $f true && echo "$f is not locked"; done
 flock -n -s endless true || echo 'the shared hold excludes a reader'
@@ -63,8 +64,8 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
-// addAndRemoveTransientHosts leaves both kinds of removal in the log of the first host: one for
-// absence, because another host claims the name, and one by lockfs leave.
+// addAndRemoveTransientHosts puts both kinds of host removal in the first host's log: that of an
+// absent host whose name another host claims, and one by `lockfs leave`.
 func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
 	t.Helper()
 	for _, worker := range c.Hosts[1:] {
@@ -74,8 +75,8 @@ func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string
 	c.Hosts[0].MustRunScript(t, program+" leave --force --data-dir $T/data worker")
 }
 
-// showTree prints all that makeTree has made. The times of other files than empty are those of the
-// run.
+// showTree is a script that prints everything that makeTree has created. It prints a timestamp only
+// for the file named empty, because the others depend on when the fixture was written.
 const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
 	stat -c '%A %u:%g %s %N' "$f"
 	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep =
@@ -83,7 +84,7 @@ const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | whil
 done
 stat -c %.9Y empty`
 
-// writeFixtures writes the fixtures of the released version.
+// writeFixtures writes the latest release's fixtures.
 func writeFixtures(t *testing.T) {
 	program := released.Last.BuildProgram(t)
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 3, Views: []string{"posix", "lock"}, TTL: 3 * time.Second})
@@ -91,6 +92,7 @@ func writeFixtures(t *testing.T) {
 		d.SetProgram(program)
 	}
 	d := c.Hosts[0]
+
 	save := func(name, text string) {
 		t.Helper()
 		if err := os.WriteFile(filepath.Join(releasedFixtures, name), []byte(text), 0o644); err != nil {
@@ -100,6 +102,7 @@ func writeFixtures(t *testing.T) {
 	if err := os.MkdirAll(releasedFixtures, 0o755); err != nil {
 		t.Fatal(err)
 	}
+
 	data := filepath.Join(d.Dir, "data")
 	d.Start()
 	d.MustRunScript(t, makeTree)
@@ -108,11 +111,13 @@ func writeFixtures(t *testing.T) {
 	d.Shell(t).Start(program + " run --max-outage 5m $M/keyed sh -c 'touch $T/running; exec sleep infinity'")
 	d.MustRunScript(t, "until [ -e $T/running ]; do sleep 0.1; done")
 	save("listing", d.MustRunScript(t, showTree))
+
 	d.MustRunScript(t, program+" run --shared --persistent $M/dir/moved true")
 	d.MustRunScript(t, "mkdir $T/saved && "+program+" snapshot save --mount $P $T/saved/snapshot")
 	save("snapshot", packDirectory(t, filepath.Join(d.Dir, "saved")))
 	stop(t, d)
 	save("stopped", packDirectory(t, data))
+
 	d.Start()
 	holder := d.Shell(t)
 	holder.MustRun("exec 8<$M/text@pr 9<>$M/empty")
@@ -122,7 +127,8 @@ func writeFixtures(t *testing.T) {
 	holder.Kill()
 }
 
-// TestFixturesOpen opens what earlier releases have written, and compares the trees.
+// TestFixturesOpen opens the data that earlier releases wrote, and checks that the tree is
+// unchanged.
 func TestFixturesOpen(t *testing.T) {
 	if *write {
 		writeFixtures(t)
@@ -150,12 +156,14 @@ func TestFixturesOpen(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
+
 				d.Start()
 				if got, want := d.MustRunScript(t, showTree), read("listing"); got != want {
 					t.Errorf("the tree is\n%s\nand was\n%s", got, want)
 				}
 				d.MustRunScript(t, "for f in text empty; do flock $P/$f true; done")
-				// a restored snapshot has no locks
+
+				// A restored snapshot has no persistent lock to adopt.
 				if v.Level >= released.V03.Level && name != "snapshot" {
 					d.MustRunScript(t, "$BIN run --shared --adopt $M/dir/moved true")
 				}
@@ -164,6 +172,7 @@ func TestFixturesOpen(t *testing.T) {
 						t.Error(wrong)
 					}
 				}
+
 				want := fmt.Sprint(v.Level)
 				if name == "snapshot" {
 					want = fmt.Sprint(state.NewestLevel) // it is a new cluster

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// waitForRangeInDelay waits for a byte range of x while it has one of y, for which another process
-// waits.
+// waitForRangeInDelay is a script that waits for a byte range of x, which is in a lock delay, while
+// holding a range of y that another process is waiting for.
 const waitForRangeInDelay = `python3 - <<'END'
 import fcntl, os, subprocess, time
 x, y = os.open(os.environ["P"] + "/x", os.O_RDWR), os.open(os.environ["P"] + "/y", os.O_RDWR)
@@ -24,7 +24,8 @@ while "waits" not in subprocess.run([os.environ["BIN"], "why", os.environ["M"] +
 fcntl.lockf(x, fcntl.LOCK_SH)
 END`
 
-// TestDirectoryThatCrashedTheLastVersionOpens lets version 0.4 commit the entry at which it panics.
+// TestDirectoryThatCrashedTheLastVersionOpens has version 0.4 commit an entry that makes it panic,
+// and checks that the current version can open the resulting data directory.
 func TestDirectoryThatCrashedTheLastVersionOpens(t *testing.T) {
 	t.Parallel()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Program: released.V04.BuildProgram(t), Args: []string{"--session-ttl", "2s"}})

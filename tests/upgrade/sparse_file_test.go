@@ -11,13 +11,14 @@ import (
 	"testing"
 )
 
-// The fixtures are directories as text. A line with a name and a size begins a file. Each further
-// line has an offset and bytes in base64; all other bytes are zero, as most bytes of a log are.
+// A fixture stores a directory as text. Each file starts with a line that gives its name and size.
+// The indented lines that follow give an offset and base64 data. Bytes that are not listed are
+// zero, as most bytes of a log segment are.
 
-// lineBytes is the number of bytes in a line.
+// lineBytes is the number of file bytes encoded in each line.
 const lineBytes = 96
 
-// packDirectory returns a directory as text.
+// packDirectory encodes a directory in the fixtures' text format.
 func packDirectory(t *testing.T, dir string) string {
 	t.Helper()
 	var out strings.Builder
@@ -29,6 +30,7 @@ func packDirectory(t *testing.T, dir string) string {
 		if err != nil {
 			return err
 		}
+
 		name, err := filepath.Rel(dir, path)
 		fmt.Fprintf(&out, "%s %d\n", name, len(b))
 		for at := 0; at < len(b); at += lineBytes {
@@ -44,7 +46,7 @@ func packDirectory(t *testing.T, dir string) string {
 	return out.String()
 }
 
-// unpackDirectory makes a directory of a text.
+// unpackDirectory recreates in dir the files that packDirectory encoded as text.
 func unpackDirectory(t *testing.T, dir, text string) {
 	t.Helper()
 	var file *os.File

@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// TestVersionsTakeOverFromEachOther has the present version take over from a release on three
-// hosts, give the mounts back, and take them again. All that time one process holds a lock and has
-// a removed file open, and another one waits for the lock.
+// TestVersionsTakeOverFromEachOther reloads three hosts from a release to the current version, back
+// to the release, and forward again. Throughout, one process holds a lock and has a removed file
+// open, and another waits for the lock.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.Tested {
@@ -37,6 +37,7 @@ func takeOverFromEachOther(t *testing.T, v released.Version) {
 		d.WaitReady(exitTime)
 	}
 	c.WaitForMembers()
+
 	a := c.Hosts[0]
 	holder := a.Shell(t)
 	token := holder.MustRun("exec 9<>$M/x && $BIN token 9")
@@ -91,6 +92,7 @@ func takeOverFromEachOther(t *testing.T, v released.Version) {
 		}
 		a.SwitchTo(before)
 	}
+
 	mustHold("last")
 	holder.MustRun("exec 9>&-")
 	if r := waiter.Wait(); r.Code != 0 || strings.TrimSpace(r.Out) != "last" {

@@ -1,5 +1,5 @@
-// Package upgrade tests hosts with a released version of lockfs and hosts with the present one in
-// one cluster.
+// Package upgrade tests clusters that mix a released version of lockfs with the current one, and
+// checks that the current version can open data that releases wrote.
 package upgrade
 
 import (
@@ -19,10 +19,11 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m, nil) }
 
-// exitTime is the limit for a daemon to exit. Its processes release their locks at once.
+// exitTime is the timeout for a daemon to exit. The tests' processes do not delay the drain.
 const exitTime = time.Minute
 
-// restart stops a host and starts it with another program; an empty path is the present version.
+// restart stops a host and restarts it with the given binary. An empty path means the current
+// version.
 func restart(t *testing.T, d *harness.Daemon, program string) {
 	t.Helper()
 	stop(t, d)
@@ -38,8 +39,8 @@ func stop(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// TestHostsChangeVersionOneByOne begins with three hosts of a released version. Each is replaced by
-// the present version while another one holds a lock.
+// TestHostsChangeVersionOneByOne starts with three hosts that run a released version, and upgrades
+// each in turn while another host holds a lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.Tested {
@@ -65,8 +66,8 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 
 	a.MustRunScript(t, "touch $M/x $M/y; echo 0 >$M/count")
 	count := 0
-	// works checks on a host that a lock of another one excludes it, that it sees the last value,
-	// and that it can change it.
+	// works checks that host d is excluded by another host's lock on the file named locked, and
+	// that d can read and increment the latest counter value.
 	works := func(d *harness.Daemon, locked string) {
 		t.Helper()
 		got := d.MustRunScript(t, "flock -n $M/"+locked+" true && echo not excluded; flock $M/count cat $M/count; echo $(($(cat $M/count) + 1)) >$M/count")
@@ -126,7 +127,7 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	if out := b.MustRunScript(t, "$BIN upgrade --now --mount $M"); !strings.Contains(out, fmt.Sprint("The cluster has format level ", state.NewestLevel)) {
 		t.Error(out)
 	}
-	third.Kill() // it may have applied the new level or not
+	third.Kill() // it may or may not have applied the new level yet
 	third.Start()
 	for _, d := range c.Hosts {
 		waitForLevel(t, d, state.NewestLevel)
@@ -149,7 +150,7 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	}
 }
 
-// waitForLevel waits until a host has a format level.
+// waitForLevel waits until a host's status shows the given format level.
 func waitForLevel(t *testing.T, d *harness.Daemon, want uint32) {
 	t.Helper()
 	harness.WaitUntil(t, exitTime, fmt.Sprint("format level ", want), func() (string, bool) {
@@ -158,7 +159,8 @@ func waitForLevel(t *testing.T, d *harness.Daemon, want uint32) {
 	})
 }
 
-// compareStates fails the test if two hosts have different states at the same index.
+// compareStates waits until two hosts are at the same log index, and checks that their state
+// digests match.
 func compareStates(t *testing.T, a, b *harness.Daemon) {
 	t.Helper()
 	harness.WaitUntil(t, exitTime, "the digests of both versions at one index", func() (string, bool) {

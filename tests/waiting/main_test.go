@@ -1,5 +1,5 @@
-// Package waiting tests that every way to take a lock waits alike: for a busy lock, and through a
-// loss of quorum, a reload or a daemon restart.
+// Package waiting tests that all the ways of taking a lock wait consistently: for a busy lock, and
+// through a loss of quorum, a reload or a daemon restart.
 package waiting
 
 import (
@@ -24,9 +24,9 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"go": goProgram})
 }
 
-// goProgram takes a lock with the Go client: go [-n] [-w DURATION] lock|slot|key PATH. Its exit
-// codes are those of lockfs run. For a key, it first opens the directory, as a server does when it
-// starts, and then passes the gate.
+// goProgram takes a lock with the Go client: go [-n] [-w DURATION] lock|slot|key PATH. It uses the
+// same exit codes as `lockfs run`. For a key, it first opens the directory, as a server does at
+// startup, and then runs the script in $GATE to wait until the request is due.
 func goProgram(args []string) int {
 	flags := flag.NewFlagSet("go", flag.ExitOnError)
 	isTry, limit := flags.Bool("n", false, ""), flags.Duration("w", time.Hour, "")
@@ -42,7 +42,7 @@ func goProgram(args []string) int {
 		return unavailable
 	case errors.Is(err, syscall.ENOLCK): // the daemon is stopping
 		return unavailable
-	case errors.Is(err, syscall.ENOENT) && flags.Arg(0) != "key": // the directory has gone with the mount
+	case errors.Is(err, syscall.ENOENT) && flags.Arg(0) != "key": // the directory disappeared with the mount
 		return unavailable
 	}
 	return 70
@@ -56,6 +56,7 @@ func lockWithGo(kind, path string, isTry bool, limit time.Duration) error {
 		}
 		return err
 	}
+
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	var flags ioc.Flags

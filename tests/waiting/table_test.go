@@ -17,8 +17,8 @@ const (
 	noQuorum    = 74
 )
 
-// A way is one way to take a lock. In its scripts, $F is the path and $W the flag for the limit.
-// The script in $GATE returns when the request is due, and $OUTAGE is the condition's isOutage.
+// A way is one way to take a lock. In its scripts, $F is the path and $W is the timeout flag. The
+// script in $GATE blocks until the request is due, and $OUTAGE is the condition's isOutage.
 type way struct {
 	name    string
 	command string
@@ -31,7 +31,7 @@ var ways = []way{
 	{name: "slots", command: "eval $GATE; $BIN run $W --slots 1 $F true", prepare: "$BIN run --slots 1 $F true", file: "/1"},
 	{name: "hold", command: "eval $GATE; $BIN hold $W --for 1h $F"},
 	{name: "hold-existing", command: "[ -e $F ] || touch $F; eval $GATE; $BIN hold $W --for 1h $F"},
-	// On an overloaded machine, merely opening the file can outlast the limit.
+	// On an overloaded machine, merely opening the file can take longer than the timeout.
 	{name: "once-per", command: `eval $GATE; while $BIN run $W --once-per month $F true; code=$?; [ $code = 74 ] && ! $OUTAGE; do :; done; (exit $code)`},
 	{name: "max-outage", command: "eval $GATE; $BIN run $W --max-outage 1m $F true"},
 	{name: "go-lock", command: "eval $GATE; $C go $W lock $F"},
@@ -39,7 +39,7 @@ var ways = []way{
 	{name: "go-key", command: "$C go $W key $F"},
 }
 
-// The limits. A long one outlasts the condition, and a short one does not.
+// The timeout flags. The long timeout outlasts the condition, and the short one does not.
 const none, long, short, try = "", "-w 10m", "-w 300ms", "-n"
 
 // A condition is something that keeps a lock from being granted for a while.
@@ -54,8 +54,8 @@ type condition struct {
 	exceptions map[exception]int
 }
 
-// An exception names requests by a prefix of their way, by whether they are made before or during
-// the condition, and by their limit. The longest prefix counts.
+// An exception selects requests by a prefix of their way's name, by whether they are made before or
+// during the condition, and by their timeout flag. The longest matching prefix wins.
 type exception struct{ way, when, limit string }
 
 var conditions = []condition{
@@ -90,8 +90,9 @@ var conditions = []condition{
 	},
 }
 
-// withoutDaemon says that a request needs a daemon when it starts. A Go program decides for itself
-// whether to try again, and --once-per -w is for jobs that start during boot.
+// withoutDaemon lists the exceptions that apply while the daemon is down. A new request fails,
+// except with --once-per -w, which is meant for jobs that start during boot. A waiting Go request
+// fails too, because a Go program decides for itself whether to retry.
 var withoutDaemon = map[exception]int{
 	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
 	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
@@ -99,8 +100,8 @@ var withoutDaemon = map[exception]int{
 	{"once-per", "during", long}: granted,
 }
 
-// want returns the expected exit code. The rule is that a request is granted if its limit
-// outlasts the condition, and refused otherwise.
+// want returns the expected exit code. Unless an exception applies, a request is granted if its
+// timeout outlasts the condition, and refused otherwise.
 func (c condition) want(way, when, limit string) int {
 	for n := len(way); n >= 0; n-- {
 		if code, ok := c.exceptions[exception{way[:n], when, limit}]; ok {
@@ -113,7 +114,7 @@ func (c condition) want(way, when, limit string) int {
 	return refused
 }
 
-// A request is a command of the table that has been started.
+// A request is a running command from the ways table, with its expected exit code.
 type request struct {
 	name    string
 	want    int
@@ -141,9 +142,11 @@ func (c condition) test(t *testing.T) {
 	options := harness.ClusterOptions{Hosts: c.hosts}
 	if c.hosts > 1 {
 		options.TTL = 5 * time.Second
-		// A request that waits for this timeout instead of its own limit hangs the test.
+		// Make the operation timeout so long that a request that waits for it, instead of for its
+		// own timeout, hangs the test.
 		options.Args = func(int, string) []string { return []string{"--op-timeout", "10m"} }
 	}
+
 	cluster := harness.StartCluster(t, options)
 	sh := cluster.Hosts[0].Shell(t)
 	sh.MustRun("mkdir $M/d; exec 9>$T/gate; flock 9")
@@ -174,12 +177,13 @@ func (c condition) test(t *testing.T) {
 			case c.isOutage:
 				patient = append(patient, start(w, "during", limit, path))
 			default:
-				continue // the same as the requests before
+				continue // already covered by the requests made before the condition
 			}
 			gated++
 		}
 	}
 	sh.WaitUntil(fmt.Sprintf("[ $(cat $T/arrivals 2>/dev/null | wc -l) = %d ]", gated))
+
 	if c.start != nil {
 		c.start(t, cluster)
 	}
@@ -192,6 +196,7 @@ func (c condition) test(t *testing.T) {
 			r.pending.MustWait(time.Millisecond)
 		}
 	}
+
 	if c.end != nil {
 		c.end(t, cluster)
 	}
@@ -210,8 +215,9 @@ func (w way) occupy(sh *harness.Shell, path string) (release string) {
 	return "until $BIN run --adopt " + file + " true 2>/dev/null; do sleep 0.05; done"
 }
 
-// TestWaiterThatLostItsOwnLockGivesUp checks that a command does not start after a restart has
-// taken the lock that its caller holds.
+// TestWaiterThatLostItsOwnLockGivesUp kills the daemon while `lockfs run` waits for one lock and
+// has inherited another. The inherited lock is lost, so run must fail instead of waiting for the
+// daemon to return.
 func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -223,8 +229,8 @@ func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	request{"the waiter", unavailable, waiter}.check(t)
 }
 
-// TestCommandDoesNotWaitForStoppingDaemon checks the commands that a service may run while the
-// machine shuts down. The daemon will not come back then.
+// TestCommandDoesNotWaitForStoppingDaemon checks that commands fail immediately while the daemon is
+// draining. A service may run them during system shutdown, when the daemon will not come back.
 func TestCommandDoesNotWaitForStoppingDaemon(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: func(int, string) []string { return []string{"--drain", "10m"} }})
@@ -237,8 +243,8 @@ func TestCommandDoesNotWaitForStoppingDaemon(t *testing.T) {
 	}
 }
 
-// TestUnreachableProgramIsNoOutage checks that an error of the file system that has CMD is not
-// taken for one of the daemon that has the lock.
+// TestUnreachableProgramIsNoOutage checks that an error from the file system that contains the
+// command's executable is not mistaken for an outage of the daemon that provides the lock.
 func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	t.Parallel()
 	d, dead := harness.Start(t, "lock"), harness.Start(t, "lock")
@@ -246,8 +252,9 @@ func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	d.Shell(t).MustExit(unavailable, "$BIN run $M/a "+dead.LockMount+"/program")
 }
 
-// TestSlowTryBlamesNoHealthyHost checks the message of a try-lock that takes its whole timeout, as
-// it can when it loses a race for a persistent slot. Here, its own daemon delays it.
+// TestSlowTryBlamesNoHealthyHost checks that a try-lock that uses up its whole timeout does not
+// blame a healthy host. That can happen when it loses a race for a persistent slot; here, its own
+// daemon is paused instead.
 func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
