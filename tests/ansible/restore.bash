@@ -1,7 +1,7 @@
-# The steps of run.sh that follow the manual's restore procedure word for word, while timers start
-# jobs, and with them the daemon, on every machine.
+# Steps for run.sh that follow the manual's restore procedure word for word. Meanwhile, timers on
+# every machine keep starting jobs, which in turn start the daemon.
 
-# block_of STEP prints the commands of a step of the procedure, for root.
+# block_of STEP prints the commands for one step of the procedure, adapted to run as root.
 block_of() {
 	sed -n '/^## Restore$/,/^## Recover/p' cmd/manual/upgrading.md | sed -n "/^$1\. /,/^$(($1 + 1))\. /p" |
 		sed -n '/```sh/,/```$/{/```/d; s/sudo //g; s/ &&$//; s/RESTORED/10.77.0.2/; p}' | grep .
@@ -12,7 +12,7 @@ has() { [ "$(show "$1" "$2" "$3")" = "$4" ]; }                   # HOST UNIT PRO
 has_settled() { fails has "$1" lockfs ActiveState activating || fails has "$1" lockfs StatusText ''; }
 has_fired() { fails has "$1" wants.timer LastTriggerUSecMonotonic "$2" || has "$1" wants.timer ActiveState failed; }
 
-# follow STEP HOST… types the commands of a step, so slowly that the timers fire after each one.
+# follow STEP HOST… runs a step's commands, slowly enough that the timers fire after each one.
 follow() {
 	local commands n command fired
 	commands=$(block_of "$1")
@@ -62,8 +62,8 @@ back_up() {
 has_run() { [ "$(grep -cx "$1" $shared/runs)" = "$2" ]; } # JOB COUNT
 is_listed() { on 2 lockfs hosts | grep -E "^host$1 .* $2 "; }
 
-# check_restore NAME checks that no job ran in the old cluster after the first one in the new
-# cluster, and that only the job that the snapshot lacks has run again.
+# check_restore NAME checks that no job ran in the old cluster after the first job ran in the new
+# one, and that only the job that is missing from the snapshot was repeated.
 check_restore() {
 	local n
 	for n in $hosts; do on $n systemctl start jobs.timer wants.timer; done # step 5
@@ -107,7 +107,7 @@ test_invite() {
 	await is_one_cluster
 }
 
-# test_missed_host restores while host3 is cut off, so that it misses step 1.
+# test_missed_host restores the cluster while host3 is partitioned, so that it misses step 1.
 test_missed_host() {
 	back_up invited
 	ip link set port3 down

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# make test-ansible: runs the playbook of examples/ansible over ssh on four Debian machines that
-# boot from one image, as root, and then the manual's restore procedure. It prints a line for each
-# step and stops at the first that fails. The logs are in build/ansible.
-# STEPS selects some of them; all need first_boot and first_run.
+# make test-ansible: runs the playbook in examples/ansible over ssh on four Debian machines that
+# boot from one image, and then follows the manual's restore procedure. It needs root. It prints a
+# line for each step and stops at the first failure. The logs are in build/ansible. Set STEPS to run
+# only some steps; all of them depend on first_boot and first_run.
 #
-# All runs in namespaces and a control group of its own, and ends within LIMIT seconds (1800).
+# Everything runs in its own namespaces and cgroup, with a timeout of LIMIT seconds (default: 1800).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -46,7 +46,7 @@ make_image() {
 
 prepare_machine() { printf '%s\n' '127.0.0.1 localhost' "127.0.1.1 host$1" >"$2/etc/hosts"; } # as Debian's installer does
 
-# inside is the first process of the namespaces. Everything in them ends with it.
+# inside is the init process of the namespaces. When it exits, everything in them is killed.
 inside() {
 	local n name
 	enter_cgroup "$1" && mount -t tmpfs tmpfs /run && mkdir $shared && make_network $hosts || exit 1
@@ -67,7 +67,7 @@ play() {
 	[ "${PIPESTATUS[0]}" = 0 ]
 }
 
-# changed COUNT checks that so many tasks have changed something, on each host.
+# changed COUNT checks that COUNT tasks reported a change on each host.
 changed() { [ "$(grep -c " changed=$1 " $shared/play)" = 4 ]; }
 
 is_one_cluster() {
@@ -106,7 +106,7 @@ test_second_run() {
 	is_held
 }
 
-# host3 has settings that were added by hand, in a file as an editor on Windows saves it.
+# host3 has hand-edited settings, in a file with a byte order mark and Windows line endings.
 test_new_setting() {
 	printf '\xef\xbb\xbfsession-ttl = "15s"\r\nhttp = "127.0.0.1:7422"\r\njoin = [\r\n  "[::1]:7421", # [old]\r\n]\r\n' |
 		on 3 tee /etc/lockfs/lockfs.toml
@@ -139,13 +139,13 @@ test_host_down() {
 	on 5 sh -c 'systemctl stop lockfs && rm -r /var/lib/lockfs /etc/lockfs/*'
 	play --extra-vars lockfs_session_ttl=20s --limit 10.77.0.3,10.77.0.5
 	grep '^10.77.0.3 .* changed=0 ' $shared/play
-	grep -A 2 'Create the cluster' $shared/play | grep 'skipping: .10.77.0.3' # it is a minority
+	grep -A 2 'Create the cluster' $shared/play | grep 'skipping: .10.77.0.3' # the selected hosts are a minority
 	ip link set port4 up
 	await is_one_cluster
 	await is_held
 }
 
-# A daemon waits because its settings are wrong, and the playbook corrects them.
+# A daemon is stuck waiting because its settings are wrong, and the playbook corrects them.
 test_waiting_host() {
 	on 4 systemctl stop lockfs
 	on 2 lockfs leave --force host4

@@ -1,9 +1,10 @@
 //go:build ignore
 
 /*
- * counter.c is a program as users of libo2dlm wrote it, for several hosts at once:
+ * counter.c is a typical libo2dlm program, meant to run on several hosts concurrently:
  *
- *	counter MOUNT ROUNDS	counts in the value of a lock, leaves the domain and prints the last count
+ *	counter MOUNT ROUNDS	increments the counter in a lock's value ROUNDS times, leaves the
+ *				domain and prints the last count
  */
 #include <o2dlm/o2dlm.h>
 

@@ -1,12 +1,12 @@
 //go:build ignore
 
 /*
- * o2dlm.c is a program as users of libo2dlm wrote it, nothing of it knows lockfs:
+ * o2dlm.c is a typical libo2dlm program that knows nothing about lockfs:
  *
- *	o2dlm MOUNT	exits 0 if everything is as dlmfs promises, else tells what is not
+ *	o2dlm MOUNT	exits with 0 if the mount behaves like dlmfs, and otherwise prints what differs
  *
- * It takes locks in both levels, tries a busy one, passes a value from holder to
- * holder, is woken by a blocking AST and drops its locks.
+ * It takes locks at both levels, try-locks a busy lock, passes a value from one holder to the
+ * next, is woken by a blocking AST, and drops its locks.
  */
 #include <o2dlm/o2dlm.h>
 
@@ -47,7 +47,7 @@ static struct o2dlm_ctxt *join_domain(const char *mount)
 	return c;
 }
 
-/* other runs f in another process, which is another holder, and waits for it. */
+/* other runs f in a child process, which counts as a separate holder, and waits for it. */
 static void other(const char *what, const char *mount, void (*f)(struct o2dlm_ctxt *))
 {
 	pid_t pid = fork();

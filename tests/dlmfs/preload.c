@@ -1,9 +1,9 @@
 //go:build ignore
 
 /*
- * preload.c answers the two questions that libo2dlm puts to the kernel module and
- * not to the file system: the magic number of the mount (statfs) and the list of
- * features of ocfs2_dlmfs.ko (a file in sysfs). Everything else reaches the mount.
+ * preload.c fakes the two checks that libo2dlm makes for the kernel module: the mount's magic
+ * number (statfs), and the feature list of ocfs2_dlmfs.ko (a file in sysfs). All other calls reach
+ * the mount.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>

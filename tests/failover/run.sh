@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# make test-failover: types the recipes of examples/ on two Debian machines that boot with systemd,
-# as root, and lets the machine that works fail in several ways. It prints a line for each step and
-# stops at the first that fails. The logs are in build/failover.
+# make test-failover: follows the recipes in examples/ on two Debian machines that boot with
+# systemd, and makes the active machine fail in several ways. It needs root. It prints a line for
+# each step and stops at the first failure. The logs are in build/failover.
 #
-# All runs in namespaces and a control group of its own, and ends within LIMIT seconds (1800).
+# Everything runs in its own namespaces and cgroup, with a timeout of LIMIT seconds (default: 1800).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -11,7 +11,7 @@ cd "$(dirname "$0")/../.." || exit 1
 . tests/failover/steps.bash
 dir=$PWD/build/failover
 root=$dir/root
-shared=/run/shared # the machines have it as /shared
+shared=/run/shared # mounted at /shared in the machines
 
 packages=attr,dbus,e2fsprogs,iproute2,mount,procps,systemd,systemd-sysv
 packages+=,postgresql,libvirt-daemon-system,libvirt-daemon-driver-qemu,libvirt-clients,qemu-system-x86
@@ -38,8 +38,8 @@ unpack_root() {
 	rm "$root/etc/hostname"
 }
 
-# inside is the first process of the namespaces. Everything in them ends with it. Host 1 is a plain
-# daemon at the bridge, and hosts 2 and 3 are the machines.
+# inside is the init process of the namespaces. When it exits, everything in them is killed. Host 1
+# is a plain daemon on the bridge, and hosts 2 and 3 are the machines.
 inside() {
 	local n
 	enter_cgroup "$1" && mount -t tmpfs tmpfs /run && mkdir -m 1777 $shared && make_network 2 3 || exit 1

@@ -1,8 +1,9 @@
-# The steps of run.sh, which defines `on`. Each one continues where the one before has ended.
+# Steps for run.sh, which defines `on`. Each step continues from the state that the previous one
+# left.
 #
-# Three programs write: the service job, a client of PostgreSQL, and a guest. $shared/PROGRAM has a
-# line "TIME HOST" for each write. All three run on one machine, and each fault moves them to the
-# other.
+# There are three writers: the service named job, a PostgreSQL client, and a virtual machine guest.
+# $shared/PROGRAM gets a line "TIME HOST" for each write. All three run on the same machine, and
+# each failure moves them to the other one.
 programs='job postgresql guest'
 
 run_steps() {
@@ -17,7 +18,7 @@ run_steps() {
 	cat "$dir/virtlockd.txt"
 }
 
-# type_block HOST RECIPE COMMENT runs the block of a recipe's page that begins with a comment.
+# type_block HOST RECIPE COMMENT runs the code block in a recipe's README that starts with COMMENT.
 type_block() {
 	local block
 	block=$(sed -n "/^# $3\$/,/^\`\`\`\$/p" "examples/$2/README.md" | grep -v '^```')
@@ -41,8 +42,8 @@ set_up_boot() {
 	await has_voters
 }
 
-# The job leaves its process group and ignores SIGTERM. It closes the descriptor of the lock, since
-# the exit of each sleep would wait for a daemon that is stopped.
+# The job leaves its process group and ignores SIGTERM. It closes the lock's descriptor, because
+# otherwise each sleep would block on exit while the daemon is stopped.
 set_up_service() {
 	local n
 	type_block 2 single-service 'on one host'
@@ -59,8 +60,9 @@ set_up_service() {
 	done
 }
 
-# Each machine has two clients. One waits for the standby, and a fail-over must lose none of its
-# commits. The other does not, so it goes on for as long as the old primary does.
+# Each machine has two clients. One commits synchronously with the standby, and a failover must lose
+# none of its commits. The other does not wait for the standby, so it keeps writing for as long as
+# the old primary runs.
 set_up_postgresql() {
 	local n
 	for n in 2 3; do type_block $n postgresql 'on both hosts'; done
@@ -86,13 +88,15 @@ make_standby() { # HOST
 	await prints 'streaming|sync' sql $((5 - $1)) 'select state, sync_state from pg_stat_replication'
 }
 
-# The guest is a boot sector that writes the second sector at each tick of the timer. Each machine
-# has a copy of the disk, so that, as with a SAN, QEMU's own locks do not reach the other one.
+# The guest is a boot sector that writes the disk's second sector on every timer tick. Each machine
+# has its own copy of the disk so that, as with a SAN, QEMU's file locks do not reach the other
+# machine.
 set_up_libvirt() {
 	local n disk=/var/lib/libvirt/images/web
 	type_block 2 libvirt 'on one host'
 	for n in 2 3; do
-		# A container lacks the devices for the first, and may not raise the limit of the second.
+		# A container lacks the devices that namespaces needs, and may not raise the limit for
+		# max_core.
 		on $n sh -c 'printf "%s\n" "namespaces = []" "max_core = 0" "cgroup_controllers = []" >>/etc/libvirt/qemu.conf'
 		type_block $n libvirt 'on each host'
 		await has_voters
@@ -117,7 +121,8 @@ set_up_libvirt() {
 	done
 }
 
-# watch_disk HOST FILE notes each new time of a file. Its first one is no write of the guest.
+# watch_disk HOST FILE logs each change of FILE's mtime as a write by the guest. The initial mtime
+# does not count.
 watch_disk() {
 	local file=/run/machine$1/root$2 last now
 	set +x
@@ -133,7 +138,8 @@ cut_off() { ip link set "port$old" down; }
 daemon_killed() { on $old systemctl kill --kill-whom main --signal KILL lockfs; }
 daemon_stopped() { on $old systemctl kill --kill-whom main --signal STOP lockfs; }
 
-# fail_over FAULT lets a fault happen to the machine that works, and then repairs that machine.
+# fail_over FAULT injects a fault into the active machine, checks the failover, and then repairs
+# that machine.
 fail_over() {
 	local program began lost
 	await_work $programs synchronous
@@ -142,7 +148,7 @@ fail_over() {
 	for program in $programs; do await writes "$program" $new 30; done
 
 	ip link set "port$old" up
-	on $old systemctl kill --kill-whom main --signal CONT lockfs || true # systemd may have ended it
+	on $old systemctl kill --kill-whom main --signal CONT lockfs || true # systemd may have killed it
 	await has_voters
 	on $old systemctl start guest@web
 	await prints waiting on $new lockfs ls /locks/job
@@ -155,8 +161,8 @@ fail_over() {
 	make_standby $old
 }
 
-# await_work PROGRAM… waits until the programs write on the old machine. Its guest is not started
-# there again, which might be faster than the fail-over.
+# await_work PROGRAM… waits until the programs are writing on the old machine. It also keeps that
+# machine from restarting its guest, which could win the race against the failover.
 await_work() {
 	local program
 	on $old systemctl stop guest@web
@@ -165,14 +171,14 @@ await_work() {
 	for program; do await writes "$program" $old 20; done
 }
 
-# move_guest puts QEMU into machine.slice. libvirt does that only if the cgroups have controllers,
-# so without them one machine tests each cgroup of the recipe.
+# move_guest puts QEMU into machine.slice, which libvirt does only if cgroup controllers are
+# available. Without them, moving it on just one machine tests both cgroups that the recipe names.
 move_guest() {
 	on $old sh -c 'pid=$(cat /run/libvirt/qemu/web.pid) cgroup=/sys/fs/cgroup/machine.slice/web
 		grep machine.slice /proc/$pid/cgroup || { mkdir -p $cgroup && echo $pid >$cgroup/cgroup.procs; }'
 }
 
-# refuses_as_former_primary checks that the old primary does not start on a lock that is free.
+# refuses_as_former_primary checks that the old primary refuses to start even when the lock is free.
 refuses_as_former_primary() {
 	on $new systemctl stop postgresql-failover
 	await prints ExecMainStatus=78 on $old systemctl show --property ExecMainStatus postgresql-failover
@@ -190,8 +196,8 @@ stop_virtlockd() {
 	fails grep -v ': 0 ' "$dir/virtlockd.txt"
 }
 
-# count_overlaps TIME PROGRAM… prints how many writes of the old machine came after the first of the
-# new one, and when those were, counted from a time.
+# count_overlaps TIME PROGRAM… prints how many of the old machine's writes came after the new
+# machine's first one, along with timings relative to TIME.
 count_overlaps() {
 	local program
 	for program in "${@:2}"; do

@@ -1,13 +1,12 @@
 #!/usr/bin/env bash
-# make test-watchdog: tests --watchdog in an emulated machine, whose watchdog really resets it.
-# watchdog-init has the steps. No watchdog of this machine is opened. The needs are those of
-# tests/kernels/run.sh.
+# make test-watchdog: tests --watchdog in an emulated machine whose watchdog really resets it. The
+# steps are in watchdog-init. This machine's own watchdog is never opened. The requirements are the
+# same as for tests/kernels/run.sh.
 #
 #   LIMIT=SECONDS    time limit (default: 1800)
 . "$(dirname "$0")/../kernels/run.sh"
 
-# The kernel for clouds has no driver for the emulated device. The modules are in the order in which
-# they are loaded.
+# Debian's cloud kernel has no driver for the emulated device. The modules are listed in load order.
 flavour=amd64
 modules='fuse virtio virtio_ring virtio_pci_modern_dev virtio_pci_legacy_dev virtio_pci virtio_blk crc32c_generic crc16 mbcache jbd2 ext4
 	watchdog'
@@ -15,8 +14,8 @@ at=$dir/watchdog
 
 programs='awk bash cat flock fsfreeze grep insmod ip ls mkdir mount rm rmmod sed setfattr sh sleep sync tail timeout touch umount'
 
-# prepare_watchdog makes a root file system of a few programs of this machine, and an unpacked
-# kernel: the machine boots seven times.
+# prepare_watchdog builds a small root file system from this machine's programs. It also
+# decompresses the kernel, to save time over the seven boots.
 prepare_watchdog() {
 	local to=$at/files program offset
 	modules="$modules i6300esb softdog ib700wdt lpc_ich intel_pmc_bxt iTCO_vendor_support iTCO_wdt" unpack_kernel bookworm "$at" || return 1
@@ -31,14 +30,15 @@ prepare_watchdog() {
 	{ archive "$to" && archive "$at/modules"; } >"$at/initrd"
 }
 
-# run_machine NAME OPTION…: boots a machine until watchdog-init has done its steps of that name.
+# run_machine NAME OPTION… keeps booting a machine until watchdog-init has finished the steps called
+# NAME.
 run_machine() {
 	local name=$1 disk
 	for disk in "$at"/disk{,2}; do
 		rm -f "$disk" && truncate -s 2G "$disk" && mke2fs -q -t ext4 -E lazy_itable_init=0,lazy_journal_init=0 "$disk" || return 1
 	done
-	# With -icount the clocks of the machine count its instructions, so the load of this machine does
-	# not make it miss a deadline.
+	# With -icount, the emulated clocks advance by instruction count, so load on this machine cannot
+	# make the guest miss a deadline.
 	timeout -k 10 "${LIMIT:-1800}" qemu-system-x86_64 -accel tcg -icount shift=2 -m 512M -nodefaults -nic none -display none "${@:2}" \
 		-drive "file=$at/disk,format=raw,if=virtio,cache=unsafe" -drive "file=$at/disk2,format=raw,if=virtio,cache=unsafe" \
 		-serial "file:$at/$name-console.log" -serial "file:$at/$name-steps.log" -kernel "$at/vmlinux" -initrd "$at/initrd" \
@@ -46,7 +46,8 @@ run_machine() {
 	judge <"$at/$name-steps.log" || ! echo "FAIL  see $at/$name-console.log"
 }
 
-# Before each reset the machine prints its deadline, and then its clock for as long as it runs.
+# Before each reset, the machine prints its deadline, and then keeps printing its clock until it
+# dies.
 judge() {
 	tr -d '\r' | awk '
 		$1 == "deadline" { deadline = $2; next }

@@ -16,7 +16,7 @@ export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=$PATH:/usr/sbin:/sbin:
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
 dir=$PWD/build/kernels
 
-# Each kernel is the one of a Debian release.
+# The Debian release that provides each kernel.
 declare -A release=([5.10]=bullseye [6.1]=bookworm [newest]=sid)
 flavour=cloud-amd64 modules='fuse loop'
 
@@ -48,7 +48,7 @@ prepare_packages() {
 	[ ${#missing[@]} = 0 ] || { apt-get update -q && apt-get install -q -y --no-install-recommends "${missing[@]}"; }
 }
 
-# server prints the address of the package server that this machine uses for Debian itself.
+# server prints the URL of this machine's Debian mirror.
 server() {
 	apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' | awk '$1 == "Debian" && !/security/ {print $2; exit}' | grep .
 }
@@ -66,7 +66,7 @@ prepare_system() {
 	archive "$dir/system" >"$dir/system.cpio.new" && mv "$dir/system.cpio.new" "$dir/system.cpio" && rm -rf "$dir/system"
 }
 
-# prepare_tests builds what is tested, for a system without Go.
+# prepare_tests builds lockfs and the test binaries, because the emulated machine has no Go.
 prepare_tests() {
 	local to=$dir/tests p
 	rm -rf "$to"
@@ -81,7 +81,7 @@ prepare_tests() {
 	install -m 755 tests/kernels/init "$to/init"
 }
 
-# archive writes a directory as a cpio archive, which the kernel unpacks as its first file system.
+# archive writes a directory as a cpio archive, for use as an initramfs.
 archive() { (cd "$1" && find . | cpio --quiet -o -H newc -R 0:0); }
 
 # unpack_kernel downloads the newest kernel of a release to a directory: vmlinuz and the modules
@@ -100,7 +100,7 @@ unpack_kernel() {
 		grep -xE "linux-(image|binary|modules)-[0-9].*-$flavour" | sort -u)
 	(cd "$to/cache" && apt-get "${options[@]}" download $packages) || return 1
 	for file in "$to"/cache/*.deb; do dpkg-deb -x "$file" "$to/unpacked" || return 1; done
-	for module in $modules; do # one that is not there is a part of the kernel itself
+	for module in $modules; do # a module that is missing is built into the kernel
 		file=$(find "$to/unpacked" -name "$module.ko*")
 		case $file in
 		*.xz) xz -dc "$file" >"$to/modules/$module.ko" || return 1 ;;
@@ -124,7 +124,7 @@ test_kernel() {
 	fi
 	rm -f "$log"
 	{ cat "$dir/system.cpio" && archive "$dir/tests" && archive "$at/modules"; } >"$at/initrd" || return 1
-	# Without a network, and without KVM, which can hang inside a virtual machine.
+	# Run without a network, and without KVM, which can hang inside a virtual machine.
 	timeout -k 10 "${LIMIT:-5400}" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off -smp 2 -m 3G -nodefaults -nic none \
 		-no-reboot -display none -serial "file:$at/console.log" -serial "file:$log" -kernel "$at/vmlinuz" -initrd "$at/initrd" \
 		-append "console=ttyS0 panic=-1 mitigations=off" </dev/null >"$at/qemu.log" 2>&1
@@ -144,5 +144,5 @@ test_kernel() {
 	return 1
 }
 
-# tests/fence/watchdog.sh uses the functions.
+# Skip main when this file is sourced, as tests/fence/watchdog.sh does.
 [ "${BASH_SOURCE[0]}" != "$0" ] || main "$@"

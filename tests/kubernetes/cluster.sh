@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# make test-kubernetes: types the commands of examples/kubernetes on a real cluster of one node, as
-# root. Kubernetes comes from conda-forge, by micromamba. It prints a line for each step and stops
-# at the first that fails. The logs are in build/kubernetes.
+# make test-kubernetes: runs the commands from examples/kubernetes on a real single-node cluster. It
+# needs root, and installs Kubernetes from conda-forge with micromamba. It prints a line for each
+# step and stops at the first failure. The logs are in build/kubernetes.
 #
 #   FAMILY=6        the node has an IPv6 address
 #   LIMIT=SECONDS   time limit for the steps on the node (default: 1500)
@@ -41,8 +41,8 @@ unpack_root() {
 	write_debian_image "$root/images/debian.tar"
 }
 
-# write_debian_image FILE makes the image debian:12 of the fresh Debian, without a registry.
-# Its command waits for ever, as the first container of every pod must.
+# write_debian_image FILE builds the image debian:12 from the fresh Debian, without a registry. Its
+# command sleeps forever, so that it can serve as every pod's pause container.
 write_debian_image() {
 	local sum
 	sum=$(sha256sum <"$dir/root.tar")
@@ -52,14 +52,14 @@ write_debian_image() {
 	tar --create --file="$1" --directory="$dir" manifest.json config.json root.tar
 }
 
-# inside is the first process of the namespaces. Everything in them ends with it.
+# inside is the init process of the namespaces. When it exits, everything in them is killed.
 inside() {
 	enter_cgroup "$1" || exit 1
 	trap '[ $? = 0 ] || { on kubectl get pods -A; on kubectl -n lockfs logs -l app=lockfs --prefix --tail 15; }' EXIT
 	run_steps
 }
 
-# boot_node starts the node in namespaces of its own, and waits until it runs pods.
+# boot_node starts the node in its own namespaces, and waits until it can run pods.
 boot_node() {
 	FAMILY=${FAMILY:-4} unshare --mount --net --uts --ipc --cgroup --pid --fork --kill-child \
 		tests/kubernetes/node.sh enter "$root" "$dir/programs" "$dir/logs" >>"$dir/logs/node.log" 2>&1 &
@@ -69,7 +69,7 @@ boot_node() {
 	await on kubectl get serviceaccount default
 }
 
-# init_pid prints the process ID of the first process of the node.
+# init_pid prints the PID of the node's init process.
 init_pid() { pgrep --parent "$(cat "$dir/node.pid")"; }
 
 # on COMMAND… runs a command on the node.

@@ -1,9 +1,9 @@
 #!/bin/bash
-# The first process of the node that cluster.sh boots: one machine with the control plane, kubelet
-# and containerd. It has namespaces of its own, and cannot change the settings of the kernel.
+# The init process of the node that cluster.sh boots: one machine with the control plane, kubelet
+# and containerd. It runs in its own namespaces, and cannot change kernel settings.
 set -eu
 
-# enter ROOT PROGRAMS LOGS makes a Debian the root of this process, and boots it.
+# enter ROOT PROGRAMS LOGS makes the Debian tree ROOT this process's root directory, and boots it.
 enter() {
 	mount --bind "$1" "$1"
 	cd "$1"
@@ -54,7 +54,8 @@ set_up_network() {
 		>/etc/cni/net.d/pods.conf
 }
 
-# kubelet would set these for the whole machine. It finds files that have its values already.
+# kubelet would change these settings for the whole machine. Give it stand-in files that already
+# have the values it wants.
 shield_kernel_settings() {
 	local setting file
 	for setting in kernel/panic=10 kernel/panic_on_oops=1 vm/overcommit_memory=1; do

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# make test-containers: runs the DaemonSet of examples/kubernetes as three nodes on this machine,
-# with podman and without Kubernetes, from the image that make dist writes. Then the next container
-# of a node takes over while a lock is held and awaited. As root, with podman and runc. It leaves
+# make test-containers: runs the DaemonSet from examples/kubernetes as three nodes on this machine,
+# using podman instead of Kubernetes and the image that make dist builds. A new container then takes
+# over on one node while a lock has a holder and waiters. It needs root, podman and runc, and leaves
 # nothing behind.
 set -eu
 cd "$(dirname "$0")/../.."
-if [ "${1:-}" != inside ]; then # all mounts end with a mount namespace of its own
+if [ "${1:-}" != inside ]; then # a private mount namespace cleans up all mounts
 	work=$(mktemp -d)
 	timeout --foreground --kill-after=60 600 unshare --mount --propagation private "$PWD/tests/kubernetes/run.sh" inside "$work" && status=0 || status=$?
 	rm -rf "$work"
@@ -53,7 +53,7 @@ mkdir "$work/keys"
 
 mapfile -t args < <(sed -n '/^ *args:/,/^ *env:/s/^ *- //p' "$manifest")
 
-# start NODE POD: starts the container of the manifest as kubelet does.
+# start NODE POD starts the manifest's container the way kubelet would.
 start() {
 	local node=$work/node$1 ip=$net.$1
 	mkdir -p "$node/data" "$node/run"
@@ -85,7 +85,7 @@ waiters() { [ "$("$lockfs" ls "$locks" | grep -c waiting)" -ge "$1" ]; }
 until_ok 30 waiters 3
 
 step the next container of node 1 takes over
-start 1 next 9>&- # what starts the container would keep the lock
+start 1 next 9>&- # otherwise the container's launcher would inherit the lock
 until_ok 60 ready next
 idle() { [ "$(tr '\0' ' ' <"/proc/$("${podman[@]}" inspect --format '{{.State.Pid}}' pod1)/cmdline")" = "lockfs idle " ]; }
 until_ok 10 idle

@@ -1,4 +1,5 @@
-# The steps of cluster.sh, which defines `on`. Each one continues where the one before has ended.
+# Steps for cluster.sh, which defines `on`. Each step continues from the state that the previous one
+# left.
 page=examples/kubernetes/README.md
 locks=/run/lockfs/locks
 
@@ -43,7 +44,7 @@ release() {
 	on kubectl wait --for=jsonpath='{.status.phase}'=Succeeded --timeout=2m pod/holder
 }
 
-# keeps_lock COMMAND… checks that a pod holds its lock from before a command until after it.
+# keeps_lock COMMAND… checks that a pod keeps its lock throughout COMMAND.
 keeps_lock() {
 	hold
 	"$@"
@@ -52,7 +53,7 @@ keeps_lock() {
 	[ "$(on cat $locks/held)" = released ]
 }
 
-# replaces_daemon COMMAND… checks that a command begins an update, which ends with another daemon.
+# replaces_daemon COMMAND… checks that COMMAND starts an update that replaces the daemon.
 replaces_daemon() {
 	local before
 	before=$(daemon_pid)
@@ -69,7 +70,7 @@ test_boot() {
 	on kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
 }
 
-# type_section FIRST NEXT runs all commands of the page from one heading to the next.
+# type_section FIRST NEXT runs all commands in the README between the headings FIRST and NEXT.
 type_section() { on timeout 600 bash -ec "$(sed -n "/^## $1/,/^## $2/p" $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"; }
 
 test_install() { prints 'the job runs' type_section Deploy What; }
@@ -93,8 +94,8 @@ bad_update() {
 
 test_undo() { keeps_lock undo_in_the_middle; }
 
-# undo_in_the_middle undoes an update when the next pod serves and the one before is still there.
-# minReadySeconds keeps both for as long as the test needs.
+# undo_in_the_middle rolls back an update while the new pod is serving and the old one still exists.
+# minReadySeconds keeps both around for as long as the test needs.
 undo_in_the_middle() {
 	local pid pod
 	pid=$(daemon_pid) pod=$(pods)
@@ -118,9 +119,9 @@ test_new_secret() {
 	[[ $(secret) != "$before" && $(secret) != *,* ]]
 }
 
-# test_earlier_version begins anew with the earlier version, so that the cluster has a format level
-# that both read. That version knows no secret, and has certificates. Then the present one takes
-# over.
+# test_earlier_version starts over with the earlier version, so that the cluster has a format level
+# that both versions support. That version uses certificates, because it does not support a shared
+# secret. The current version then takes over.
 test_earlier_version() {
 	local flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
 	in_lockfs delete daemonset/lockfs secret/lockfs
@@ -175,7 +176,7 @@ test_crash() {
 	on kubectl delete pod holder
 }
 
-# test_reboot cuts the power: all processes of the node end, and /run is lost.
+# test_reboot simulates a power failure: all of the node's processes are killed, and /run is lost.
 test_reboot() {
 	local init
 	init=$(init_pid)

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# make test-lvm: runs the recipe examples/lvm with Debian's lvm and lvmlockd on three hosts, as
-# root. It prints a line for each step and stops at the first that fails. The logs are in build/lvm.
+# make test-lvm: follows the recipe in examples/lvm with Debian's lvm and lvmlockd on three hosts.
+# It needs root. It prints a line for each step and stops at the first failure. The logs are in
+# build/lvm.
 #
-# The packages are unpacked, not installed. Each host has a /dev of its own, whose only disk is a
-# loop device over an image. No volume is really activated: LVM takes the locks and leaves
-# device-mapper alone. All runs in namespaces of its own, and ends within LIMIT seconds (900).
+# The packages are unpacked, not installed. Each host has its own /dev, whose only disk is a loop
+# device backed by an image. No volume is really activated: LVM takes the locks but leaves
+# device-mapper alone. Everything runs in its own namespaces, with a timeout of LIMIT seconds
+# (default: 900).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -45,7 +47,7 @@ build() {
 	printf 'Character devices:\n 10 misc\n\nBlock devices:\n  7 loop\n253 device-mapper\n' >"$dir/devices"
 }
 
-# inside is the first process of the namespaces. Everything in them ends with it.
+# inside is the init process of the namespaces. When it exits, everything in them is killed.
 inside() {
 	loop=$1
 	step hosts start_hosts
@@ -108,11 +110,11 @@ on() {
 start_lvmlockd() {
 	on "$1" env LD_PRELOAD="$dir/device_mapper.so" "$PWD/examples/lvm/lvmlockd-lockfs" --foreground --daemon-debug \
 		>>"$dir/lvmlockd-$1.log" 2>&1 &
-	await on "$1" lvmlockctl --info # it answers after the adoption
+	await on "$1" lvmlockctl --info # it responds only once it has adopted its locks
 	on "$1" cat /run/lvmlockd.pid >"$dir/hosts/$1/lvmlockd"
 }
 
-# crash kills a program of a host: its daemon or its lvmlockd.
+# crash HOST PROGRAM kills a host's lockfs daemon or its lvmlockd.
 crash() {
 	local pid
 	pid=$(<"$dir/hosts/$1/$2")
@@ -127,7 +129,7 @@ lvm() {
 
 is_locked() { prints 'LV locked by other host' lvm "$1" lvchange -aey "$2"; }
 
-# has_orphans reports whether there are so many orphan locks, as host 2 sees it.
+# has_orphans COUNT succeeds if host 2 lists exactly COUNT orphan locks.
 has_orphans() { [ "$(grep -rsx orphan=1 "$dir/hosts/2/locks/.lockfs/held/lvm" | wc -l)" = "$1" ]; }
 
 create_group() {
@@ -139,8 +141,8 @@ create_group() {
 	lvm 3 lvs vg/a vg/b
 }
 
-# change_together creates volumes on all hosts at once. No two get the same extents. lvmlockd gives
-# up on a busy lock after a few tries, so a command may have to be repeated.
+# change_together creates volumes on all hosts concurrently, and no two may get the same extents.
+# lvmlockd gives up on a busy lock after a few attempts, so a command may have to be repeated.
 change_together() {
 	local jobs=()
 	for host in 1 2 3; do
@@ -191,7 +193,8 @@ kill_daemon() {
 	adopt_lock
 }
 
-# reboot_host frees the volume of host 1, and not that of host 3, whose lvmlockd is dead.
+# reboot_host checks that rebooting host 1 frees its volume, but not the volume of host 3, whose
+# lvmlockd is dead.
 reboot_host() {
 	lvm 3 lvchange -aey vg/b
 	crash 3 lvmlockd
@@ -214,8 +217,8 @@ revoke_lock() {
 	lvm 3 vgchange --lockstart
 }
 
-# remove_group removes the group once the other hosts have stopped it, and makes one of the same
-# name.
+# remove_group removes the volume group once the other hosts have stopped it, and creates a new one
+# with the same name.
 remove_group() {
 	lvm 1 lvremove -y vg
 	for host in 2 3; do

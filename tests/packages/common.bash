@@ -1,9 +1,10 @@
-# Functions for the tests that install lockfs: tests/packages, tests/systemd and tests/kubernetes.
-# The script that reads this file runs in the root of the checkout, and sets dir for the logs.
+# Shared functions for the tests that install lockfs, such as tests/packages, tests/systemd and
+# tests/kubernetes. The sourcing script must run in the root of the checkout, and set dir to the
+# directory for logs.
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=$PATH:/usr/sbin:/sbin:/usr/local/go/bin
 
-# step NAME COMMAND… runs a step in a subshell, which ends at the first command that fails. The
-# output of a step that fails is shown, and the script ends.
+# step NAME COMMAND… runs a step in a subshell that exits at the first failing command. If the step
+# fails, it prints the step's output and exits the script.
 step() {
 	local began=$SECONDS status
 	(set -e; "${@:2}") >"$dir/$1.log" 2>&1
@@ -17,7 +18,7 @@ step() {
 	exit 1
 }
 
-# fails COMMAND… succeeds if the command does not.
+# fails COMMAND… succeeds if COMMAND fails.
 fails() { ! "$@"; }
 
 # exits CODE COMMAND… succeeds if the command has this exit code.
@@ -37,7 +38,7 @@ await() {
 	done
 }
 
-# prints TEXT COMMAND… succeeds if a command prints a text, whatever its exit code.
+# prints TEXT COMMAND… succeeds if COMMAND prints TEXT, whatever its exit code.
 prints() {
 	local - output
 	set +x
@@ -52,14 +53,15 @@ install_packages() {
 	apt-get update -q && apt-get install -q -y --no-install-recommends "$@"
 }
 
-# set_maintainer makes the author of the last commit the maintainer of the packages that a test
-# builds, so that the test needs no settings of git.
+# set_maintainer uses the last commit's author as the maintainer of the packages that a test builds,
+# so that the test needs no git configuration.
 set_maintainer() {
 	DEBFULLNAME=$(git log -1 --format=%an) && DEBEMAIL=$(git log -1 --format=%ae) && export DEBFULLNAME DEBEMAIL
 }
 
-# build_versions writes what make dist writes to $dir/present, and that of an earlier commit to
-# $dir/earlier. That version has no watchdog, and its idle container cannot take the mounts back.
+# build_versions puts the output of make dist in $dir/present for this checkout, and in $dir/earlier
+# for an earlier commit. The earlier version has no watchdog, and its idle container cannot take the
+# mounts back.
 build_versions() {
 	set_maintainer
 	OUT=$dir/present cmd/packaging/build.sh "$arch"
@@ -81,25 +83,26 @@ make_debian() {
 		bookworm "$1.new" "deb [signed-by=$keyring] $from bookworm main" && mv "$1.new" "$1"
 }
 
-# debian_server prints the address of the package server that this machine uses for Debian itself.
+# debian_server prints the URL of this machine's Debian mirror.
 debian_server() {
 	apt-get indextargets --format '$(ORIGIN) $(REPO_URI)' 'Created-By: Packages' |
 		awk '$1 == "Debian" && !/security/ {print $2; exit}' | grep .
 }
 
-# on_page PAGE START prints the first command of a page that starts so, for this architecture.
+# on_page PAGE START prints the first command in PAGE that starts with START, adapted to this
+# machine's architecture.
 on_page() {
 	sed -e ':a; /\\$/{N; s/\\\n//; ba}' "$1" | sed -n "s/_amd64/_$arch/; /^\(sudo \)\?$2\( \|$\)/{s/sudo //g;p;q}" | grep .
 }
 
-# enter_cgroup NAME moves this shell into a new control group, in the hierarchies that systemd uses.
-# What it starts then leaves the other groups of this machine alone.
+# enter_cgroup NAME moves this shell into a new cgroup in each hierarchy that systemd uses, so that
+# the processes it starts do not affect this machine's other cgroups.
 enter_cgroup() {
 	local top
 	for top in $(cgroup_tops); do mkdir "$top/$1" && echo 0 >"$top/$1/cgroup.procs" || return 1; done
 }
 
-# remove_cgroup NAME removes that group and those in it, after their processes have ended.
+# remove_cgroup NAME removes the cgroup NAME and its descendants, once their processes have exited.
 remove_cgroup() {
 	local top
 	for top in $(cgroup_tops); do [ ! -d "$top/$1" ] || await find "$top/$1" -depth -type d -delete; done

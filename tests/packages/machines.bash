@@ -1,6 +1,6 @@
-# Several machines that boot with systemd, for tests/failover and tests/ansible. The script that reads
-# this file runs in namespaces of its own, with a tmpfs on /run. It sets root to the image of the
-# machines and shared to a directory that they have as /shared. Machine N has the address 10.77.0.N.
+# Boots several machines with systemd, for tests/failover and tests/ansible. The sourcing script
+# must run in its own namespaces, with a tmpfs on /run. It sets root to the machines' image, and
+# shared to a directory that they see as /shared. Machine N has the address 10.77.0.N.
 
 # make_network HOST… connects machines to a bridge, which has the address 10.77.0.1.
 make_network() {
@@ -13,9 +13,9 @@ make_network() {
 	done
 }
 
-# run_machine CGROUP HOST boots a machine, whose changes to its files stay in memory. It cannot
-# change settings of the kernel, and has no devices of this machine but that of FUSE. Before the
-# boot, the script's function prepare_machine gets the host and its root directory.
+# run_machine CGROUP HOST boots a machine whose file changes are kept in memory. The machine cannot
+# change kernel settings, and the only real device that it gets is /dev/fuse. Before booting, it
+# calls the sourcing script's prepare_machine with the host and its root directory.
 run_machine() {
 	local top=/run/machine$2
 	enter_cgroup "$1/host$2" && mkdir -p "$top"/{changes,work,root} || return 1
@@ -27,7 +27,7 @@ run_machine() {
 		--resolv-conf=off --timezone=off --link-journal=no --console=read-only --boot
 }
 
-# on HOST COMMAND… runs a command on a machine, as from a shell outside its services.
+# on HOST COMMAND… runs a command on a machine, as if from a shell outside any service.
 on() {
 	local - init
 	set +x

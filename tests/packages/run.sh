@@ -1,11 +1,13 @@
 #!/usr/bin/env bash
-# Tests what `make dist` writes. It prints a line for each step and stops at the first that fails.
+# Tests the output of `make dist`. It prints a line for each step and stops at the first failure.
 #
-#   tests/packages/run.sh         make test-packages: all steps, as root on Debian with podman and runc. Types the commands of the page on
-#                                 installing: the packages in a fresh Debian below build/packages, which has a network, processes and mounts of
-#                                 its own, the image in a container, and go install from this commit
-#   tests/packages/run.sh quick   make test-dist: only the steps for this architecture that install nothing but a missing compiler
-#   LIMIT=SECONDS                 time limit for the steps in the fresh Debian (default: 900)
+#   tests/packages/run.sh         make test-packages: all steps. Needs root on Debian, podman and
+#                                 runc. Follows the installation page: it installs the packages in
+#                                 a fresh Debian below build/packages, in its own namespaces, runs
+#                                 the image in a container, and runs go install on this commit.
+#   tests/packages/run.sh quick   make test-dist: only the steps for this architecture that install
+#                                 nothing except a missing compiler.
+#   LIMIT=SECONDS                 timeout for the steps in the fresh Debian (default: 900)
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -51,8 +53,8 @@ check_fresh_machine() {
 
 build_first() { OUT=$dir/first cmd/packaging/build.sh "${built[@]}"; }
 
-# build_elsewhere builds a copy of this checkout in another directory, as another user might have
-# it, and compares the sums.
+# build_elsewhere checks that builds are reproducible. It builds a copy of this checkout in another
+# directory, as another user might, and compares the checksums.
 build_elsewhere() {
 	copy=$(mktemp -d) || return 1 # not local, for the trap
 	trap 'rm -rf "$copy"' EXIT
@@ -74,7 +76,8 @@ check_machine() {
 	esac
 }
 
-# check_contents compares what the .deb installs with what it should, and the names of the image.
+# check_contents compares the files that the .deb installs with the expected list, and checks the
+# image's names.
 check_contents() {
 	local list package=("$dir"/first/lockfs_*_"$arch".deb) image=("$dir"/first/*_"$arch".image.tar)
 	list=$(list_package "${package[0]}") || return 1
@@ -85,12 +88,12 @@ check_contents() {
 	grep -q ' \./usr/share/doc/lockfs/examples/cron-once\.sh$' <<<"$list" || return 1
 	[ "$(dpkg-deb --info "${package[0]}" conffiles)" = /etc/lockfs/lockfs.toml ] || return 1
 	[ "$(dpkg-deb --field "${package[0]}" Maintainer)" = "$DEBFULLNAME <$DEBEMAIL>" ] || return 1
-	# The page names the file, and the manifest the image.
+	# The installation page must name the image file, and the Kubernetes manifest the image.
 	grep -F "oci-archive:$(basename "${image[0]/$arch/amd64}")" "$page" || return 1
 	tar --to-stdout -xf "${image[0]}" index.json | grep -F "\"$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)\""
 }
 
-# check_programs looks at the program in the archive of each architecture, and runs the one of this
+# check_programs inspects the binary in each architecture's archive, and runs the one for this
 # machine.
 check_programs() {
 	local a program
@@ -98,14 +101,13 @@ check_programs() {
 		program=$dir/lockfs-$a
 		tar --to-stdout -xzf "$dir"/first/*_"$a".tar.gz --wildcards '*/bin/lockfs' >"$program" && chmod +x "$program" || return 1
 		check_machine "$a" "$program" || return 1
-		! readelf --program-headers "$program" | grep -E 'INTERP|DYNAMIC' || return 1 # it is static
+		! readelf --program-headers "$program" | grep -E 'INTERP|DYNAMIC' || return 1 # must be statically linked
 	done
 	"$dir/lockfs-$arch" version | grep -F "($commit"
 }
 
-# check_libdlm looks at the package of libdlm for each architecture, and builds the program
-# `counter` with that of this machine. The library for arm64 must compile even where no package is
-# made of it.
+# check_libdlm inspects each architecture's libdlm package, and builds the program `counter` against
+# the native one. The arm64 library must compile even where it is not packaged.
 check_libdlm() {
 	local a package usr=$dir/libdlm-$arch/usr
 	rm -rf "$dir"/libdlm-*
@@ -124,7 +126,8 @@ check_lintian() { install_packages lintian && lintian --fail-on error "$dir"/fir
 # build_next packages the same version once more, for an upgrade.
 build_next() { OUT=$dir/next RELEASE=2 cmd/packaging/build.sh "$arch"; }
 
-# run_inside runs the script `inside` in that Debian. What it started and mounted ends with it.
+# run_inside runs the script `inside` in the fresh Debian. Its processes and mounts go away when it
+# exits.
 run_inside() {
 	local root=$dir/root
 	rm -rf "$root" && mkdir "$root" && tar --extract --directory="$root" --exclude='./dev/*' <"$dir/root.tar" || return 1
@@ -135,8 +138,8 @@ run_inside() {
 	rm -rf "$root"
 }
 
-# podman keeps all that it stores in $work. The options of run are for machines that limit what a
-# container may set.
+# podman wraps podman(1) to keep all its storage in $work. The options for run are needed on
+# machines that restrict what a container may configure.
 podman() {
 	local options=()
 	[ "$1" != run ] || options=(--runtime runc --ulimit nofile=1024:1024 --ulimit nproc=1024:1024)
@@ -144,8 +147,8 @@ podman() {
 		"$1" "${options[@]}" "${@:2}"
 }
 
-# with_podman runs a script that starts containers. The script has a network of its own, and shares
-# its mounts with the containers only.
+# with_podman runs a script that starts containers. The script gets its own network namespace, and
+# shares its mounts only with the containers.
 with_podman() {
 	work=$(mktemp -d) packages=$dir || return 1 # not local, for the trap
 	trap 'rm -rf "$work"' EXIT
@@ -156,8 +159,8 @@ with_podman() {
 		bash -c 'mount --make-rshared / && ip link set lo up && exec "$0"' "tests/packages/$1"
 }
 
-# install_with_go installs this commit from a module proxy in a directory, as `go install` gets it
-# from the network.
+# install_with_go installs this commit from a module proxy in a local directory, the same way `go
+# install` would fetch it from the network.
 install_with_go() {
 	local command proxy nested
 	module=github.com/lockfs/lockfs cache=$(go env GOMODCACHE) work=$(mktemp -d) || return 1 # not local, for the trap

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# make test-systemd: types the commands of the manual in a Debian that boots with systemd, as root.
-# That machine is one host of a cluster; the other two run beside it. It prints a line for each step
-# and stops at the first that fails. The logs are in build/systemd.
+# make test-systemd: runs the manual's commands in a Debian machine that boots with systemd. It
+# needs root. That machine is one host of a cluster, and the other two run outside it. The script
+# prints a line for each step and stops at the first failure. The logs are in build/systemd.
 #
-# All runs in namespaces and a control group of its own, and ends within LIMIT seconds (1200).
+# Everything runs in its own namespaces and cgroup, with a timeout of LIMIT seconds (default: 1200).
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/packages/common.bash
@@ -33,7 +33,7 @@ unpack_root() {
 	tar -xzf "$dir"/present/*.tar.gz --directory="$dir/peers" --strip-components=2 --wildcards '*/bin/lockfs'
 }
 
-# inside is the first process of the namespaces. Everything in them ends with it.
+# inside is the init process of the namespaces. When it exits, everything in them is killed.
 inside() {
 	enter_cgroup "$1" && ip link set lo up && mount -t tmpfs tmpfs /run || exit 1
 	run_machine >"$dir/console.log" 2>&1 &
@@ -41,8 +41,9 @@ inside() {
 	run_steps
 }
 
-# run_machine boots the machine, and again after each reboot. It cannot change settings of the
-# kernel, since its /proc/sys and /sys are read-only. It makes no immutable file, which would stay.
+# run_machine boots the machine, and boots it again after each reboot. The machine cannot change
+# kernel settings, because its /proc/sys and /sys are read-only. Nor can it create immutable files,
+# which could not be cleaned up.
 run_machine() {
 	while
 		systemd-nspawn --quiet --directory "$root" --register=no --keep-unit --bind /dev/fuse --resolv-conf=off \
@@ -51,10 +52,10 @@ run_machine() {
 	do :; done
 }
 
-# init_pid prints the process ID of the systemd of the machine.
+# init_pid prints the PID of the machine's systemd.
 init_pid() { pgrep --parent "$(pgrep --exact --oldest systemd-nspawn)" --exact systemd; }
 
-# on COMMAND… runs a command on the machine, as from a shell outside its services.
+# on COMMAND… runs a command on the machine, as if from a shell outside any service.
 on() {
 	local -
 	set +x

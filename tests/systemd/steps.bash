@@ -1,4 +1,5 @@
-# The steps of run.sh, which defines `on`. Each one continues where the one before has ended.
+# Steps for run.sh, which defines `on`. Each step continues from the state that the previous one
+# left.
 install_page=cmd/manual/install.md
 cluster_page=cmd/manual/cluster.md
 
@@ -11,7 +12,7 @@ run_steps() {
 	done
 }
 
-# type_from PAGE START runs a command of a page on the machine.
+# type_from PAGE START runs, on the machine, the first command in PAGE that starts with START.
 type_from() { on bash -c "$(on_page "$1" "$2")"; }
 
 # install_version NAME installs the package in /NAME, as the manual says.
@@ -21,7 +22,7 @@ show() { on systemctl show --value --property "$2" "$1"; } # UNIT PROPERTY
 has() { [ "$(show "$1" "$2")" = "$3" ]; }                   # UNIT PROPERTY VALUE
 daemon_pid() { show lockfs MainPID; }
 
-# is_new_daemon PID succeeds if another daemon than this process is ready.
+# is_new_daemon PID succeeds if a daemon other than PID is ready.
 is_new_daemon() { has lockfs ActiveState active && [ "$(daemon_pid)" != "$1" ] && on lockfs ready; }
 
 # settings N prints the settings of the Nth host. The machine is the first.
@@ -42,8 +43,8 @@ start_peers() {
 
 is_held() { exits 99 flock --nonblock --conflict-exit-code 99 "/run/host2/$1" true; } # FILE
 
-# hold starts a process outside all orders of units that holds a lock until /run/release exists.
-# Then it sets the value "released", which is possible only if it still has the lock.
+# hold starts a process, not ordered against any unit, that holds a lock until /run/release exists.
+# It then sets the value "released", which is possible only if it still has the lock.
 hold() {
 	start_holder
 	await prints holds cat /run/host2/held
@@ -68,7 +69,7 @@ release() {
 	await has holder LoadState not-found
 }
 
-# replaces_daemon COMMAND… checks that a command lets another daemon take over.
+# replaces_daemon COMMAND… checks that COMMAND makes a new daemon take over.
 replaces_daemon() {
 	local before
 	before=$(daemon_pid)
@@ -77,7 +78,7 @@ replaces_daemon() {
 	is_held held
 }
 
-# keeps_daemon COMMAND… checks that the daemon goes on after a command.
+# keeps_daemon COMMAND… checks that the same daemon is still running after COMMAND.
 keeps_daemon() {
 	local before
 	before=$(daemon_pid)
@@ -106,7 +107,7 @@ test_upgrade() {
 	prints lockfs.service show locks.mount Wants
 }
 
-# test_stop_drains stops a daemon that has taken over. It must wait for the holder.
+# test_stop_drains stops a daemon that was started by a reload. It must wait for the holder.
 test_stop_drains() {
 	on systemctl stop --no-block lockfs
 	await has lockfs StatusText draining
@@ -167,7 +168,7 @@ test_policy() {
 	release
 }
 
-# test_released_units runs the present program under the units of each release.
+# test_released_units runs the current binary with each release's unit files.
 test_released_units() {
 	local commit
 	for commit in $(grep -oE '[0-9a-f]{40}' tests/released/released.go); do
@@ -189,7 +190,8 @@ test_released_units() {
 	on systemctl start lockfs
 }
 
-# unit_of_page NAME [COMMIT] prints a unit of the manual, as it is or as a release had it.
+# unit_of_page NAME [COMMIT] prints a unit file from the manual, either the current one or that of
+# COMMIT.
 unit_of_page() { { [ $# = 1 ] && cat $install_page || git show "$2:cmd/daemon/SYSTEMD.md"; } | sed -n "/^# $1\$/,/^\`\`\`\$/p" | sed '$d'; }
 
 # sandboxed SETTING… runs a service that makes a file and locks it.
@@ -229,8 +231,8 @@ test_private_mount() {
 	on systemctl daemon-reload
 }
 
-# The service of the manual of 0.4 runs a job that needs longer for its end than the daemon drains.
-# The service old is written for 0.3, and the service today is that of the present manual.
+# The service job comes from the 0.4 manual, and takes longer to stop than the daemon's drain. The
+# service old is written for 0.3, and the service today comes from the current manual.
 test_stop_order() {
 	sed -i "s/^drain = .*/drain = '0s'/" "$root/etc/lockfs/lockfs.toml"
 	unit_of_page job.service 80f71887 >"$root/etc/systemd/system/job.service"
@@ -261,14 +263,14 @@ test_stop_order() {
 	has old MainPID 0 # the operator has stopped it
 }
 
-# test_slow_stop has a job that needs longer for its end than TimeoutStopSec of the daemon.
+# test_slow_stop uses a job that takes longer to stop than the daemon's TimeoutStopSec.
 test_slow_stop() {
 	on sh -c 'echo 45 >/run/stop-time'
 	job_starts_again job_finishes on systemctl restart lockfs
 	on rm /run/stop-time
 }
 
-# test_failed_start lets the first start of the daemon fail, while the job waits for it.
+# test_failed_start makes the daemon's first start fail while the job is waiting for it.
 test_failed_start() {
 	on systemctl stop job lockfs
 	on systemd-run --unit port perl -MIO::Socket -e '@s = IO::Socket::INET->new(LocalAddr => "127.0.0.1:7420", Listen => 1, ReuseAddr => 1); sleep'
@@ -278,11 +280,11 @@ test_failed_start() {
 	await job_works
 }
 
-# job_works succeeds if the present run of the job has its lock.
+# job_works succeeds if the job's current invocation holds its lock.
 job_works() { [ "$(cat /run/host2/job)" = "works $(show job InvocationID)" ] && has job ActiveState active; }
 
-# job_finishes COMMAND… checks that another host gets the lock of the job only after the job has
-# finished its work.
+# job_finishes COMMAND… checks that another host gets the job's lock only after the job has finished
+# its work.
 job_finishes() {
 	await job_works
 	flock /run/host2/job cat /run/host2/job >"$dir/seen" &
@@ -293,7 +295,7 @@ job_finishes() {
 	[ "$(cat "$dir/seen")" = finished ]
 }
 
-# job_starts_again COMMAND… checks that the daemon and the job run again after a command.
+# job_starts_again COMMAND… checks that the daemon and the job are running again after COMMAND.
 job_starts_again() {
 	local daemon job
 	await job_works
@@ -309,7 +311,7 @@ test_restart() {
 	job_starts_again job_finishes on systemctl restart locks.mount
 }
 
-# test_own_end ends the daemon without systemd, as lockfs leave does.
+# test_own_end makes the daemon exit without systemd's involvement, as lockfs leave does.
 test_own_end() {
 	on kill -TERM "$(daemon_pid)"
 	await has job ActiveState inactive
@@ -317,7 +319,7 @@ test_own_end() {
 	await job_works
 }
 
-# test_path_unit has the path unit of the manual of 0.4, and an ordinary one.
+# test_path_unit tests both the path unit from the 0.4 manual and an ordinary one.
 test_path_unit() {
 	local name
 	unit_of_page conf.path 80f71887 >"$root/etc/systemd/system/conf.path"
@@ -341,7 +343,7 @@ test_path_unit() {
 	path_unit_fires killed
 }
 
-# path_unit_fires VALUE checks that the path unit sees a value of another host.
+# path_unit_fires VALUE checks that the path unit fires when another host writes VALUE.
 path_unit_fires() {
 	await has conf.path SubState waiting
 	await has plain.path SubState waiting
@@ -378,7 +380,7 @@ test_hang() {
 reboot_machine() {
 	local before
 	before=$(init_pid)
-	on systemctl reboot || true # the reboot may end the command
+	on systemctl reboot || true # the reboot may kill the command
 	await fails kill -0 "$before"
 	await on systemctl is-active multi-user.target
 }
@@ -417,16 +419,16 @@ test_removal() {
 	[ -z "$(find "$root/etc/systemd" -name lockfs.service)" ]
 }
 
-# The last steps make clusters of two hosts by invitations. The machine has the address 10.0.0.1.
-# The other host has a network of its own, and no systemd.
+# The remaining steps use invitations to form two-host clusters. The machine has the address
+# 10.0.0.1. The other host, the peer, has its own network namespace and no systemd.
 
-# on_peer ARGUMENT… runs lockfs on that host.
+# on_peer ARGUMENT… runs lockfs on the peer.
 on_peer() { LOCKFS_CONFIG=$dir/peers/invited.toml nsenter --net=/run/netns/peer "$dir/peers/lockfs" "$@"; }
 
-# new_peer ends the daemons beside the machine, and gives the other host its settings and no data.
+# new_peer terminates the daemons outside the machine, and gives the peer its settings and no data.
 new_peer() {
 	local daemons="^$dir/peers/lockfs mount "
-	kill -TERM $(pgrep --full "$daemons") # umount would not end them: the machine has copies of their mounts
+	kill -TERM $(pgrep --full "$daemons") # umount would not stop them: the machine has copies of their mounts
 	await fails pgrep --full "$daemons"
 	rm -rf "$dir"/peers/invited*
 	printf '%s\n' "name = 'peer'" "data-dir = '$dir/peers/invited'" "session-ttl = '20s'" >"$dir/peers/invited.toml"
@@ -463,7 +465,7 @@ test_invite() {
 
 join_peer() { on_peer invite | on lockfs join "$@"; }
 
-# test_failed_join gives the service a setting with which the daemon does not start.
+# test_failed_join gives the service a setting that keeps the daemon from starting.
 test_failed_join() {
 	new_peer
 	start_peer
@@ -490,8 +492,8 @@ test_join() {
 	await prints shared on cat /locks/value
 }
 
-# test_late_address boots a machine whose address comes late. Its services must wait for the daemon,
-# also the one that only comes after multi-user.target.
+# test_late_address boots a machine that gets its IP address late. Its services must wait for the
+# daemon, including one that is merely ordered after multi-user.target.
 test_late_address() {
 	local before
 	printf '%s\n' '[Unit]' After=multi-user.target '[Service]' Type=oneshot 'ExecStart=cp /locks/value /run/late' '[Install]' \
@@ -500,7 +502,7 @@ test_late_address() {
 	before=$(init_pid)
 	on systemctl stop lockfs
 	ip address del 10.0.0.1/24 dev eth0
-	on systemctl reboot || true # the reboot may end the command
+	on systemctl reboot || true # the reboot may kill the command
 	await fails kill -0 "$before"
 	await prints 'no such address: 10.0.0.1' show lockfs StatusText
 	prints 'lockfs.cluster.toml' on lockfs status
@@ -515,7 +517,8 @@ test_late_address() {
 	on systemctl stop job old
 }
 
-# test_changed_address gives the machine another address, while it runs and then during a reboot.
+# test_changed_address changes the machine's address, first while it is running and then across a
+# reboot.
 test_changed_address() {
 	ip address del 10.0.0.1/24 dev eth0
 	ip address add 10.0.0.11/24 dev eth0
@@ -532,8 +535,8 @@ test_changed_address() {
 	on systemctl restart lockfs
 }
 
-# test_once_per lets cron, a timer and the other host ask for one job in two minutes. The line for
-# cron is that of the README, with a shorter period.
+# test_once_per has cron, a timer and the peer all request the same job. It must run exactly once in
+# each of two minutes. The crontab line comes from the README, with a shorter period.
 test_once_per() {
 	local job=/usr/local/bin/backup
 	printf '#!/bin/sh\necho "$1 $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
@@ -547,7 +550,7 @@ test_once_per() {
 	[ "$(on cat /run/backups | cut -d' ' -f2 | uniq | wc -l)$(on cat /run/backups | wc -l)" = 22 ]
 }
 
-# test_outages lets a timer's job and the recipe for a single service run through each kind of outage.
+# test_outages checks that a timer's job and the single-service recipe survive each kind of outage.
 test_outages() {
 	local invocations peer holder
 	install /dev/stdin "$root/usr/local/bin/job" <<<$'#!/bin/sh\nuntil [ -e /run/finish ]; do sleep 0.2; done'
@@ -581,10 +584,10 @@ test_outages() {
 
 holds_both() { [ "$(on lockfs ls /locks | grep -cE '^/(single|long) +EX +held ')" = 2 ]; }
 
-# have_said COUNT TEXT succeeds if both jobs have logged a text so many times.
+# have_said COUNT TEXT succeeds once the two jobs have logged TEXT at least 2×COUNT times in total.
 have_said() { [ "$(on journalctl --unit single --unit long | grep -c "$2")" -ge $((2 * $1)) ]; }
 
-# survives NUMBER BEGIN END causes an outage that takes the locks of both jobs, and ends it.
+# survives NUMBER BEGIN END starts an outage in which both jobs lose their locks, and then ends it.
 survives() {
 	eval "$2"
 	await have_said "$1" 'cut off from the cluster'
@@ -595,15 +598,15 @@ survives() {
 	is_held long
 }
 
-# test_reboot_in_turn types the recipe for reboots. The other host sees the slot until the machine
-# is healthy.
+# test_reboot_in_turn follows the recipe for rolling reboots. The peer sees the slot as taken until
+# the machine is healthy again.
 test_reboot_in_turn() {
 	local before recipe=examples/reboot
 	cp $recipe/*.{service,timer} "$root/root"
 	printf '#!/bin/sh\ntouch /run/asked; test -e /run/healthy\n' | install /dev/stdin "$root/usr/local/bin/healthy"
 	on bash -ec "cd /root; $(grep -E '^(cp|systemctl) ' $recipe/README.md)"
 	before=$(init_pid)
-	on bash -c "$(grep '^touch ' $recipe/README.md)" || true # the reboot may end the command
+	on bash -c "$(grep '^touch ' $recipe/README.md)" || true # the reboot may kill the command
 	await fails kill -0 "$before"
 	await on test -e /run/asked
 	exits 1 on_peer run --nonblock --slots 1 /run/host2/reboot true
