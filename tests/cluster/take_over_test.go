@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestReloadUnderLoadFromOtherHosts reloads each daemon in turn while clients on all hosts
+// TestTakenOverUnderLoadOfOtherHosts reloads each daemon in turn while clients on all hosts
 // increment one counter. No increment fails or is lost.
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
