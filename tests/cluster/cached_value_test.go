@@ -17,7 +17,7 @@ import (
 // TestCachedValueIsNotStale has a program cache a value for as long as the file's ctime is
 // unchanged, while both hosts commit new values. Once a read on a host has returned a newer value,
 // the ctime on that host must show that the cached value is stale.
-func TestCachedValueIsNotOld(t *testing.T) {
+func TestCachedValueIsNotStale(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
 	c.Hosts[0].MustRunScript(t, `echo 0 > $M/number`)

@@ -176,7 +176,7 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 // TestNamesChangeWhileHostIsPartitioned changes names in a directory while a host with cached locks
 // in it is partitioned. No operation hangs; at worst, it fails with EBUSY. All of them succeed once
 // that host's session has expired.
-func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
+func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
 	cut := c.OtherHosts(c.Leader())[0]

@@ -15,7 +15,7 @@ func waitForLog(t *testing.T, d *harness.Daemon, text string) {
 
 // TestCloneDoesNotCloseTheOriginalsSession boots a clone of a host while the original is
 // partitioned. The clone must exit once it finds the original, whose locks stay intact.
-func TestCloneLeavesTheSessionOfItsOriginal(t *testing.T) {
+func TestCloneDoesNotCloseTheOriginalsSession(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})
 	follower := c.OtherHosts(c.Leader())[0]

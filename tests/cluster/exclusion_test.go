@@ -180,7 +180,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 
 // TestSequencerIsValidImmediately checks a sequencer on another host right after the grant, as a
 // server would on receiving it from a client.
-func TestSequencerIsValidAtOnce(t *testing.T) {
+func TestSequencerIsValidImmediately(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	r := c.Hosts[0].RunScript(t, fmt.Sprintf(`for i in 1 2 3 4 5 6 7 8; do

@@ -17,7 +17,7 @@ import (
 // TestRemoteNameChangesAreVisible changes names on one host and immediately uses them on another,
 // with each operation that guarantees up-to-date state. Host c runs with --linearizable, which must
 // survive a reload.
-func TestNamesOfAnotherHost(t *testing.T) {
+func TestRemoteNameChangesAreVisible(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
 		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}

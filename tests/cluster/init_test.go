@@ -10,7 +10,7 @@ import (
 
 // TestInitSkipsDeadAddresses uses a join list whose first three machines are down. They must
 // neither prevent init from creating a cluster, nor keep the next host from finding it.
-func TestInitLooksBehindDeadAddresses(t *testing.T) {
+func TestInitSkipsDeadAddresses(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Network: true, AwaitInit: true})
 	for dead := range 3 {

@@ -9,7 +9,7 @@ import (
 
 // TestRangeLocksAreVisibleImmediately checks that another host sees a byte-range lock as soon as
 // the locking call returns, and can take the range as soon as the holder has closed the file.
-func TestRangeLocksAreVisibleAtOnce(t *testing.T) {
+func TestRangeLocksAreVisibleImmediately(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}})
 	var actors []*actor.Actor

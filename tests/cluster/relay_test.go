@@ -87,7 +87,7 @@ func TestLeaderKilledAndRelaysFail(t *testing.T) {
 // TestRelayedHostKeepsLockUntilPartitioned uses a cluster with TLS. A host two hops from the leader
 // holds a lock and renews its lease. When it is partitioned, another host gets the lock, but only
 // after the lease has expired.
-func TestRelayedHostKeepsLockUntilItIsCutOff(t *testing.T) {
+func TestRelayedHostKeepsLockUntilPartitioned(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	key := filepath.Join(dir, "gossip.key")

@@ -27,7 +27,7 @@ func TestTreeIsVisible(t *testing.T) {
 }
 
 // TestTreeConcurrentCreate creates the same names on three hosts concurrently.
-func TestTreeCreateAtOnce(t *testing.T) {
+func TestTreeConcurrentCreate(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	t.Run("shared", func(t *testing.T) { testConcurrentCreate(t, c, manyNames()) })

@@ -111,7 +111,7 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 // file in the same directory, while an unrelated process waits for the directory. The heir must be
 // granted the lock, even when it makes more try-locks than the per-user rate limit on descriptor
 // comparisons allows for.
-func TestDetachedHeirPassesAnAwaitedDirectory(t *testing.T) {
+func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	t.Parallel()
 	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]
 	opener := host.Shell(t)

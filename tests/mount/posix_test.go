@@ -98,7 +98,7 @@ func TestPosixFlockIsAdvisory(t *testing.T) {
 
 // TestPosixWritesAreVisibleImmediately writes, appends and truncates in the posix view. Other
 // processes see each change immediately, without waiting for a close.
-func TestPosixWritesAreVisibleAtOnce(t *testing.T) {
+func TestPosixWritesAreVisibleImmediately(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
 	s := d.Shell(t)

@@ -106,7 +106,7 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 // TestPausedDaemonFailsQueuedRequestsOnLostLocks pauses the daemon for longer than its session TTL,
 // while FUSE requests on locked descriptors queue up. When it resumes, it must fail each of them,
 // because the locks are lost.
-func TestPausedDaemonAnswersWithLostLocks(t *testing.T) {
+func TestPausedDaemonFailsQueuedRequestsOnLostLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")
 	s := d.Shell(t)
@@ -265,7 +265,7 @@ func openFreshNamesProgram(args []string) int {
 // TestNamesChangeWhileHostIsPartitioned changes names in a directory in which a disconnected host
 // has cached locks. Removing or renaming those files fails with EBUSY until its session expires;
 // everything else succeeds.
-func TestNamesChangeWhileHostIsCutOff(t *testing.T) {
+func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 3, 8*time.Second, "lock")
 	a, b, c := hosts[0].Shell(t), hosts[1].Shell(t), hosts[2].Shell(t)

@@ -111,7 +111,7 @@ func TestReadersSeeWholeValues(t *testing.T) {
 
 // TestViewsAgreeImmediately changes values and names in one view and immediately reads them in the
 // other.
-func TestViewsAgreeAtOnce(t *testing.T) {
+func TestViewsAgreeImmediately(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
 	s := d.Shell(t)

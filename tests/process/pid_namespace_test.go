@@ -46,7 +46,7 @@ func onlyChild[ID int | string](t *testing.T, pid ID) string {
 // TestWriterInAnotherPIDNamespace checks that values written from outside the daemon's PID
 // namespace are committed, but are valid only after an explicit commit. The daemon cannot tell
 // whether such a process closed the file or died.
-func TestUnseenWriter(t *testing.T) {
+func TestWriterInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"})
 	s := shell()
@@ -82,7 +82,7 @@ func TestUnseenWriter(t *testing.T) {
 
 // TestDeadlockInAnotherPIDNamespace checks that --deadlock-wait breaks deadlocks between processes
 // that the daemon cannot see.
-func TestUnseenDeadlock(t *testing.T) {
+func TestDeadlockInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"}, "--deadlock-wait", "500ms")
 	x, y := shell(), shell()
@@ -100,7 +100,7 @@ func TestUnseenDeadlock(t *testing.T) {
 
 // TestRestartWithHolderInAnotherPIDNamespace kills and restarts a daemon while a process that it
 // cannot see holds a lock. Nobody else may get the lock until the old session expires.
-func TestUnseenHolderAtRestart(t *testing.T) {
+func TestRestartWithHolderInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock"}, "--session-ttl", "1h")
 	holder := shell()
@@ -116,7 +116,7 @@ func TestUnseenHolderAtRestart(t *testing.T) {
 // TestHoldersInAnotherPIDNamespaceAreDistinguished has two shells that the daemon cannot see share
 // a lock, while a third waits for it. Listings give each holder a pseudo-PID, and use the same one
 // when they name it as a blocker.
-func TestUnseenHoldersAreToldApart(t *testing.T) {
+func TestHoldersInAnotherPIDNamespaceAreDistinguished(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"})
 	x, y, z := shell(), shell(), shell()
@@ -165,7 +165,7 @@ except OSError as e: print(e.strerror)
 // TestRangeDeadlockInAnotherPIDNamespace deadlocks two processes that the daemon cannot see, using
 // fcntl(2) locks. Each such request identifies its lock owner, so one of them fails with EDEADLK
 // even without --deadlock-wait.
-func TestUnseenDeadlockOfRanges(t *testing.T) {
+func TestRangeDeadlockInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock", "posix"})
 	x, y := shell(), shell()

@@ -97,7 +97,7 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 
 // TestContainersStartConcurrently starts two daemons for one host at the same time. One of them
 // mounts, and then hands over to the other.
-func TestContainersStartAtOnce(t *testing.T) {
+func TestContainersStartConcurrently(t *testing.T) {
 	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)
 	a, b := d.LaunchSuccessor(containerArgs("b")...)

@@ -86,7 +86,7 @@ func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 // TestStaleHolderCountsAreIgnoredAfterCrash reloads a daemon while /dev/shm is full, and then kills
 // it while a process holds EX. The counts in /dev/shm are still those of the first daemon process,
 // which say that no process holds a lock. The restarted daemon must not trust them.
-func TestCountsOfEarlierRunDecideNothing(t *testing.T) {
+func TestStaleHolderCountsAreIgnoredAfterCrash(t *testing.T) {
 	harness.UseOwnSharedMemory(t)
 	for _, holderLives := range []bool{true, false} {
 		d := prepareDaemon(t, "--session-ttl", hour)

@@ -59,7 +59,7 @@ func TestDrain(t *testing.T) {
 
 // TestDrainTimesOut sends SIGTERM while a process holds a lock that it never releases. The lock is
 // lost when --drain has elapsed.
-func TestDrainEndsByTime(t *testing.T) {
+func TestDrainTimesOut(t *testing.T) {
 	t.Parallel()
 	const drain = 1500 * time.Millisecond
 	d := prepareDaemon(t, "--drain", drain.String())

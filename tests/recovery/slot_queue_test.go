@@ -9,7 +9,7 @@ import (
 // TestSlotWaiterRequeuesAfterItsPlaceExpires stops a process that is first in a semaphore's queue,
 // until its lock on that position expires. A slow reload has the same effect. When the process
 // resumes, it must queue again.
-func TestSlotWaiterOutlastsItsPlace(t *testing.T) {
+func TestSlotWaiterRequeuesAfterItsPlaceExpires(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "lock").Shell(t)
 	s.MustRun(`$BIN run --slots 1 $M/pool -- true; exec 9<>$M/pool/.queue`)

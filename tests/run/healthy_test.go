@@ -40,7 +40,7 @@ func TestHealthyJobSurvives(t *testing.T) {
 
 // TestCommandThatReleasedItsLockKeepsRunning checks that the lease deadline no longer applies to a
 // command once it has released its lock.
-func TestCommandThatReleasedItsLockGoesOn(t *testing.T) {
+func TestCommandThatReleasedItsLockKeepsRunning(t *testing.T) {
 	t.Parallel()
 	const ttl = 3 * time.Second
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--session-ttl", ttl.String()}})
