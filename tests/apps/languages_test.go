@@ -121,7 +121,7 @@ func TestPythonSuite(t *testing.T) {
 	out := harness.Start(t, "lock").MustRunScript(t, python()+" -W error "+top+"/tests/apps/python/test_locks.py -v")
 	// Errors in threads and callbacks are only logged.
 	if !strings.HasSuffix(out, "\nOK\n") || strings.Contains(out, "Traceback") {
-		t.Error(out)
+		t.Errorf("the Python suite failed or logged a traceback:\n%s", out)
 	}
 }
 
@@ -130,6 +130,6 @@ func TestNodeSuite(t *testing.T) {
 	needPrograms(t, "node")
 	out := harness.Start(t, "lock").MustRunScript(t, "node --test-reporter=tap "+top+"/tests/apps/node/locks.test.mjs")
 	if !strings.Contains(out, "\n# fail 0\n# cancelled 0\n# skipped 0\n") {
-		t.Error(out)
+		t.Errorf("the Node.js suite has failed, cancelled or skipped tests:\n%s", out)
 	}
 }

@@ -52,7 +52,7 @@ func TestHolderSeesTheWholeFile(t *testing.T) {
 			for _, d := range c.Hosts {
 				got := d.RunScript(t, fmt.Sprintf(`flock -s $M/%s/log cat $M/%[1]s/log`, dir), limit).Out
 				if _, err := countRecords([]byte(got)); err != nil || strings.Count(got, "\n") != 3*harness.Rounds(20) {
-					t.Errorf("%s: %d records: %v", d.Dir, strings.Count(got, "\n"), err)
+					t.Errorf("%s: the file has %d records, want %d; error: %v", d.Dir, strings.Count(got, "\n"), 3*harness.Rounds(20), err)
 				}
 			}
 		})

@@ -169,7 +169,7 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	waitForResult(t, holder, "ok", "open g rdwr,nonblock b")
 	holder.MustReturn(`"two"`, "pread g 0 10")
 	if got := other.Call("open f rdwr,creat a"); got != "ok" { // the holder's session has ended
-		t.Error(got)
+		t.Errorf("open of the file whose holder lost its lease = %s, want ok", got)
 	}
 }
 

@@ -163,7 +163,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 	}
 
 	if wrong, err := os.ReadFile(filepath.Join(work, "wrong")); !os.IsNotExist(err) {
-		t.Errorf("%s %v", wrong, err)
+		t.Errorf("violations recorded by the workers: %q (read error: %v), want none", wrong, err)
 	}
 	for _, d := range c.Hosts {
 		if r := d.RunScript(t, `$BIN run --slots 3 $M/sem true`, 0); r.Code != 64 {
@@ -191,6 +191,6 @@ func TestSequencerIsValidImmediately(t *testing.T) {
 	exec 9>&-
 done`, c.Hosts[1].LockMount), limit)
 	if want := strings.Repeat("stands\n", 8); r.Out != want {
-		t.Errorf("%s", r.Out)
+		t.Errorf("output of lockfs check = %q, want %q", r.Out, want)
 	}
 }

@@ -23,7 +23,7 @@ func TestRemoteNameChangesAreVisible(t *testing.T) {
 		return []string{fmt.Sprintf("--linearizable=%t", host == 2)}
 	}})
 	if !c.Hosts[2].TryTakeOver() {
-		t.Fatal("no take-over")
+		t.Fatal("the reload of host c failed")
 	}
 	for name := range freshnessCases {
 		t.Run(name, func(t *testing.T) {

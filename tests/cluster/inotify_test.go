@@ -238,7 +238,7 @@ func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	r := a.RunScript(t, `cd $P/lagging; mv p q/e; mv q p; chmod 600 f g; mv f x; rm g`, 0)
 	b.Signal(unix.SIGCONT)
 	if r.Code != 0 {
-		t.Fatalf("%+v", r)
+		t.Fatalf("making changes while the other daemon is paused: %+v", r)
 	}
 	w.waitForEvents(t, "MOVED_FROM p", "MOVED_FROM q", "MOVED_TO p", "ATTRIB f", "ATTRIB g", "MOVED_TO x", "DELETE g")
 }
@@ -495,7 +495,7 @@ func checkEventSum(t *testing.T, w *inotifyWatcher) {
 			}
 			delete(files, name)
 		case "OVERFLOW", "IGNORED":
-			t.Errorf("%v: %s", w, line)
+			t.Errorf("%v lost events: %s", w, line)
 		}
 	}
 	t.Logf("%v: %d events", w, len(lines))

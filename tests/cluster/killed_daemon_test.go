@@ -124,7 +124,7 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 		harness.WaitUntil(t, limit, want, func() (string, bool) {
 			out := other.RunScript(t, "sync $M; $BIN why $M/job", 0).Out
 			if strings.Contains(out, "is free") {
-				t.Fatal(out)
+				t.Fatalf("lockfs why says that a lock cached by a dead host is free: %s", out)
 			}
 			// A busy machine may have reported the last use after all.
 			return out, strings.Contains(out, want) || strings.Contains(out, "by "+harness.HostName(follower)+":")

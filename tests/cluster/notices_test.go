@@ -225,7 +225,7 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 		done; echo $pids; wait`, n, 'a'+i, order, 'a'+i)))
 	}
 	if started != crowd {
-		t.Fatal(started)
+		t.Fatalf("started %d processes, want %d", started, crowd)
 	}
 
 	harness.WaitUntil(t, limit, "all processes wait", func() (string, bool) {
@@ -305,7 +305,7 @@ func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[st
 			}
 			holder = ""
 		default:
-			t.Errorf("host %s: %s", watcher, line)
+			t.Errorf("host %s: unexpected notice %s", watcher, line)
 		}
 	}
 	for host, list := range pids {

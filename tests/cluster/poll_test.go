@@ -57,7 +57,7 @@ func TestPoll(t *testing.T) {
 				holder.StartCall(test.wait)
 				requester := request(1+turn%2, "lock", test.name)
 				if got := holder.WaitResult(); got != test.woken {
-					t.Fatalf("turn %d: %s", turn, got)
+					t.Fatalf("turn %d: %s = %s, want %s", turn, test.wait, got, test.woken)
 				}
 				if test.name == "edge" {
 					holder.MustReturn("[]", test.check)
@@ -139,7 +139,7 @@ func TestPoll(t *testing.T) {
 		holder.MustReturn("ok", "open f rdonly lost", "request f EX 300", "watch e f pri,et")
 		holder.StartCall("epoll e 60000")
 		if got := holder.WaitResult(); got != "[f:err,hup]" {
-			t.Error(got)
+			t.Errorf("epoll of a lock whose TTL expired = %s, want [f:err,hup]", got)
 		}
 		holder.MustReturn("[err hup]", "poll f pri 0")
 		// select(2) reports a descriptor with an error as readable and writable.
@@ -155,7 +155,7 @@ func TestPoll(t *testing.T) {
 			holder.StartCall("epoll g 60000")
 			requester := request(1+turn, "dlmfs", "dom/l")
 			if got := holder.WaitResult(); got != "[f:in]" {
-				t.Fatal(got)
+				t.Fatalf("epoll of a lock that blocks a request = %s, want [f:in]", got)
 			}
 			holder.MustReturn("[f:in]", "epoll e 0")
 			requester.Kill()

@@ -147,6 +147,6 @@ func TestStoppedOneByOne(t *testing.T) {
 	r := c.Hosts[0].RunScript(t, `cat $M/* | sort | uniq -c
 		for f in $M/*; do getfattr --absolute-names --only-values -n user.lockfs.valid $f; done`, limit)
 	if want := "      9 kept\n111111111"; r.Out != want {
-		t.Errorf("%q, want %q", r.Out, want)
+		t.Errorf("values and validity flags after the restart = %q, want %q", r.Out, want)
 	}
 }

@@ -47,7 +47,7 @@ func TestHostComesBackAtTheLeadersAddress(t *testing.T) {
 	term := next.Status()["term"]
 	next.MustRunScript(t, `echo precious > $M/f`)
 	if r := voter.RunScript(t, `cat $M/f`, 0); r.Out != "precious\n" {
-		t.Fatalf("%+v", r)
+		t.Fatalf("reading the value on the other voter: %+v, want precious", r)
 	}
 	t.Logf("the host stopped in term %s; the leader of term %s dies", before, term)
 	next.Kill()

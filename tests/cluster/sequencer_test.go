@@ -35,7 +35,7 @@ func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	mounts := c.Hosts[0].LockMount + " " + c.Hosts[1].LockMount + " " + c.Hosts[2].LockMount
 	if r := c.Hosts[0].RunScript(t, fmt.Sprintf("$C sequencers %d %s", harness.Rounds(30), mounts), limit); r.Code != 0 {
-		t.Errorf("%s", r.Out)
+		t.Errorf("the sequencers client exited with %d: %s", r.Code, r.Out)
 	}
 }
 

@@ -54,7 +54,7 @@ func TestSnapshot(t *testing.T) {
 				t.Fatal(err)
 			}
 			if r := restore(damaged); r.Code == 0 || !strings.Contains(r.Out, name) {
-				t.Errorf("%s: %+v", name, r)
+				t.Errorf("restore of the %s snapshot = %+v, want a failure that names the file", name, r)
 			}
 			if r := restored.RunScript(t, `ls -A $T/data`, 0); r.Code == 0 && r.Out != "" {
 				t.Errorf("%s: the failed restore left %s", name, r.Out)

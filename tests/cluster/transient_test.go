@@ -95,7 +95,7 @@ func TestWorkersComeAndGo(t *testing.T) {
 	slices.Sort(times)
 	t.Logf("%d workers had a lock after %v (median), and at most %v", len(times), times[len(times)/2], slices.Max(times))
 	if slices.Max(times) > 5*time.Second {
-		t.Error("that is more than 5 s")
+		t.Errorf("the slowest worker got its first lock after %v, want at most 5 s", slices.Max(times))
 	}
 
 	began := time.Now()

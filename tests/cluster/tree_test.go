@@ -141,7 +141,7 @@ func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 		exec 9>&-
 	done)`, names))
 	if n := c.Hosts[2].MustRunScript(t, `flock $M/create/1 true; ls $M/create | wc -l`); n != fmt.Sprintln(names) {
-		t.Errorf("%s names", n)
+		t.Errorf("number of files = %q, want %d", n, names)
 	}
 }
 

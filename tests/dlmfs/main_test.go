@@ -29,7 +29,7 @@ func TestPlays(t *testing.T) {
 			d := harness.Start(t, "dlmfs")
 			actor.Play(t, play, d.DlmfsMount)
 			if strings.Contains(d.Log(), "panic") {
-				t.Error(d.Log())
+				t.Errorf("the daemon's log contains a panic:\n%s", d.Log())
 			}
 		})
 	}

@@ -177,7 +177,7 @@ func TestDaemonWhoseGuardWouldDieWithItRefuses(t *testing.T) {
 	} {
 		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, CommandPrefix: []string{"sh", "-c", container, "sh"}})
 		if r := d.MustRefuse("--watchdog", "log"); !strings.Contains(r.Out, "the guard would die with the container") {
-			t.Errorf("%s: %s", name, r.Out)
+			t.Errorf("%s: the daemon does not say that the guard would die with it: %s", name, r.Out)
 		}
 	}
 }

@@ -36,7 +36,7 @@ func TestScripts(t *testing.T) {
 				"bash", "-c", `script=$PWD/$0; . testdata/machines.bash; . "$script"`, script)
 			cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "program=" + harness.Binary(), "dir=" + t.TempDir()}
 			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("%v\n%s", err, out)
+				t.Errorf("the script failed: %v\n%s", err, out)
 			} else {
 				t.Logf("%s", out)
 			}

@@ -117,7 +117,6 @@ func testThreeHosts(t *testing.T, dir string) {
 		s.WaitUntil("test -e $M/cache/data")
 	}
 	runAll := func(lines ...string) (outputs []string) {
-
 		t.Helper()
 		var pending []*harness.Pending
 		for i, line := range lines {

@@ -82,7 +82,7 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 		t.Errorf("the flocks exit with %v", codes)
 	}
 	if out := one.MustRun("cat $M/.lockfs/deadlocks"); strings.Count(out, "deadlock time=") != 1 {
-		t.Errorf("%s", out)
+		t.Errorf("want exactly one deadlock in .lockfs/deadlocks, got:\n%s", out)
 	}
 }
 
@@ -155,10 +155,10 @@ func TestWaitsAreListedOnAllHosts(t *testing.T) {
 
 	one.MustRun("flock -u 8")
 	if r := second.Wait(); r.Code != 0 {
-		t.Error(r)
+		t.Errorf("the waiter for a: %+v, want exit code 0", r)
 	}
 	two.MustRun("flock -u 8")
 	if r := third.Wait(); r.Code != 0 {
-		t.Error(r)
+		t.Errorf("the waiter for b: %+v, want exit code 0", r)
 	}
 }

@@ -18,7 +18,7 @@ func TestDlmfsProgram(t *testing.T) {
 		t.Skipf("needs a C compiler and libo2dlm (ocfs2-tools-dev): %v\n%s", err, out)
 	}
 	if out, err := exec.Command("cc", "-shared", "-fPIC", "-o", preload, "../dlmfs/preload.c", "-ldl").CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
+		t.Fatalf("compiling preload.c: %v\n%s", err, out)
 	}
 	d := harness.Start(t, "dlmfs")
 	r := d.RunScript(t, "LD_PRELOAD="+preload+" "+program+" $D/", 0)

@@ -313,7 +313,7 @@ func TestPermissions(t *testing.T) {
 
 	for _, open := range []string{"exec 9<$M/a@ex", "exec 9<>$M/a", "exec 9>$M/a"} {
 		if out := nobody.MustExit(1, "("+open+")"); !strings.Contains(out, "Permission denied") {
-			t.Errorf("%s: %s", open, out)
+			t.Errorf("%s as nobody printed %q, want Permission denied", open, out)
 		}
 	}
 	nobody.MustExit(65, "exec 9<$M/a; flock -x 9")

@@ -80,7 +80,7 @@ func TestUnlockCommitsStores(t *testing.T) {
 		p := d.Shell(t).Start("python3 " + program + " " + paths)
 		d.Shell(t).WaitUntil("test -e $T/pauses")
 		if !d.TryTakeOver() {
-			t.Fatal(d.Log())
+			t.Fatalf("the reload failed:\n%s", d.Log())
 		}
 		d.MustRunScript(t, ": >$T/goes-on")
 		if !harness.HasSharedMappings() {

@@ -42,7 +42,7 @@ func TestTimesOutOfRange(t *testing.T) {
 	s := d.Shell(t)
 	for set, want := range map[string]string{"1960-05-05": "1960", "2200-01-01": "2200", "2300-01-01": "2262", "1600-01-01": "1677"} {
 		if got := s.MustRun("touch -d '" + set + " UTC' $P/f; date -u -r $P/f +%Y"); strings.TrimSpace(got) != want {
-			t.Errorf("%s: %s", set, got)
+			t.Errorf("year after setting the mtime to %s = %q, want %s", set, got, want)
 		}
 	}
 }
@@ -71,6 +71,6 @@ for i in $(seq 50); do
 done
 `, 0)
 	if r.Code != 0 || r.Out != "" {
-		t.Errorf("%d %s", r.Code, r.Out)
+		t.Errorf("the script exited with %d and printed %q, want 0 and no output", r.Code, r.Out)
 	}
 }

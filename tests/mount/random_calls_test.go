@@ -96,7 +96,7 @@ while test $SECONDS -lt $end; do
 done 2>/dev/null
 `, seed), 0)
 	if r.Code != 0 {
-		t.Fatalf("%d %s", r.Code, r.Out)
+		t.Fatalf("the script that runs the clients exited with %d: %s", r.Code, r.Out)
 	}
 
 	// The dlmfs view keeps a lock on each file until the file is removed. Retry the removal,

@@ -144,7 +144,7 @@ var takeOverScenes = map[string]takeOverScene{
 		return func() {
 			s.MustRun("rm $M/listed/001 $M/listed/199; touch $M/listed/0000; touch $T/go-on")
 			if r := p.Wait(); r.Out != "200 names\n" {
-				t.Errorf("%q", r.Out)
+				t.Errorf("output of the listing that spans the reloads = %q, want 200 names", r.Out)
 			}
 		}
 	},

@@ -201,7 +201,7 @@ func TestFileReplacedByAnotherHost(t *testing.T) {
 		a.MustRun("echo new > " + view + "/b; mv " + view + "/b " + file)
 		b.WaitUntil("grep -q new " + file)
 		if out := b.MustRun("stat -L -c %h /proc/$$/fd/8; cat <&8; cat " + file); out != "0\nold\nnew\n" {
-			t.Errorf("%s: %q", view, out)
+			t.Errorf("%s: link count, old and new contents = %q, want 0, old and new", view, out)
 		}
 	}
 }

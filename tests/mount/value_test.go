@@ -66,7 +66,7 @@ func TestReplacedWhileRead(t *testing.T) {
 	r := harness.Start(t, "lock").RunScript(t, `echo value > $M/a; exec 7<$M/a 8<$M/a; read -r x <&8; echo $x
 echo new > $M/b; mv $M/b $M/a; read -r x <&8; echo $?; cat <&7`, 0)
 	if r.Out != "value\n1\nvalue\n" {
-		t.Errorf("%s", r.Out)
+		t.Errorf("reads of the replaced file = %q, want the old value, EOF, and the old value again", r.Out)
 	}
 }
 

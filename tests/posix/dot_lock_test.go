@@ -41,7 +41,7 @@ sub"`)
 	b.MustExit(1, `flock -n $M/d/.lock true`)
 	for _, command := range []string{`$BIN why $P/d`, `$BIN why $M/d`, `$BIN why $P/d/sub`, `$BIN ls $P/d`} {
 		if out := a.MustRun(command); !strings.Contains(out, "EX") {
-			t.Errorf("%s: %s", command, out)
+			t.Errorf("%s does not show the EX lock: %s", command, out)
 		}
 	}
 

@@ -50,7 +50,7 @@ func TestPlays(t *testing.T) {
 		})
 	}
 	if strings.Contains(d.Log(), "panic") {
-		t.Error(d.Log())
+		t.Errorf("the daemon's log contains a panic:\n%s", d.Log())
 	}
 }
 

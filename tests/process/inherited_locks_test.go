@@ -23,7 +23,7 @@ func TestDeadlockWithInheritedLock(t *testing.T) {
 		s := d.Shell(t)
 		s.MustRun(`touch $M/a`)
 		if out := s.Start(script).WaitWithin(time.Minute).Out; !strings.Contains(out, "deadlock") {
-			t.Errorf("%s: %q", name, out)
+			t.Errorf("%s: output = %q, want a deadlock error", name, out)
 		}
 		s.Kill()
 	}

@@ -136,8 +136,7 @@ func TestHoldersInAnotherPIDNamespaceAreDistinguished(t *testing.T) {
 		holder := strings.TrimPrefix(name, "PR@")
 		_, number, ok := strings.Cut(holder, ":0#")
 		if text := x.MustRun(`cat "$M/.lockfs/held/a/` + name + `"`); !ok || !strings.Contains(text, "\npid=0\nunseen="+number+"\n") {
-
-			t.Errorf("%s: %s", name, text)
+			t.Errorf("the listing of holder %s lacks its pseudo-PID: %s", name, text)
 		}
 		if !strings.Contains(why, "held PR by "+holder+" (root, in another PID namespace)") || !strings.Contains(why, "blocked by "+holder+"\n") {
 			t.Errorf("why does not name %s as holder and as obstacle: %s", holder, why)

@@ -48,7 +48,7 @@ func firstMatch(t *testing.T, parts ...string) string {
 	t.Helper()
 	list, err := filepath.Glob(filepath.Join(parts...))
 	if err != nil || len(list) == 0 {
-		t.Fatalf("%v: none (%v)", parts, err)
+		t.Fatalf("no file matches %v (error: %v)", parts, err)
 	}
 	slices.Sort(list)
 	return list[0]
@@ -129,7 +129,7 @@ func TestDamagedData(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			dir := filepath.Join(t.TempDir(), "data")
 			if out, err := exec.Command("cp", "-a", data, dir).CombinedOutput(); err != nil {
-				t.Fatalf("%v: %s", err, out)
+				t.Fatalf("copying the data directory: %v: %s", err, out)
 			}
 
 			x.damage(t, dir)

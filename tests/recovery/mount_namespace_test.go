@@ -23,7 +23,7 @@ func prepareApart(t *testing.T) *harness.Daemon {
 
 	run := func(command ...string) {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", command, err, out)
+			t.Fatalf("running %v: %v\n%s", command, err, out)
 		}
 	}
 	run("mount", "--bind", d.Dir, d.Dir)

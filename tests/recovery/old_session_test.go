@@ -150,7 +150,7 @@ func TestWaitingCallsEndWithTheDaemon(t *testing.T) {
 		switch got := a.WaitResultWithin(margin); got {
 		case "ENOTCONN", "ECONNABORTED", "[err]", "[pri err]":
 		default:
-			t.Errorf("%s: %s", call, got)
+			t.Errorf("%s after the daemon was killed = %s, want an error", call, got)
 		}
 		a.MustReturn("ENOTCONN", "open x rdwr a")
 		a.MustReturn("ENOTCONN", "mkdir x")

@@ -82,7 +82,7 @@ func TestDrainTimesOut(t *testing.T) {
 	mustEndCleanly(t, d, margin)
 	for _, call := range []string{"write f three", "fsync f"} {
 		if got := holder.Call(call); got != "ENOTCONN" && got != "EIO" {
-			t.Errorf("%s: %s", call, got)
+			t.Errorf("%s after the daemon has exited = %s, want ENOTCONN or EIO", call, got)
 		}
 	}
 	holder.Call("close f")

@@ -34,7 +34,7 @@ func TestHealthyJobSurvives(t *testing.T) {
 	sh.Start(`wait -n ${jobs[@]}; true`).MustWait(ttl / 5) // longer than their timeout for a response from the daemon
 	out := s.shell(host).MustRun(`echo >running.end; echo >stopped.end; $BIN run -q $M/running $BIN run -q $M/stopped true`)
 	if out != "" {
-		t.Error(out)
+		t.Errorf("finishing the jobs printed %q, want no output", out)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestCommandThatReleasedItsLockKeepsRunning(t *testing.T) {
 	d.Continue()
 	other.MustRun("echo >end")
 	if r := job.Wait(); r.Code != 0 {
-		t.Errorf("%+v", r)
+		t.Errorf("the command that released its lock: %+v, want exit code 0", r)
 	}
 }
 

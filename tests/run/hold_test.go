@@ -91,7 +91,7 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 	const unrecorded = 5 * time.Second // the state's clock does not advance during this time
 	time.Sleep(unrecorded)
 	if !d.TryTakeOver() {
-		t.Fatal(d.Log())
+		t.Fatalf("the reload failed:\n%s", d.Log())
 	}
 	sh.MustRun(step)
 	if shift := end().Sub(before); shift >= unrecorded || shift < -time.Second {

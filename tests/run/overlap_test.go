@@ -47,7 +47,7 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 
 			fault(t, c, hosts[0])
 			if out := next.MustRun("wait"); out != "" {
-				t.Error(out)
+				t.Errorf("the next holders printed %q, want no output", out)
 			}
 			for n := range holders {
 				s.mustNotOverlap(n)

@@ -15,7 +15,7 @@ import (
 func BenchmarkStart(b *testing.B) {
 	lock, empty := filepath.Join(harness.Start(b, "lock").LockMount, "lock"), filepath.Join(b.TempDir(), "empty")
 	if out, err := exec.Command("go", "build", "-o", empty, "./testdata/empty").CombinedOutput(); err != nil {
-		b.Fatalf("%v: %s", err, out)
+		b.Fatalf("building testdata/empty: %v: %s", err, out)
 	}
 
 	commands := map[string][]string{

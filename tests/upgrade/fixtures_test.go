@@ -169,7 +169,7 @@ func TestFixturesOpen(t *testing.T) {
 				}
 				if v.Level >= released.V06.Level {
 					if wrong := d.MustRunScript(t, checkHolds); wrong != "" {
-						t.Error(wrong)
+						t.Errorf("problems with the holds and jobs:\n%s", wrong)
 					}
 				}
 
@@ -178,7 +178,7 @@ func TestFixturesOpen(t *testing.T) {
 					want = fmt.Sprint(state.NewestLevel) // it is a new cluster
 				}
 				if got := d.MustRunScript(t, "grep ^format-level= $P/.lockfs/status"); got != "format-level="+want+"\n" {
-					t.Errorf("%s, want %s", got, want)
+					t.Errorf("the status shows %q, want format level %s", got, want)
 				}
 			})
 		}

@@ -125,7 +125,7 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	restart(t, b, "")
 	restart(t, fifth, "")
 	if out := b.MustRunScript(t, "$BIN upgrade --now --mount $M"); !strings.Contains(out, fmt.Sprint("The cluster has format level ", state.NewestLevel)) {
-		t.Error(out)
+		t.Errorf("lockfs upgrade does not report the new format level: %s", out)
 	}
 	third.Kill() // it may or may not have applied the new level yet
 	third.Start()
@@ -139,14 +139,14 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	before := hashDirectory(t, filepath.Join(b.Dir, "data"))
 	b.SetProgram(old)
 	if r := b.MustRefuse(); !strings.Contains(r.Out, fmt.Sprintf("is of format %d and this program ", state.NewestLevel)) {
-		t.Error(r.Out)
+		t.Errorf("the old version does not name the data directory's format: %s", r.Out)
 	}
 	if hashDirectory(t, filepath.Join(b.Dir, "data")) != before {
 		t.Error("the refused program has changed the data directory")
 	}
 	r := b.MustRefuse("--name", "f", "--data-dir", filepath.Join(b.Dir, "new"))
 	if !strings.Contains(r.Out, fmt.Sprintf("reads format level %d only", v.Level)) {
-		t.Error(r.Out)
+		t.Errorf("the old version does not say why it cannot join: %s", r.Out)
 	}
 }
 
