@@ -45,7 +45,8 @@ the command is dead: it frees the lock even without a response.`,
 		Args: argumentCount(1, 2, "PATH"),
 		Annotations: exitCodes("0   HOLDER no longer holds the lock", "64  several processes hold the lock; specify one",
 			"65  permission denied", "66  PATH cannot be opened, or HOLDER does not hold its lock",
-			"69  the holder's host is not responding, and the lock is still held or kept"),
+			"69  the holder's host is not responding, and the lock is still held or kept",
+			"74  this host cannot reach its cluster"),
 	}
 	all := cmd.Flags().Bool("all", false, "revoke the lock from all of its holders")
 	force := cmd.Flags().Bool("force", false, "free a run --max-outage lock even if its command may still be running")
