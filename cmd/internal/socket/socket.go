@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -49,13 +50,21 @@ func Listen(dir string) (*Listener, error) {
 	return &Listener{l}, nil
 }
 
+// acceptRetryDelay is how long Accept waits after a failure.
+const acceptRetryDelay = 100 * time.Millisecond
+
 // Accept returns the next connection from root or from this process's user. It closes connections
-// from anyone else.
+// from anyone else. It retries after a failure, such as running out of file descriptors, so it
+// returns an error only once the listener is closed.
 func (l *Listener) Accept() (*Conn, error) {
 	for {
 		u, err := l.listener.AcceptUnix()
-		if err != nil {
+		if errors.Is(err, net.ErrClosed) {
 			return nil, err
+		}
+		if err != nil {
+			time.Sleep(acceptRetryDelay) // there is no event for a descriptor becoming available
+			continue
 		}
 		c, err := newConn(u)
 		if err != nil || c.peer.Uid != 0 && int(c.peer.Uid) != os.Geteuid() {
