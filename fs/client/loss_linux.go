@@ -94,7 +94,7 @@ func (l *HeldLock) watchFor(events uint32) {
 		err = l.watch.arm(l.events)
 	}
 	if err != nil { // for example, too many open files
-		l.markLost(fmt.Errorf("cannot watch the lock: %w", err))
+		l.markLost(watchError(err))
 	}
 }
 
@@ -121,8 +121,14 @@ func (l *HeldLock) handleEvents(events uint32) {
 	l.watchMu.Lock()
 	defer l.watchMu.Unlock()
 	if err := l.watch.arm(l.events); err != nil {
-		l.markLost(err)
+		l.markLost(watchError(err))
 	}
+}
+
+// watchError returns the reason for giving up a lock that cannot be watched. Such a lock counts as
+// lost, because a real loss would go unnoticed.
+func watchError(err error) error {
+	return fmt.Errorf("%w: cannot watch it: %w", ErrLost, err)
 }
 
 // takeNotices drains the lock's notices. It reports whether any said that a request is blocked by
