@@ -103,8 +103,9 @@
 // OPEN, GETLK, SETLKW, IOCTL, uncached READ, FLUSH, FSYNC and name operations may block. Before a
 // handler blocks, it parks its request (FS.park), which makes another goroutine take over reading
 // from the kernel. RELEASE never blocks: a goroutine finishes its commit, and later requests for
-// the file wait for that goroutine (HostMounts.pendingOps). No mutex of this package is held while
-// a request waits.
+// the file wait for that goroutine (HostMounts.pendingOps). A request never holds a mutex of this
+// package while it waits for a lock. Two mutexes exist to serialize slow work, and are held
+// throughout it: marker.announceMu during a commit, and FS.summaryMu during a scan of a crowd.
 //
 // # Reloads
 //
