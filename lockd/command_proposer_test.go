@@ -70,29 +70,32 @@ func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	})
 }
 
-// TestWaitingCommandsShareAnEntry checks that 100 concurrent commands are all applied, and logs how
-// many entries they were batched into.
+// TestWaitingCommandsShareAnEntry checks that commands that queue up are proposed together.
 func TestWaitingCommandsShareAnEntry(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
-		before := r.m.Proposals()
+
+		// The first proposal fails, and all commands queue up during the backoff.
+		r.m.SetPartitioned(true)
 		var work sync.WaitGroup
-		gate := make(chan struct{})
 		for range 100 {
 			work.Go(func() {
-				<-gate
 				if _, err := r.h.Execute(nil, appendTo(ino, "x")); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		synctest.Wait()
-		close(gate)
+		proposals := r.m.Proposals()
+		r.m.SetPartitioned(false)
 		work.Wait()
+
 		if got := len(r.value(ino)); got != 100 {
 			t.Errorf("%d commands were applied, want 100", got)
 		}
-		t.Logf("%d proposals for 100 commands", r.m.Proposals()-before)
+		if got := r.m.Proposals() - proposals; got != 1 {
+			t.Errorf("100 waiting commands were proposed in %d entries, want 1", got)
+		}
 	})
 }
 
