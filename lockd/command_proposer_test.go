@@ -269,3 +269,24 @@ func TestCommandWithoutLockIsRetriedInNextSession(t *testing.T) {
 		}
 	})
 }
+
+// TestCloseFailsCommandsOfLostSession checks that Close does not leave a caller waiting for a
+// command that was pending when the session was lost.
+func TestCloseFailsCommandsOfLostSession(t *testing.T) {
+	bubbleWith(t, lockd.Config{OpTimeout: time.Hour}, func(r *rig) {
+		ino := r.make("/a")
+		r.m.SetPartitioned(true)
+		a := r.callAsync(1, nil, func(c *lockd.Call, _ *lockd.Lock) error {
+			_, err := r.h.Execute(c, appendTo(ino, "x"))
+			return err
+		}).mustWait()
+		time.Sleep(2 * r.h.SessionTTL())
+		if got := r.h.Status().Losses; got != 1 {
+			t.Fatalf("lost sessions = %d, want 1", got)
+		}
+		if err := r.h.Close(); err != nil {
+			t.Errorf("Close = %v, want nil", err)
+		}
+		a.mustEnd(lockd.ErrClosed)
+	})
+}

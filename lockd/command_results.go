@@ -52,18 +52,21 @@ func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	return true
 }
 
-// failAll fails the current session's pending commands, and those waiting for a session, with err.
+// failAll fails all pending commands with err: those of the current session, those of a lost one,
+// and those waiting for a session.
 func (p *proposer) failAll(err error) {
 	for _, x := range p.sessionlessCommands {
 		x.Finish(Result{}, err)
 	}
 	p.sessionlessCommands = nil
-	if p.queue != nil {
-		for x := range p.queue.All() {
-			x.Finish(Result{}, err)
+	for _, q := range []*commandQueue{p.queue, p.formerQueue} {
+		if q != nil {
+			for x := range q.All() {
+				x.Finish(Result{}, err)
+			}
 		}
-		p.queue = nil
 	}
+	p.queue, p.formerQueue = nil, nil
 }
 
 // originOf returns the Call.Origin of the caller that is waiting for the given command, or nil if
