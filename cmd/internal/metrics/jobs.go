@@ -9,7 +9,7 @@ import (
 )
 
 // Anyone can read the metrics, so jobs are only counted and never labeled by path.
-var jobs = gauge("jobs", "Scheduled jobs of the cluster, by their state and the owner of their file.", "state", "uid")
+var jobs = gauge("jobs", "Scheduled jobs in the cluster, by state and by the owner of the job's file.", "state", "uid")
 
 // sendJobs sends the number of jobs in each state, including zeros, for root and for every user who
 // owns a job.
