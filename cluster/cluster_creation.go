@@ -173,7 +173,7 @@ func (cr *creator) claimCreationFrom(ctx context.Context, m gossip.Member, req *
 
 	a, err := clusterpb.NewClusterClient(c).Admit(ctx, req)
 	if err != nil {
-		return fmt.Errorf("host %s at %s did not answer whether it is creating a cluster; try again: %w", printable(m.Name),
+		return fmt.Errorf("host %s at %s did not say whether it is creating a cluster; try again: %w", printable(m.Name),
 			printable(m.Address), err)
 	}
 	if a.GetError().GetKind() != clusterpb.ErrorKind_NOT_FOUNDED {
@@ -204,10 +204,10 @@ func (cr *creator) handleInitRequest() {
 	}
 	err := cr.createCluster()
 	if err != nil {
-		cr.log.Warn("no cluster is created", "err", err)
+		cr.log.Warn("cannot create a cluster", "err", err)
 	}
 	if err := cr.data.ReplyToInit(err); err != nil {
-		cr.log.Warn("cannot answer lockfs init", "err", err)
+		cr.log.Warn("cannot reply to lockfs init", "err", err)
 	}
 }
 

@@ -185,7 +185,7 @@ func TestDamageIsRefused(t *testing.T) {
 		{"the first segment missing", false, "no such file", func(t *testing.T, d string) { must(t, os.Remove(first(t, d))) }},
 		{"the last segment missing", false, "no such file", func(t *testing.T, d string) { must(t, os.Remove(last(t, d))) }},
 		{"the log missing", false, "no such file", func(t *testing.T, d string) { must(t, os.RemoveAll(filepath.Join(d, logName))) }},
-		{"two segments exchanged", false, "another segment's", func(t *testing.T, d string) {
+		{"two segments exchanged", false, "belongs to another segment", func(t *testing.T, d string) {
 			a, b := first(t, d), last(t, d)
 			must(t, os.Rename(a, a+"x"))
 			must(t, os.Rename(b, a))

@@ -66,7 +66,7 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	// If this host is a clone, the new host could confuse it with the other copy. NAME_TAKEN makes
 	// the new host keep retrying.
 	if g := m.roster.gossip; g != nil && g.IsCopy() && req.Host != m.id() {
-		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; start all but one of them with --reset"))
+		return refuse(refusal(clusterpb.ErrorKind_NAME_TAKEN, "several hosts still have copies of one data directory; run lockfs join --reset on all but one of them"))
 	}
 	if e := m.checkAdmissible(ctx, req); e != nil {
 		return refuse(e)
@@ -159,7 +159,7 @@ func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRe
 	if h, listed := view.Host(req.Host); (!listed || h.Name != req.Name) && hasSession(view, req.Name) {
 		// The new host would mistake that session for one of its own previous daemon, and close it.
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the former host with the name %s may still hold locks: this one can join when that "+
-			"host's session has ended, or at once with another name (--name)", req.Name)
+			"host's session has ended, or immediately with another name (--name)", req.Name)
 	}
 	return nil
 }

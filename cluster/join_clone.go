@@ -17,7 +17,7 @@ import (
 
 // copiedHostText is the error message for a clone. Its argument is the original's address.
 const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
-	"is a copy of the other; let the copy join as a new host, with --reset"
+	"is a copy of the other; run lockfs join --reset on the copy to add it as a new host"
 
 // checkMove returns an error if a member must not be admitted at a new address, either at all or
 // until its previous session ends. A single daemon that is reachable at both addresses is not a

@@ -59,7 +59,7 @@ func (l *leaver) checkLeave() error {
 		}
 	}
 	if !slices.ContainsFunc(successors, l.roster.probeHosts(successors)) {
-		return fmt.Errorf("%w: this host has the only vote, and no other host answers that is not transient", replication.ErrQuorum)
+		return fmt.Errorf("%w: this host is the only voter, and no other non-transient host is responding", replication.ErrQuorum)
 	}
 	return nil
 }
@@ -225,7 +225,7 @@ func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	if len(errs) == 0 {
 		return fmt.Errorf("%w: no other host can take over; stop it instead, and remove its data directory if it is no longer wanted", errLastPermanentHost)
 	}
-	return fmt.Errorf("give another host a vote: %w", errors.Join(errs...))
+	return fmt.Errorf("promote another host to voter: %w", errors.Join(errs...))
 }
 
 // Leave handles a request to remove a host. It comes either from that host itself, or from a host

@@ -73,7 +73,7 @@ func (h *localHost) wireIdentity() wire.Identity {
 // checkMember returns a gRPC error unless the caller of an RPC belongs to this host's cluster.
 func (h *localHost) checkMember(ctx context.Context) error {
 	if from, _ := wire.PeerOf(ctx); from.Cluster == "" || from.Cluster != h.Identity().Cluster {
-		return status.Error(codes.PermissionDenied, "this is for members of the cluster")
+		return status.Error(codes.PermissionDenied, "only members of the cluster may make this request")
 	}
 	return nil
 }

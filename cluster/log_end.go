@@ -39,7 +39,7 @@ func (r *replica) replayLog() (*storage.Replay, error) {
 	}
 	replay, err := r.replayUpTo(end)
 	if err == nil && r.contactLostAt().IsZero() {
-		return nil, errors.New("lockfs: the cluster has a leader again; try once more")
+		return nil, errors.New("lockfs: the cluster has a leader again; try again")
 	}
 	return replay, err
 }

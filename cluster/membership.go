@@ -69,7 +69,7 @@ func (m *membership) registerHost(h state.Host) error {
 	}
 
 	if now, exists := m.replica.view().Host(h.ID); !exists || now != h {
-		return fmt.Errorf("host %s cannot be put on the list of hosts: its name is taken, or the list is full", h.Name)
+		return fmt.Errorf("cannot add host %s to the host list: its name is taken, or the list is full", h.Name)
 	}
 	if listed && was.Address != h.Address {
 		m.log.Info("a host has a new address", "host", h.Name, "was", was.Address, "address", h.Address)

@@ -190,7 +190,7 @@ func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, 
 		case err == nil && !secretsChange:
 			return nil
 		case secretsChange && wire.IsRefusal(err, wire.Certificate):
-			return &kindError{ErrRefused, "these secrets would cut this host off from another one: " + err.Error() +
+			return &kindError{ErrRefused, "these secrets would disconnect this host from another one: " + err.Error() +
 				"; finish each round of a change on all hosts before the next (lockfs hosts shows their secrets), or remove that host"}
 		case wire.IsRefusal(err, wire.Certificate), wire.IsRefusal(err, wire.NeedTLS), wire.IsRefusal(err, wire.NoTLS):
 			refused = &kindError{ErrRefused, "no other host accepts the TLS settings: " + err.Error()}

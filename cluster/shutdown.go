@@ -44,7 +44,7 @@ func (n *Node) Close() error {
 
 	if r.raft != nil {
 		if !finishesWithin(closeTimeout, r.router.Close) {
-			n.log.Warn("the disk does not answer: stopping anyway", "dir", n.config.Dir)
+			n.log.Warn("the disk is not responding: stopping anyway", "dir", n.config.Dir)
 		}
 		shutdown := r.raft.Shutdown(closeTimeout)
 		r.trans.Close()
@@ -53,7 +53,7 @@ func (n *Node) Close() error {
 		r.hints.Close()
 		// the error is always nil
 		if !finishesWithin(closeTimeout, func() { _ = shutdown.Error() }) {
-			return fmt.Errorf("lockfs: close %s: the disk does not answer", n.config.Dir)
+			return fmt.Errorf("lockfs: close %s: the disk is not responding", n.config.Dir)
 		}
 		n.goroutines.Wait()
 		r.markStop()

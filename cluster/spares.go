@@ -64,7 +64,7 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (ag
 
 	surplus, next := chooseSpares(hosts, m.config.rootCount())
 	if surplus != "" {
-		v.report("cannot let a spare follow a relay", m.dismissSpare(ctx, surplus))
+		v.report("cannot move a spare to a relay", m.dismissSpare(ctx, surplus))
 		return true
 	}
 

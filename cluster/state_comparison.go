@@ -168,7 +168,7 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 	differs := !bytes.Equal(own.Sum, other.Sum)
 	if differs {
 		c.log.Error("the state of this host differs from that of another one, so both may grant the same lock; remove the host that differs "+
-			"from the others with lockfs leave, let it join again with --reset, and report this bug",
+			"from the others with lockfs leave, rejoin it with lockfs join --reset, and report this bug",
 			"host", c.roster.nameOf(raft.ServerID(id)), "entry", own.Index)
 	}
 

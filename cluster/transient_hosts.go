@@ -98,7 +98,7 @@ func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) 
 		return nil
 	case hasSession(view, h.Name):
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the name %s is taken by a transient host, at %s: this one can join when that host's "+
-			"session has ended, or at once with another name (--name)", h.Name, h.Address)
+			"session has ended, or immediately with another name (--name)", h.Name, h.Address)
 	// Two hosts that start under the same name would otherwise remove each other before either has
 	// a session.
 	case m.roster.hostState(h.ID) == StateAlive && m.config.isRunningAt(ctx, m.roster.port, h.ID, h.Address):

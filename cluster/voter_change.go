@@ -66,7 +66,7 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	if err := m.replica.raft.Await(m.replica.raft.AddVoter(id, s.Address, 0, 0)); err != nil {
 		return explainChangeError(err)
 	}
-	m.log.Info("gave a host a vote", "host", st.Name)
+	m.log.Info("promoted a host to voter", "host", st.Name)
 
 	if !h.Durable {
 		h.Durable = true
@@ -100,9 +100,9 @@ func (m *membership) demote(ctx context.Context, id raft.ServerID) error {
 	}
 
 	if m.roster.isGone(id) {
-		m.log.Warn("removed the vote of a host that is down", "host", m.roster.nameOf(id))
+		m.log.Warn("demoted a voter that is down", "host", m.roster.nameOf(id))
 	} else {
-		m.log.Info("removed the vote of a host", "host", m.roster.nameOf(id))
+		m.log.Info("demoted a voter", "host", m.roster.nameOf(id))
 	}
 	return nil
 }

@@ -74,7 +74,7 @@ func (v *voteReviewer) review() (again bool) {
 		// The host that creates a cluster is in the configuration before it is on the host list.
 		listed = listed || string(s.ID) == m.id()
 		if v.unlistedSince.hasLasted(s.ID, !listed, m.config.goneAfter) || m.isRemoved(string(s.ID)) {
-			v.report("cannot take a removed host out of the configuration", m.removeFromRaft(ctx, s.ID))
+			v.report("cannot remove a former member from the Raft configuration", m.removeFromRaft(ctx, s.ID))
 			return true
 		}
 	}
@@ -109,7 +109,7 @@ func (v *voteReviewer) review() (again bool) {
 			return true
 		}
 		if id := findUnwillingVoter(hosts); id != "" {
-			v.report("cannot take the vote of a host that should have none", m.demote(ctx, id))
+			v.report("cannot demote a host that should not vote", m.demote(ctx, id))
 			return true
 		}
 	}
@@ -121,20 +121,20 @@ func (v *voteReviewer) review() (again bool) {
 	// Promote before demoting, so that a replacement never reduces the number of live voters.
 	for _, next := range nextVoters(hosts) {
 		if err := m.promote(ctx, next.id); err != nil {
-			v.report("cannot give a host a vote yet", err)
+			v.report("cannot promote a host to voter yet", err)
 			again = true
 			continue
 		}
 		v.report("", nil)
 		if len(gone) > 0 {
-			v.report("cannot take the vote of a voter that is gone", m.demote(ctx, gone[0]))
+			v.report("cannot demote a voter that is gone", m.demote(ctx, gone[0]))
 		}
 		signal(m.wakeups.reviewMembers) // there may be more to do
 		return true
 	}
 
 	if !m.isLeaving.Load() && isWorthShrinking(voters, len(gone)) {
-		v.report("cannot take the vote of a voter that is gone", m.demote(ctx, gone[0]))
+		v.report("cannot demote a voter that is gone", m.demote(ctx, gone[0]))
 		return true
 	}
 	return v.reviewSpares(ctx, hosts) || again

@@ -130,7 +130,7 @@ func (h *handle) markValueInvalid(c *lockd.Call) {
 	}
 	err := h.fs.host.Invalidate(c, &h.lock, h.ino)
 	if err != nil && !errors.Is(err, lockd.ErrLost) {
-		h.fs.log.Warn("cannot mark the value invalid after the end of its holder", "ino", h.ino, "err", err)
+		h.fs.log.Warn("cannot mark the value invalid after its holder died", "ino", h.ino, "err", err)
 	}
 }
 

@@ -162,7 +162,7 @@ func (f *FS) announceClose(m *marker) {
 	}
 	op := &statepb.Command_SetAttr{SetAttr: &statepb.SetAttr{Ino: m.ino, ByWriter: true}}
 	if _, err := f.host.Execute(&lockd.Call{Origin: origin}, &statepb.Command{Op: op}); err != nil {
-		f.log.Debug("cannot tell watchers of a close", "ino", m.ino, "err", err)
+		f.log.Debug("cannot notify watchers of a close", "ino", m.ino, "err", err)
 	}
 }
 

@@ -149,7 +149,7 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	if st != fuse.OK {
 		h.fs.noteLostMappedWrites(h.ino)
 		h.fs.mappingWarnings.Do(func() {
-			h.fs.log.Warn("stores to a shared mapping are lost; they need a majority, and in the lock view PW or EX through the same mount",
+			h.fs.log.Warn("writes to a shared mapping were lost; they need a quorum, and in the lock view PW or EX through the same mount",
 				"path", h.fs.host.View().Path(h.ino), "err", syscall.Errno(st))
 		})
 	}

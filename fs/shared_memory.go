@@ -62,7 +62,7 @@ func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
 	for held := range f.host.View().Ranges(ino) {
 		if held.Session != own && held.Start <= r.End && r.Start <= held.End {
 			f.mappingWarnings.Do(func() {
-				f.log.Warn("a lock is refused: another host uses this file as shared memory, which works on one host at a time", "path", f.host.View().Path(ino))
+				f.log.Warn("refused a lock: another host uses this file as shared memory, which works on only one host at a time", "path", f.host.View().Path(ino))
 			})
 			return true
 		}

@@ -25,7 +25,7 @@ func (h *Host) AwaitFreshLease(ctx context.Context) error {
 		select {
 		case <-progress:
 		case <-ctx.Done():
-			return fmt.Errorf("the cluster does not renew the session of this host: %w", context.Cause(ctx))
+			return fmt.Errorf("the cluster is not renewing this host's session: %w", context.Cause(ctx))
 		}
 	}
 	return nil
@@ -78,7 +78,7 @@ func (h *Host) Suspend(ctx context.Context) error {
 	}
 }
 
-const terminationInProgress = "the former holder of a lock is being ended"
+const terminationInProgress = "the previous holder of a lock is being terminated"
 
 // suspendBlocker describes what still prevents the host from being suspended, or returns "" if
 // nothing does.
@@ -91,7 +91,7 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 	case h.phase != phaseRunning:
 		return "", ErrClosed
 	case h.session.id() == 0 || p.formerQueue != nil || len(p.sessionlessCommands) > 0 || h.cfg.Now() >= h.session.lease.end:
-		return "the host waits for a session", nil
+		return "the host is waiting for a session", nil
 	case len(p.control) > 0 || p.isProposing.Load():
 		return "commands are being proposed", nil
 	case h.notifier.queuedCount() > 0 || h.notifier.isDelivering:
@@ -99,7 +99,7 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 	case h.hasDeferredWork():
 		return "many locks are being granted or notified", nil
 	case h.revocations > 0:
-		return "a lock is being taken away", nil
+		return "a lock is being revoked", nil
 	case h.holders.taskCount > 0:
 		return terminationInProgress, nil
 	case h.table.IsChangingRecords():
@@ -109,7 +109,7 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 	}
 	for x := range p.queue.All() {
 		if x.IsAwaited() || x.OnLateResult != nil {
-			return "a request waits for the cluster", nil
+			return "a request is waiting for the cluster", nil
 		}
 	}
 

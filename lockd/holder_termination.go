@@ -132,7 +132,7 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	case <-dead:
 	case <-h.stopped:
 	case <-timeout.C:
-		h.log.Error("the previous holder of a lock has not exited within one session; releasing the lock anyway",
+		h.log.Error("the previous holder of a lock has not exited within one session TTL; releasing the lock anyway",
 			"path", e.path, "why", why)
 	}
 }

@@ -39,13 +39,13 @@ func (d *deadlockDetector) noteOtherNamespaceRequest(l *Lock) {
 	if d.otherNamespace.requests > 1 {
 		return
 	}
-	waits := "are never taken for a deadlock, unless --deadlock-wait is given"
+	waits := "are never treated as a deadlock unless --deadlock-wait is set"
 	if d.cfg.OtherNamespaceWait > 0 {
-		waits = "end with EDEADLK after " + d.cfg.OtherNamespaceWait.String()
+		waits = "fail with EDEADLK after " + d.cfg.OtherNamespaceWait.String()
 	}
 	d.notifier.logLater(slog.LevelWarn,
 		"a process in another PID namespace uses a mount and is not visible here: run the daemon in the PID namespace of the host",
-		"values", "marked invalid, unless the writer calls fsync before it closes", "waits", "of such processes for each other "+waits)
+		"values", "marked invalid, unless the writer calls fsync before it closes", "waits", "between such processes "+waits)
 }
 
 // OtherNamespaceRequests returns the number of lock requests from processes in other PID

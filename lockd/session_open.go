@@ -79,7 +79,7 @@ func (s *session) giveUpAttempt() {
 	o.retireNonce()
 	o.attempts++
 	if o.attempts&(o.attempts-1) == 0 {
-		s.notifier.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no majority, or its limit of sessions is reached",
+		s.notifier.logLater(slog.LevelWarn, "cannot open a session yet: the cluster has no quorum, or its session limit has been reached",
 			"attempts", o.attempts)
 	}
 }

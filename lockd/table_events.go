@@ -74,7 +74,7 @@ func (h *Host) setJeopardy(on bool) {
 	kind := notice.Safe
 	if on {
 		kind = notice.Jeopardy
-		h.notifier.logLater(slog.LevelWarn, "lease in jeopardy: session not renewed for half its time to live; no grants from the cache",
+		h.notifier.logLater(slog.LevelWarn, "lease in jeopardy: the session was not renewed for half its TTL; cached locks are not being granted",
 			"session", h.session.id())
 	} else {
 		h.notifier.logLater(slog.LevelInfo, "lease renewed: locks are granted from the cache again", "session", h.session.id())

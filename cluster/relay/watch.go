@@ -7,7 +7,7 @@ import (
 
 // The reasons that Watch.Check returns for abandoning a relay.
 var (
-	ErrUnresponsive = errors.New("the relay is silent")
+	ErrUnresponsive = errors.New("the relay is not responding")
 	ErrPartitioned  = errors.New("the relay has no contact with a leader")
 	ErrBehind       = errors.New("the relay does not send entries that are committed")
 	ErrSlow         = errors.New("renewals through the relay take too long")

@@ -262,7 +262,7 @@ func (d *Directory) KeepLogInMemory() error {
 func (d *Directory) MoveLogToDisk() error {
 	err := d.Log.toDisk(func() error { return d.Store.putJSON(bucketLog, keyLogLocation, logLocation{}) })
 	if err != nil {
-		return fmt.Errorf("lockfs: take the log to disk: %w", err)
+		return fmt.Errorf("lockfs: move the log to disk: %w", err)
 	}
 	return nil
 }
@@ -321,7 +321,7 @@ func (d *Directory) RefillReserve() {
 		return
 	}
 	if err := d.reserve.refill(); err != nil {
-		d.logger.Debug("no room for the reserve", "err", err)
+		d.logger.Debug("no free space for the reserve", "err", err)
 	}
 }
 
@@ -361,7 +361,7 @@ func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 func (d *Directory) checkSpaceToInstall() error {
 	free, err := freeSpace(d.Path)
 	if err == nil && free < d.limits.SegmentBytes+d.reserve.missing()+spaceStep {
-		err = fmt.Errorf("%w: there is none for the leader's snapshot", ErrNoSpace)
+		err = fmt.Errorf("%w: no space for the leader's snapshot", ErrNoSpace)
 	}
 	return err
 }

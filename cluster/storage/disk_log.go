@@ -341,7 +341,7 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	}
 	err := l.wal.GetLog(index, e)
 	if err == nil && e.Index != index {
-		err = fmt.Errorf("entry %d is in its place: %w", e.Index, wal.ErrCorrupt)
+		err = fmt.Errorf("found entry %d instead: %w", e.Index, wal.ErrCorrupt)
 	}
 	if errors.Is(err, errEntryChecksum) || errors.Is(err, wal.ErrCorrupt) {
 		err = &damageError{fmt.Sprintf("entry %d of the log in %s is damaged (%v); check the disk; %s", index, l.dir, err, damageAdvice), err}

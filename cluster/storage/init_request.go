@@ -79,7 +79,7 @@ func (d *Directory) InitRequested() bool {
 func (d *Directory) ReplyToInit(reason error) (err error) {
 	if reason != nil {
 		if err = os.WriteFile(filepath.Join(d.Path, initReplyName), []byte(reason.Error()), 0o600); err != nil {
-			err = fmt.Errorf("write the answer: %w", err)
+			err = fmt.Errorf("write the reply: %w", err)
 		}
 	}
 	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), atomicfile.SyncDir(d.Path))

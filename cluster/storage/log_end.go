@@ -110,7 +110,7 @@ func lockForReading(dir string) (io.Closer, error) {
 	if !errors.Is(err, unix.EWOULDBLOCK) {
 		return nil, fmt.Errorf("lock it: %w", err)
 	}
-	return nil, &kindError{ErrInUse, fmt.Sprintf("a daemon is using it%s and does not answer yet; try again in a moment, or stop that daemon",
+	return nil, &kindError{ErrInUse, fmt.Sprintf("a daemon is using it%s and is not responding yet; try again in a moment, or stop that daemon",
 		describeHolder(h))}
 }
 

@@ -52,7 +52,7 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 		err = f.makeFile(path, int64(info.SizeLimit))
 	}
 	if err != nil {
-		return fmt.Errorf("make the next segment of the log, %d bytes: %w", info.SizeLimit, err)
+		return fmt.Errorf("create the next log segment (%d bytes): %w", info.SizeLimit, err)
 	}
 	return atomicfile.SyncDir(f.dir)
 }

@@ -27,7 +27,7 @@ type memoryLog struct {
 // The limit matters only while snapshots cannot be written.
 const memorySlack = 4
 
-var errMemoryFull = errors.New("the log in memory is full: no snapshot could be written that would make room")
+var errMemoryFull = errors.New("the in-memory log is full, because no snapshot could be written to compact it")
 
 func newMemoryLog(t *snapshotTrigger) *memoryLog {
 	return &memoryLog{

@@ -141,7 +141,7 @@ func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 
 	view := s.View()
 	if view.Index() != info.Index {
-		return info, nil, fmt.Errorf("%w: its header says entry %d, its state entry %d", ErrSnapshot, info.Index, view.Index())
+		return info, nil, fmt.Errorf("%w: its header has index %d, but its state has index %d", ErrSnapshot, info.Index, view.Index())
 	}
 	info.Nodes, info.Bytes = view.Counts()
 	return info, s, nil
@@ -159,7 +159,7 @@ type chunkReader struct {
 // take reads exactly len(b) bytes and adds them to the checksum.
 func (c *chunkReader) take(b []byte) error {
 	if _, err := io.ReadFull(c.from, b); err == io.EOF || err == io.ErrUnexpectedEOF {
-		return fmt.Errorf("%w: it ends too early", ErrSnapshot)
+		return fmt.Errorf("%w: it is truncated", ErrSnapshot)
 	} else if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (c *chunkReader) header() (info SnapshotInfo, err error) {
 		return info, err
 	}
 	if string(b[:len(operatorMagic)]) != operatorMagic {
-		return info, fmt.Errorf("%w: it does not begin like a snapshot of lockfs", ErrSnapshot)
+		return info, fmt.Errorf("%w: it is not a lockfs snapshot", ErrSnapshot)
 	}
 	if err := c.take(b[len(operatorMagic):]); err != nil {
 		return info, err
@@ -238,7 +238,7 @@ func (c *chunkReader) next() error {
 		return fmt.Errorf("%w: its checksum does not match", ErrSnapshot)
 	}
 	if _, err := c.from.ReadByte(); err == nil {
-		return fmt.Errorf("%w: something follows its end", ErrSnapshot)
+		return fmt.Errorf("%w: it has trailing data", ErrSnapshot)
 	} else if err != io.EOF {
 		return err
 	}

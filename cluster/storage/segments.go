@@ -167,7 +167,7 @@ func (o *batch) decode(b []byte, next uint64) error {
 			return fmt.Errorf("entry %d: %w", next, err)
 		}
 		if l.Index != next {
-			return fmt.Errorf("entry %d is in the place of entry %d", l.Index, next)
+			return fmt.Errorf("found entry %d instead of entry %d", l.Index, next)
 		}
 		o.logs = append(o.logs, l)
 		next++
@@ -224,7 +224,7 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 	case binary.LittleEndian.Uint32(b) != segMagic || b[4]|b[5]|b[6]|b[7] != 0:
 		return fmt.Errorf("the file's header is damaged")
 	case u64(8) != info.BaseIndex || u64(16) != info.ID:
-		return fmt.Errorf("the file is another segment's: its header has entry %d, segment %d", u64(8), u64(16))
+		return fmt.Errorf("the file belongs to another segment: its header has entry %d, segment %d", u64(8), u64(16))
 	case u64(24) != codecID:
 		return fmt.Errorf("its entries are laid out in a way that this version does not know (%#x)", u64(24))
 	}

@@ -99,7 +99,7 @@ func (s *snapshotSink) startVerifier() {
 	go func() {
 		got, err := state.ReadSnapshot(from)
 		if err == nil && got.View().Index() > s.snapshot.Index {
-			err = fmt.Errorf("it is of entry %d and should be of entry %d", got.View().Index(), s.snapshot.Index)
+			err = fmt.Errorf("it has index %d, want %d", got.View().Index(), s.snapshot.Index)
 		}
 		if err != nil {
 			err = fmt.Errorf("the leader's snapshot is refused: %w", err)
@@ -165,7 +165,7 @@ func (s *snapshotSink) Cancel() error {
 	err := s.SnapshotSink.Cancel()
 	s.removeUnfinished()
 	if !s.local && s.store.disconnect != nil {
-		s.store.disconnect("it is not taken") // otherwise raft would read the rest of the snapshot
+		s.store.disconnect("the snapshot was rejected") // otherwise raft would read the rest of the snapshot
 	}
 	return err
 }

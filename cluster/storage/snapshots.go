@@ -103,7 +103,7 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	}
 
 	if meta.Term != name.term || meta.Index != name.index || meta.ID != name.name {
-		return nil, fmt.Errorf("%s is another snapshot's: it says term %d, index %d", snapMeta, meta.Term, meta.Index)
+		return nil, fmt.Errorf("%s belongs to another snapshot: it has term %d, index %d", snapMeta, meta.Term, meta.Index)
 	}
 	if meta.Version != raft.SnapshotVersionMax {
 		return nil, fmt.Errorf("%s is of version %d, which this program does not know", snapMeta, meta.Version)
@@ -138,7 +138,7 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 		return nil, err
 	}
 	if applied := s.View().Index(); applied > meta.Index {
-		return nil, fmt.Errorf("%s is of index %d and %s says %d", snapState, applied, snapMeta, meta.Index)
+		return nil, fmt.Errorf("%s has index %d, but %s says %d", snapState, applied, snapMeta, meta.Index)
 	}
 	return &Snapshot{meta.SnapshotMeta, s}, nil
 }

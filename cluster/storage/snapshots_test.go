@@ -98,7 +98,7 @@ func TestSnapshotWithWrongIndexIsRefused(t *testing.T) {
 	sink, err := d.Snapshots.Create(1, 1000, 1, raft.Configuration{}, 1, nil)
 	must(t, err)
 	_, _ = s.View().WriteTo(sink) // Close returns the same error
-	if err := sink.Close(); err == nil || !strings.Contains(err.Error(), "should be of entry 1000") {
+	if err := sink.Close(); err == nil || !strings.Contains(err.Error(), "want 1000") {
 		t.Errorf("Close = %v, want an index mismatch", err)
 	}
 	if left, _ := os.ReadDir(filepath.Join(d.Path, snapsName)); len(left) > 0 {

@@ -102,7 +102,7 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 
 // damageAdvice tells the operator how to recover from corruption. Restoring an older copy of the
 // directory is unsafe, because it lacks votes and entries that this host has since acknowledged.
-const damageAdvice = "join the other hosts again with --reset or, where there are none, create a new cluster from a snapshot " +
+const damageAdvice = "join the other hosts again with lockfs join --reset or, where there are none, create a new cluster from a snapshot " +
 	"(lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
 
@@ -254,7 +254,7 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	}
 	sealed := !info.SealTime.IsZero()
 	if sealed == tail {
-		return fmt.Errorf("%s does not agree with itself on which segment is the last", storeName)
+		return fmt.Errorf("%s is inconsistent about which segment is the last", storeName)
 	}
 
 	after := uint64(0)
@@ -350,11 +350,11 @@ func (c *Contents) checkContinuity() error {
 	case c.first == 0 && snap == 0:
 		return fmt.Errorf("%s has no entries and there is no snapshot: what was stored is gone", logName)
 	case c.first > snap+1:
-		return fmt.Errorf("a snapshot is missing: the log starts at entry %d and the newest snapshot is of entry %d", c.first, snap)
+		return fmt.Errorf("a snapshot is missing: the log starts at entry %d, but the latest snapshot ends at entry %d", c.first, snap)
 	case c.wasInstalled() && c.first != 0 && c.first <= snap && c.snapTerm != c.Snapshot.Term:
 		c.Obsolete = true
 	case c.first != 0 && c.Last < snap:
-		return fmt.Errorf("the end of the log is missing: it ends with entry %d and the snapshot is of entry %d", c.Last, snap)
+		return fmt.Errorf("the end of the log is missing: it ends at entry %d, but the snapshot ends at entry %d", c.Last, snap)
 	}
 
 	if term, ok := c.values[bucketRaft+"/"+keyCurrentTerm]; c.lastTerm > 0 && c.Identity.Founded &&
@@ -362,7 +362,7 @@ func (c *Contents) checkContinuity() error {
 		return fmt.Errorf("%s is older than the log: it does not know term %d", storeName, c.lastTerm)
 	}
 	if c.cleanStop != nil && (c.cleanStop.Index != c.Last && c.first != 0) {
-		return fmt.Errorf("the end of the log is missing: it ends with entry %d, and with entry %d when lockfs was stopped",
+		return fmt.Errorf("the end of the log is missing: it ends at entry %d, but ended at entry %d when lockfs was stopped",
 			c.Last, c.cleanStop.Index)
 	}
 	return nil

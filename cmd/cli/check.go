@@ -56,7 +56,7 @@ these locks is held.`,
 				Do: "you need search permission on the directories above it"}
 		case errors.Is(err, unix.EHOSTUNREACH):
 			return &exit.Error{Op: "check", Path: m.Point, Err: err, Code: exit.Lost,
-				What: "the holder's host does not answer, so it is unknown whether the lock is held",
+				What: "the holder's host is not responding, so it is unknown whether the lock is held",
 				Do:   "reject the request that came with the sequencer, or try again; see lockfs hosts"}
 		}
 		if err != nil {

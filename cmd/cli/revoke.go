@@ -232,12 +232,12 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 		case !errors.Is(err, unix.EHOSTUNREACH):
 			return exit.Of("revoke", l.Path, err)
 		case time.Since(begin) > revokeTimeout:
-			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " does not answer, and its session has not ended",
+			return &exit.Error{Op: "revoke", Path: l.Path, What: l.Host + " is not responding, and its session has not expired",
 				Do: "see lockfs hosts", Code: exit.Unavailable, Err: err}
 		}
 
 		if !waits {
-			output.Linef(log, "lockfs: revoke %s: %s does not answer; waiting for its session to expire", l.Path,
+			output.Linef(log, "lockfs: revoke %s: %s is not responding; waiting for its session to expire", l.Path,
 				l.Host)
 		}
 		time.Sleep(revokeInterval)
@@ -264,7 +264,7 @@ func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l con
 		case isAsked && force && (l.IsOrphan() || isLate):
 			revoke = revoker.RevokeByForce
 		case isAsked && l.IsOrphan():
-			e.What = fmt.Sprintf("%s does not answer, and its command may still be running, so the lock is kept for another %s",
+			e.What = fmt.Sprintf("%s is not responding, and its command may still be running, so the lock is kept for another %s",
 				l.HolderName(), l.TimeLeft(time.Now()))
 			return e
 		case isAsked && isLate:

@@ -131,7 +131,7 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting means that a request has been neither granted nor refused yet.
-var errWaiting = errors.New("the request waits")
+var errWaiting = errors.New("the request is still waiting")
 
 // readResult returns the result of an asynchronous request, given the epoll events of its
 // descriptor. It returns errWaiting if there is no result yet.

@@ -80,7 +80,7 @@ func DecodeTerms(b []byte) (Terms, error) {
 	case t.Time < 0 || t.Time > MaxTime || t.Op == SetTerms && t.Key != 0 && t.Time == 0:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)
 	case t.Op == CheckKey && t.Key == 0, t.Op == ReclaimLocalHold && t.Key != 0:
-		return Terms{}, malformed("the key does not fit operation %d", t.Op)
+		return Terms{}, malformed("invalid key for operation %d", t.Op)
 	}
 	var err error
 	t.Note, err = text(b, termsHead, order.Uint32(b[44:]), "terms")

@@ -114,7 +114,7 @@ func AppendToDir(dir string, lines []byte) error {
 func (l *Log) rotate() error {
 	err := os.Rename(filepath.Join(l.dir, fileName), filepath.Join(l.dir, oldFileName))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("begin a new file for the history: %w", err)
+		return fmt.Errorf("rotate the history file: %w", err)
 	}
 	old := l.file
 	if err := l.open(); err != nil {

@@ -392,7 +392,7 @@ func (m *Member) attachedHost() *lockd.Host {
 // ReadIndex implements lockd.Log.
 func (m *Member) ReadIndex(done func(index uint64, err error)) {
 	if m.isPartitioned() {
-		done(0, errors.New("the host is cut off"))
+		done(0, errors.New("the host is partitioned"))
 		return
 	}
 	m.log.mu.Lock()

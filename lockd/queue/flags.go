@@ -107,7 +107,7 @@ var (
 	ErrMode     = errors.New("no such lock mode")
 	ErrFlag     = errors.New("no such request flag")
 	ErrExpedite = errors.New("expedite is for new requests in mode NL only, and not with noqueue")
-	ErrQueCvt   = errors.New("quecvt is for conversions to a mode that the present one does not cover")
+	ErrQueCvt   = errors.New("quecvt is only for conversions to a mode that the current one does not cover")
 )
 
 // Check returns an error if these flags are not valid for a conversion from one mode to another, or

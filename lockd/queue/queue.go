@@ -284,7 +284,7 @@ func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 // mustBeRequestable panics if w's mode is invalid, or is not CR or CW for an intent.
 func (q *Queue[H]) mustBeRequestable(w *waiter[H]) {
 	if !w.mode.Valid() || w.intent && w.mode != CR && w.mode != CW {
-		panic(fmt.Sprintf("queue: %v asks for mode %v (an intent: %v)", w.holder, w.mode, w.intent))
+		panic(fmt.Sprintf("queue: %v requests invalid mode %v (intent: %v)", w.holder, w.mode, w.intent))
 	}
 }
 
@@ -390,7 +390,7 @@ func (q *Queue[H]) ReleaseIntent(m Mode) []Grant[H] { return q.ReleaseIntents(m,
 func (q *Queue[H]) ReleaseIntents(m Mode, n uint32) []Grant[H] {
 	i := intentIndex(m)
 	if q.intents[i] < n {
-		panic(fmt.Sprintf("queue: release of an intent %v that nobody has", m))
+		panic(fmt.Sprintf("queue: release of a %v intent that is not held", m))
 	}
 	q.intents[i] -= n
 	if q.intents[i] == 0 {

@@ -29,7 +29,7 @@ func (v *View) checkPersistentLocks() error {
 	}
 
 	if v.clock < 0 || v.clock > maxClock || !v.HasTimedLocks() && (v.clock != 0 || v.clockSetAt != 0) {
-		return fmt.Errorf("the clock stands at %d at level %d", v.clock, v.level)
+		return fmt.Errorf("invalid clock reading %d at level %d", v.clock, v.level)
 	}
 
 	for h := range v.AllHostLocks() {
@@ -58,7 +58,7 @@ func (v *View) checkHoldOptions(p *PersistentLock) error {
 		isValid = isValid && t.sessionTTL >= MinTTL
 	}
 	if !isValid {
-		return fmt.Errorf("persistent lock %+v has the terms %+v at level %d and the time %v", *p, *t, v.level, v.clock)
+		return fmt.Errorf("persistent lock %+v has invalid hold options %+v at level %d and clock %v", *p, *t, v.level, v.clock)
 	}
 	return nil
 }
@@ -86,7 +86,7 @@ func (s *State) checkPersistentIndexes() error {
 	}
 
 	if v.orphans.byKind.Len() != indexed || v.orphans.byToken.Len() != indexed || v.orphans.byExpiry.Len() != timed {
-		return errors.New("the index has orphan locks that have ended")
+		return errors.New("the index contains deleted orphan locks")
 	}
 	return nil
 }

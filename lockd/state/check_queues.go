@@ -64,7 +64,7 @@ func (c *contendedLock) checkWaiters() error {
 		tries += w.tryLockCount()
 	}
 	if tries != c.tryLockCount {
-		return fmt.Errorf("%d tries, counted %d", tries, c.tryLockCount)
+		return fmt.Errorf("%d try-locks, counted %d", tries, c.tryLockCount)
 	}
 	return nil
 }

@@ -64,7 +64,7 @@ func (v *View) checkSuspicions() error {
 
 		for _, a := range x.Replies {
 			if !slices.Contains(x.sessions(), a.Session) {
-				return fmt.Errorf("suspicion %d: an answer of session %d", x.ID, a.Session)
+				return fmt.Errorf("suspicion %d has a reply from uninvolved session %d", x.ID, a.Session)
 			}
 		}
 		if x.isConfirmed() {

@@ -97,7 +97,7 @@ func (r *snapshotReader) readBytes(n uint32) ([]byte, error) {
 		got, err := io.ReadFull(r.r, buf[at:])
 		r.n += int64(got)
 		if err == io.EOF || err == io.ErrUnexpectedEOF {
-			return nil, fmt.Errorf("%w: it ends too early", ErrCorrupt)
+			return nil, fmt.Errorf("%w: it is truncated", ErrCorrupt)
 		}
 		if err != nil {
 			return nil, err
@@ -257,7 +257,7 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 	v.dismissed = h.DismissedHosts
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	if !v.loadFloors(h) {
-		return fmt.Errorf("%w: the floors of generations are malformed", ErrCorrupt)
+		return fmt.Errorf("%w: malformed generation floors", ErrCorrupt)
 	}
 	return nil
 }

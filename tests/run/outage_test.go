@@ -169,7 +169,7 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	mustContain(t, other.MustRun("$BIN why $M/asked"), "/asked is kept for "+harness.HostName(first), "whose command may still be running, for another 1h")
 	other.MustExit(66, "$BIN run --adopt $M/asked true")
 	other.MustExit(66, "$BIN hold --release $M/asked")
-	mustContain(t, other.MustExit(69, "$BIN revoke $M/asked"), "does not answer", "kept for another 1h", "--force")
+	mustContain(t, other.MustExit(69, "$BIN revoke $M/asked"), "is not responding", "kept for another 1h", "--force")
 	other.MustExit(1, "$BIN run -n $M/asked true")
 	other.MustRun("$BIN revoke --force $M/forced & $BIN revoke --force $M/ephemeral/gone; wait; $BIN run -n $M/forced true")
 	other.MustRun("await test ! -e $M/ephemeral/gone")

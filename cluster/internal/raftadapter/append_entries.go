@@ -43,7 +43,7 @@ func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendE
 
 var (
 	errDiskHangs  = errors.New("this host's disk does not respond; another host must lead")
-	errDeposed    = errors.New("there is a later term")
+	errDeposed    = errors.New("a later term has started")
 	errNotWritten = errors.New("the follower cannot write its log")
 )
 

@@ -85,7 +85,7 @@ func (a *pendingAppend) Error() error {
 	return a.err
 }
 
-var errPipelineBroken = errors.New("the follower has refused entries before these, or the connection has ended")
+var errPipelineBroken = errors.New("the follower rejected earlier entries, or the connection was closed")
 
 // AppendEntries sends entries, in several messages if necessary. Consumer delivers one response per
 // message. It returns once only the last message is unacknowledged, so raft batches the entries

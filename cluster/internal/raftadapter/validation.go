@@ -88,7 +88,7 @@ func validateConfiguration(b []byte) (err error) {
 	ids, addresses, voters := map[raft.ServerID]bool{}, map[raft.ServerAddress]bool{}, 0
 	for _, s := range raft.DecodeConfiguration(b).Servers {
 		if s.ID == "" || s.Address == "" || ids[s.ID] || addresses[s.Address] || s.Suffrage != raft.Voter && s.Suffrage != raft.Nonvoter {
-			return fmt.Errorf("%w: host %q at %q is none that a cluster may have", ErrMalformed, s.ID, s.Address)
+			return fmt.Errorf("%w: host %q at %q is not a valid member", ErrMalformed, s.ID, s.Address)
 		}
 		ids[s.ID], addresses[s.Address] = true, true
 		if s.Suffrage == raft.Voter {

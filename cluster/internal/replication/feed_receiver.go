@@ -90,7 +90,7 @@ func (d *feedData) nextPart() ([]byte, error) {
 		return nil, fmt.Errorf("receive %d more bytes: %w", d.left, err)
 	}
 	if len(m.Data) == 0 || int64(len(m.Data)) > d.left {
-		return nil, fmt.Errorf("%w: %d bytes, where %d are missing", raftadapter.ErrMalformed, len(m.Data), d.left)
+		return nil, fmt.Errorf("%w: received %d bytes, but %d are missing", raftadapter.ErrMalformed, len(m.Data), d.left)
 	}
 	d.left -= int64(len(m.Data))
 	return m.Data, nil

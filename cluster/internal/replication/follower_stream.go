@@ -90,7 +90,7 @@ func (f *FollowerStream) Receive(over <-chan struct{}) error {
 		for _, e := range in.Entries {
 			id++
 			if e.GetId() != id {
-				return status.Errorf(codes.InvalidArgument, "entry %d comes where %d should", e.GetId(), id)
+				return status.Errorf(codes.InvalidArgument, "received entry %d, expected entry %d", e.GetId(), id)
 			}
 			select {
 			case f.slots <- struct{}{}:

@@ -197,7 +197,7 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 
 // errReplaying refuses a snapshot while raft is redelivering old entries. The state would be newer
 // than the index that raft records for the snapshot.
-var errReplaying = errors.New("entries that the state has already are still being read")
+var errReplaying = errors.New("entries that are already in the state are still being replayed")
 
 // ImportState starts from the state that the previous daemon process handed over in a reload. It
 // does not call Host.HandleSnapshot, because the Host already has that state.

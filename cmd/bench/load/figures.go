@@ -71,7 +71,7 @@ func summarize(j Job, outcomes []workerResult, a *arena) (Figures, error) {
 	}
 
 	if all.Ops == 0 || sum.Elapsed <= 0 {
-		return f, fmt.Errorf("nothing was done in %v", sum.Elapsed)
+		return f, fmt.Errorf("no operation completed in %v", sum.Elapsed)
 	}
 	f = Figures{
 		Ops: all.Ops, Elapsed: sum.Elapsed, OpsPerSecond: float64(all.Ops) / sum.Elapsed.Seconds(),

@@ -14,7 +14,7 @@ import (
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)
 	if !ok {
-		return workloadSteps{}, errors.New("only files have such a call")
+		return workloadSteps{}, errors.New("this workload needs a file system")
 	}
 	value, err := c.Value(t.ownName(t.Worker))
 	if err != nil {

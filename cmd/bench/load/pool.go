@@ -128,7 +128,7 @@ func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any)
 	for i, w := range workers {
 		if err := w.out.Decode(&outcomes[i]); err != nil {
 			if !late.Stop() {
-				return nil, fmt.Errorf("worker %d has not answered within %v: a lock that is never granted?", i, limit)
+				return nil, fmt.Errorf("worker %d did not respond within %v; a lock may never have been granted", i, limit)
 			}
 			return nil, fmt.Errorf("worker %d: %w", i, err)
 		}

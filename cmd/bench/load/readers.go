@@ -39,7 +39,7 @@ func prepareCachingReaders(t *workerRound) (workloadSteps, error) {
 	}
 	k, ok := v.(cacheableValue)
 	if !ok {
-		return workloadSteps{}, fmt.Errorf("%T cannot be kept", v)
+		return workloadSteps{}, fmt.Errorf("%T does not support caching", v)
 	}
 	return t.readOrWrite(k.Cached()), nil
 }

@@ -257,7 +257,7 @@ func TestLoadRejectsUnusableFiles(t *testing.T) {
 		{"another address", func(k *kit) { k.put(k.host(k.ca, "127.0.0.2", "a.example")) }, "it is valid for 127.0.0.2, a.example, but other hosts connect to 127.0.0.1"},
 		{"ended", func(k *kit) { k.clock = k.clock.AddDate(3, 0, 0) }, "expired on 2032-04-05; make a new one"},
 		{"clock", func(k *kit) { k.clock = k.clock.AddDate(-3, 0, 0) }, "check the clock of this host"},
-		{"certificate and key exchanged", func(k *kit) { k.files.Cert, k.files.Key = k.files.Key, k.files.Cert }, "the wrong way round?"},
+		{"certificate and key exchanged", func(k *kit) { k.files.Cert, k.files.Key = k.files.Key, k.files.Cert }, "swapped?"},
 		{"rights", func(k *kit) { k.chmod(k.files.Key, 0o640) }, "has mode 0640, so other users may read the key; run chmod 600"},
 		{"no CA", func(k *kit) { k.files.CA = k.files.Cert }, "is not a CA certificate"},
 		{"no PEM", func(k *kit) { k.write(k.files.CA, []byte("hello")) }, "it contains no PEM certificate"},

@@ -146,7 +146,7 @@ func (s *Source) readFiles() (p credentials, err error) {
 	}
 	certs, err := parseCerts(text)
 	if errors.Is(err, errIsKey) {
-		err = fmt.Errorf("%w; are --tls-cert and --tls-key the wrong way round?", err)
+		err = fmt.Errorf("%w; are --tls-cert and --tls-key swapped?", err)
 	}
 	if err != nil {
 		return p, fmt.Errorf("%s: %w", s.files.Cert, err)

@@ -34,7 +34,7 @@ func (m Mount) query(op, file, line string) (answer string, err error) {
 	text, err := io.ReadAll(f)
 	if err != nil {
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) || errors.Is(err, unix.ENODEV) {
-			return "", &exit.Error{Op: op, Path: m.Point, What: "the daemon exited before it answered", Do: "see the daemon's log for the result",
+			return "", &exit.Error{Op: op, Path: m.Point, What: "the daemon exited before it responded", Do: "see the daemon's log for the result",
 				Code: exit.Unavailable, Err: err}
 		}
 		return "", exit.Of(op, m.Point, err)

@@ -157,7 +157,7 @@ or not running.`,
 			return &exit.Error{Op: "watchdog", Path: dir, What: err.Error(), Do: "pass the daemon's --data-dir or --config, as its user", Code: exit.NoInput}
 		}
 		if err := sendMaintenance(dir, &r); err != nil && !errors.Is(err, socket.ErrNoDaemon) {
-			output.Linef(cmd.ErrOrStderr(), "lockfs: watchdog: done, but the daemon does not answer: %v", err)
+			output.Linef(cmd.ErrOrStderr(), "lockfs: watchdog: done, but the daemon is not responding: %v", err)
 		}
 		return nil
 	}

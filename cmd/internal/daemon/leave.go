@@ -127,7 +127,7 @@ func (d *daemon) unmount() {
 	}
 	select {
 	case err := <-d.watchMounts():
-		d.log.Debug("the mounts have ended", "err", err)
+		d.log.Debug("the mounts have stopped", "err", err)
 	case <-time.After(responseReadTimeout):
 	}
 }

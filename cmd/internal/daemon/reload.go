@@ -66,7 +66,7 @@ func (d *daemon) reload(c *socket.Conn) {
 		}
 	}
 	if err := c.Send(a); err != nil {
-		d.log.Warn("cannot answer lockfs reload", "err", err)
+		d.log.Warn("cannot reply to lockfs reload", "err", err)
 	}
 }
 
@@ -213,7 +213,7 @@ func Reload(dir string) (string, error) {
 		err = c.Receive(&a)
 	}
 	if err != nil {
-		return "", &exit.Error{Op: "reload", What: "the daemon does not answer: " + err.Error(), Do: "see its log", Code: exit.Unavailable}
+		return "", &exit.Error{Op: "reload", What: "the daemon is not responding: " + err.Error(), Do: "see its log", Code: exit.Unavailable}
 	}
 
 	if a.Failed != "" {

@@ -92,7 +92,7 @@ func queryDaemon(dir string, r request, answer any) error {
 		err = c.Receive(answer)
 	}
 	if err != nil {
-		return fmt.Errorf("the daemon does not answer: %w", err)
+		return fmt.Errorf("the daemon is not responding: %w", err)
 	}
 	return nil
 }

@@ -55,7 +55,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	if hasFormerHolders {
 		gone, why = false, "the guard has not killed all holders of fenced locks"
 	}
-	d.log.Debug("checked whether the session of the previous run can end now", "can_end", gone, "why", why)
+	d.log.Debug("checked whether the previous daemon's session can be closed now", "can_end", gone, "why", why)
 
 	config := d.hostConfig(d.node.Name(), d.node.Identity().Host, d.node)
 	if gone {

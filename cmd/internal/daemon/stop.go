@@ -57,7 +57,7 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 		}
 		err := d.host.CloseWithin(limit)
 		if errors.Is(err, lockd.ErrNoQuorum) { // for example, when all hosts shut down together
-			d.log.Warn("no majority of the cluster answers: the session of this host will expire", "ttl", d.o.SessionTTL)
+			d.log.Warn("the cluster has no quorum: this host's session will expire", "ttl", d.o.SessionTTL)
 			err = nil
 		}
 		errs = append(errs, err)

@@ -133,7 +133,7 @@ func signalAndWait(pid int, sig unix.Signal) error {
 		awaitExit(fd, -time.Second)
 	}
 	if err != nil && !errors.Is(err, unix.ESRCH) {
-		return fmt.Errorf("end process %d: %w", pid, err)
+		return fmt.Errorf("terminate process %d: %w", pid, err)
 	}
 	return nil
 }

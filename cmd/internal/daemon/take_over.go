@@ -130,7 +130,7 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 		return a, nil, reloadFailedError(err.Error(), "")
 	}
 	if err := c.Receive(&a); err != nil {
-		return a, nil, reloadFailedError("the running daemon does not answer: "+err.Error(), "see its log")
+		return a, nil, reloadFailedError("the running daemon is not responding: "+err.Error(), "see its log")
 	}
 	if a.Refused != "" {
 		return a, nil, &exit.Error{Op: "mount", Path: "--take-over", What: a.Refused, Do: a.Do, Code: exit.Refused, Err: a.Reason()}
@@ -231,7 +231,7 @@ func (d *daemon) keepSessionSettings() {
 	}
 	if ttl := d.host.SessionTTL(); ttl != d.o.SessionTTL {
 		d.reloadWarnings = append(d.reloadWarnings, fmt.Sprintf(
-			"--session-ttl is still %v; %v applies from the next session, which begins when the daemon is restarted or this host loses its session",
+			"--session-ttl is still %v; %v applies from the next session, which starts when the daemon is restarted or this host loses its session",
 			ttl, d.o.SessionTTL))
 	}
 }
@@ -261,7 +261,7 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 		if err := d.node.Err(); err != nil {
 			return clusterError(err, exit.Software)
 		}
-		d.reloadWarnings = append(d.reloadWarnings, "the cluster has not answered yet; see lockfs status")
+		d.reloadWarnings = append(d.reloadWarnings, "the cluster has not responded yet; see lockfs status")
 	}
 	d.host.StartProposing()
 

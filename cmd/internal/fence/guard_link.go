@@ -34,7 +34,7 @@ func (c *call) wait(limit time.Duration) (guard.Response, error) {
 	case <-c.done:
 		return c.response, c.err
 	case <-timer.C:
-		return guard.Response{}, fmt.Errorf("the guard has not answered within %v", limit)
+		return guard.Response{}, fmt.Errorf("the guard did not respond within %v", limit)
 	}
 }
 
@@ -83,7 +83,7 @@ func (c *Client) keepLink() {
 		default:
 		}
 
-		c.config.Logger.Warn("the guard of fenced locks does not answer; another one starts when it is needed", "err", err)
+		c.config.Logger.Warn("the fence guard is not responding; a new one will start when needed", "err", err)
 		failures++
 		if time.Since(began) > reconnectPause {
 			failures = 0
@@ -217,7 +217,7 @@ func (c *Client) sendCalls(ctx context.Context, conn *socket.Conn) {
 	}
 }
 
-var errHelloRefused = errors.New("the guard does not work for this daemon")
+var errHelloRefused = errors.New("the guard rejected this daemon")
 
 func (c *Client) handleMessage(m *guard.Message) error {
 	c.mu.Lock()

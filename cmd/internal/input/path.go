@@ -40,9 +40,9 @@ func checkPath(path string) error {
 	case strings.ContainsFunc(path, unicode.IsControl):
 		return errors.New("the path contains a control character; if that is intended, create it first")
 	case shellVariable.MatchString(path):
-		return errors.New("variables are not expanded here: write the whole path, or begin it with ~/")
+		return errors.New("variables are not expanded here: write the whole path, or start it with ~/")
 	case strings.IndexAny(path, `"'“”‘’„`) == 0:
-		return errors.New("the path begins with a quotation mark; if that is intended, prefix it with ./")
+		return errors.New("the path starts with a quotation mark; if that is intended, prefix it with ./")
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 		case err != nil:
 			return nil, err
 		case m == nil:
-			return nil, &exit.Error{Path: i.dataDir, What: "no daemon answers there", Code: exit.Unavailable,
+			return nil, &exit.Error{Path: i.dataDir, What: "no daemon is listening there", Code: exit.Unavailable,
 				Do: "use sudo for root's daemon; start it with systemctl enable --now lockfs, or pass its --config or --data-dir"}
 		case m.WaitsFor == "":
 			return m, nil

@@ -72,7 +72,7 @@ func (j *joiner) checkService() (err error) {
 		return &exit.Error{What: fmt.Sprintf("a daemon that join cannot stop is using %s (pid %d)", j.setup.DataDir, m.PID),
 			Do: "stop it first; a daemon that /etc/fstab or a script starts needs --no-start as well", Code: exit.Unavailable}
 	case m == nil && j.service.pid != 0 && !settings.LacksAddress(j.setup.Value("bind")): // a daemon that lacks its address is just waiting for it
-		return &exit.Error{What: unit + " is running, but does not answer in " + j.setup.DataDir, Do: "pass its --config, or stop it first",
+		return &exit.Error{What: unit + " is running, but is not responding in " + j.setup.DataDir, Do: "pass its --config, or stop it first",
 			Code: exit.Unavailable}
 	case j.noStart, j.isKind("witness", j.witness):
 		return nil

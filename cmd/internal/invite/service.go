@@ -54,9 +54,9 @@ func readService() (serviceState, error) {
 
 	switch load := properties["LoadState"]; {
 	case err != nil:
-		return serviceState{}, &exit.Error{What: "no systemd answers (" + err.Error() + ")", Do: withoutService, Code: exit.Unavailable}
+		return serviceState{}, &exit.Error{What: "systemd is not responding (" + err.Error() + ")", Do: withoutService, Code: exit.Unavailable}
 	case load == "": // in a chroot, systemctl succeeds without doing anything
-		return serviceState{}, &exit.Error{What: "no systemd answers", Do: withoutService, Code: exit.Unavailable}
+		return serviceState{}, &exit.Error{What: "systemd is not responding", Do: withoutService, Code: exit.Unavailable}
 	case load != "loaded":
 		return serviceState{}, &exit.Error{What: "the unit " + unit + " is " + load, Do: "install or unmask it, or " + withoutService,
 			Code: exit.Unavailable}

@@ -117,7 +117,7 @@ func (u Users) String() string {
 		comm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/comm", u.PIDs[0]))
 		return fmt.Sprintf("pid %d (%s)", u.PIDs[0], bytes.TrimSpace(comm))
 	case u.Hidden > 0:
-		return fmt.Sprintf("%d processes that this one may not look at", u.Hidden)
+		return fmt.Sprintf("%d processes that cannot be inspected", u.Hidden)
 	case u.HasInvisible:
 		return "a process that /proc does not show"
 	}
@@ -132,7 +132,7 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 		return true, "it had no mount yet", nil
 	}
 	if r.BootID != bootID && r.BootID != "" && bootID != "" { // an unreadable ID proves nothing
-		return true, "the machine was booted since", nil
+		return true, "the machine has rebooted since", nil
 	}
 
 	for _, m := range r.Mounts {
@@ -141,7 +141,7 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 		case err != nil:
 			reason = fmt.Sprintf("cannot tell which processes have %s open (%v)", m.Path, err)
 		case users.exist():
-			reason = fmt.Sprintf("%s may still work in the old mount of %s", users, m.Path)
+			reason = fmt.Sprintf("%s may still be using the old mount at %s", users, m.Path)
 		default:
 			continue
 		}

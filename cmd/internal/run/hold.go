@@ -117,7 +117,7 @@ func (o *holdOptions) check(cmd *cobra.Command, args []string) error {
 	case o.length != 0 && !o.until.IsZero():
 		return exit.Usagef("hold", "pass either --for or --until, not both")
 	case excess > 0:
-		return exit.Usagef("hold", "the note has %d bytes, and there is room for %d", len(o.note), len(o.note)-excess)
+		return exit.Usagef("hold", "the note is %d bytes long; the limit is %d", len(o.note), len(o.note)-excess)
 	}
 	return nil
 }

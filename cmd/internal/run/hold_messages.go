@@ -87,9 +87,9 @@ func (w *holdOwner) adviseOnOtherHold(file string) string {
 	// Only root, the daemon's user and the file's owner may revoke. The last two can be recognized
 	// as the owners of these directories.
 	if os.Geteuid() == 0 || isOwnFile(m.ControlPath()) || isOwnFile(m.ControlPath("held", l.Path)) {
-		return text + "; lockfs revoke ends the lock of another user"
+		return text + "; use lockfs revoke to remove another user's lock"
 	}
-	return text + "; ask that user or root to end it"
+	return text + "; ask that user or root to release it"
 }
 
 func isOwnFile(path string) bool {

@@ -15,7 +15,7 @@ import (
 const Name = "daemon.sock"
 
 // ErrNoDaemon means that no daemon is listening in the data directory.
-var ErrNoDaemon = errors.New("no daemon answers there")
+var ErrNoDaemon = errors.New("no daemon is listening there")
 
 // address returns the address of the socket in dir. A socket path is limited to 107 bytes and dir
 // may be longer, so the address goes through /proc/self/fd and an open descriptor for the

@@ -108,7 +108,7 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 		a.Host.Resume()
 		a.resumeMounts()
 		if errors.Is(err, os.ErrDeadlineExceeded) {
-			return fmt.Errorf("the pause took over %v, a quarter of the session; lockfs status shows which users have many files open: %w", limit, err)
+			return fmt.Errorf("the pause took longer than %v, a quarter of the session TTL; lockfs status shows which users have many files open: %w", limit, err)
 		}
 		return err
 	}
@@ -179,7 +179,7 @@ func ReceiveState(c *socket.Conn) (*state.State, error) {
 func awaitReport(c *socket.Conn) error {
 	var r Report
 	if err := c.Receive(&r); err != nil {
-		return fmt.Errorf("it does not answer: %w", err)
+		return fmt.Errorf("it is not responding: %w", err)
 	}
 	if r.Failed != "" {
 		return errors.New(r.Failed)

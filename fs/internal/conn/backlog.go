@@ -176,7 +176,7 @@ func (l *Loop) awaitBacklog(ctx context.Context) error {
 	case <-l.CaughtUp():
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("mount %s: it still handles requests from before: %w", l.mount.MountPoint(), ctx.Err())
+		return fmt.Errorf("mount %s: still replaying requests from the previous pause: %w", l.mount.MountPoint(), ctx.Err())
 	}
 }
 

@@ -36,7 +36,7 @@ func newDirectoryNotifier(device int) (*directoryNotifier, error) {
 	defer unix.Close(fd) // the thread keeps its own copy
 	original := uint32(device)
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(fd), ioctlClone, uintptr(unsafe.Pointer(&original))); errno != 0 {
-		return nil, fmt.Errorf("a second device of the connection: %w", errno)
+		return nil, fmt.Errorf("clone the FUSE device: %w", errno)
 	}
 	t, err := thread.New(fd)
 	if err != nil {

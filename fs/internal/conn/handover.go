@@ -95,7 +95,7 @@ func (l *Loop) repeatHandshake(h Handover) error {
 	l.handshake.complete(reply[:n])
 
 	if agreed := l.handshake.capabilities.Load(); agreed != h.Capabilities {
-		return fmt.Errorf("this version of the program cannot serve what the kernel and the previous daemon agreed on: capabilities %#x, not %#x; "+
+		return fmt.Errorf("this version does not support the FUSE capabilities that the previous daemon negotiated: got %#x, want %#x; "+
 			"unmount it and mount it again", agreed, h.Capabilities)
 	}
 	l.handshake.request, l.handshake.requestTimeout = h.Init, h.RequestTimeout

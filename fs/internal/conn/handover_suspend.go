@@ -152,11 +152,11 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 	select {
 	case err := <-answered:
 		if errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED) {
-			return fmt.Errorf("mount %s: it has ended: %w", l.mount.MountPoint(), err)
+			return fmt.Errorf("mount %s: the connection has ended: %w", l.mount.MountPoint(), err)
 		}
 		return nil // any reply will do, even an error
 	case <-ctx.Done():
-		return fmt.Errorf("mount %s: it does not answer: %w", l.mount.MountPoint(), ctx.Err())
+		return fmt.Errorf("mount %s: not responding: %w", l.mount.MountPoint(), ctx.Err())
 	}
 }
 

@@ -105,6 +105,6 @@ func (l *Loop) openDirectoryNotifier() {
 	var err error
 	l.directories, err = newDirectoryNotifier(l.device.fd)
 	if err != nil {
-		l.logger.Warn("cannot prepare for a killed daemon: its clients may then hang until the mount is aborted", "err", err)
+		l.logger.Warn("cannot open a second FUSE device; if the daemon is killed, its clients may hang until the mount is aborted", "err", err)
 	}
 }

@@ -131,7 +131,7 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return fmt.Errorf("mount %s: the request %s of thread %d (user %d) does not end: %w", l.mount.MountPoint(),
+			return fmt.Errorf("mount %s: request %s from thread %d (user %d) did not complete: %w", l.mount.MountPoint(),
 				opcodeName(h.Opcode), h.Pid, h.Uid, ctx.Err())
 		}
 	}

@@ -100,7 +100,7 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	case a.Err != nil:
 		return fmt.Sprintf("%s does not answer\n", host)
 	case a.IsTruncated:
-		return fmt.Sprintf("%s has more than it can send at once: ask for a later time, or for a path\n", host)
+		return fmt.Sprintf("%s has too much history for one response: specify a later time or a path\n", host)
 	case a.Oldest.IsZero():
 		return fmt.Sprintf("%s has no history\n", host)
 	case a.Oldest.After(since):

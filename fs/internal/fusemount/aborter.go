@@ -41,7 +41,7 @@ func (m *Mount) setUpAborter() {
 		m.aborter, err = startAborter(m.point, m.abortSwitch, m.options.Logger)
 	}
 	if err != nil {
-		m.options.Logger.Warn("cannot prepare for a killed daemon: its clients may then hang until the mount is aborted", "err", err)
+		m.options.Logger.Warn("cannot guard the mount; if the daemon is killed, its clients may hang until the mount is aborted", "err", err)
 	}
 }
 
@@ -66,7 +66,7 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 
 	g.lifeline, err = thread.New(g.pipe)
 	if err != nil {
-		return nil, fmt.Errorf("a thread that ends with the daemon: %w", err)
+		return nil, fmt.Errorf("start the aborter's lifeline thread: %w", err)
 	}
 	if err := g.process.Start(); err != nil {
 		g.lifeline.Close()

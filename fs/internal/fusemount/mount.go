@@ -52,7 +52,7 @@ func (o Options) withDefaults() (Options, error) {
 	case !isValidSubtype(o.Subtype):
 		return o, fmt.Errorf("mount: subtype %q: only letters, digits, '-' and '_'", o.Subtype)
 	case o.MaxWrite < 4096 || o.MaxWrite > 1<<20 || o.MaxWrite%4096 != 0:
-		return o, fmt.Errorf("mount: max write %d: a multiple of 4096 up to 1 MiB", o.MaxWrite)
+		return o, fmt.Errorf("mount: max write %d must be a multiple of 4096, up to 1 MiB", o.MaxWrite)
 	}
 	return o, nil
 }
@@ -151,7 +151,7 @@ func (m *Mount) identify() error {
 		return fmt.Errorf("mount %s: cannot find the new mount: %w", m.point, err)
 	}
 	if p.Mount.Type != "fuse."+m.options.Subtype || !p.IsMountPoint() {
-		return fmt.Errorf("mount %s: another file system was mounted over it at once: %s", m.point, p.Mount.Type)
+		return fmt.Errorf("mount %s: another file system was immediately mounted over it: %s", m.point, p.Mount.Type)
 	}
 	m.id, m.connection = p.Mount.ID, unix.Minor(p.Mount.Dev)
 	return nil

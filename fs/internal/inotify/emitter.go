@@ -137,7 +137,7 @@ func (r *Emitter) Close() {
 	select {
 	case <-r.done:
 	case <-time.After(closeTimeout):
-		r.logger.Warn("inotify: a system call in the mount does not return")
+		r.logger.Warn("inotify: a system call on the mount is hanging")
 	}
 }
 
@@ -268,7 +268,7 @@ func (r *Emitter) emitNext(cached cachedNodes) bool {
 			err = r.emitNameChange(&s)
 		}
 		if err != nil {
-			r.logger.Debug("inotify: cannot raise an event", "node", s.Entry.Ino, "name", s.Name.Name, "to", s.To.Name, "err", err)
+			r.logger.Debug("inotify: cannot emit an event", "node", s.Entry.Ino, "name", s.Name.Name, "to", s.To.Name, "err", err)
 		}
 
 		r.mu.Lock()

@@ -36,7 +36,7 @@ type NodeEvents struct {
 // and the Emitter keeps running.
 func (r *Emitter) Pause(ctx context.Context) error {
 	if err := r.gate.Pause(ctx); err != nil {
-		return fmt.Errorf("inotify: a system call in the mount does not return: %w", err)
+		return fmt.Errorf("inotify: a system call on the mount is hanging: %w", err)
 	}
 	return nil
 }

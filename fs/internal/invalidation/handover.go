@@ -11,7 +11,7 @@ import (
 // paused.
 func (q *Queue) Pause(ctx context.Context) error {
 	if err := q.gate.Pause(ctx); err != nil {
-		return fmt.Errorf("the kernel does not take in an invalidation: %w", err)
+		return fmt.Errorf("a cache invalidation is blocked in the kernel: %w", err)
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()

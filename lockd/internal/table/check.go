@@ -72,7 +72,7 @@ func (c *checker) checkLocks() {
 		c.waits.Add(l.UID, 1)
 		if l.isTryLock() {
 			_, isListed := c.t.tryLocks[l.waitResource()][l]
-			c.require(isListed, "inode %d: a try is not listed where it waits", l.Ino)
+			c.require(isListed, "inode %d: a try-lock is not indexed at the resource where it waits", l.Ino)
 			c.tryLocks++
 		}
 		if l.Mode == queue.None {
@@ -84,7 +84,7 @@ func (c *checker) checkLocks() {
 			l.isConversion(), l.Mode)
 		for i, o := range l.ownLocks() {
 			at, isLister := c.t.ownLockUsers[o][l]
-			c.require(isLister && at == i, "inode %d: a request is not among the listers of one of its own locks", l.Ino)
+			c.require(isLister && at == i, "inode %d: a request is missing from ownLockUsers of one of its own locks", l.Ino)
 			x := l.waiting.exemptions
 			c.require(x == nil || x.parts[i] == c.t.exemptionBy(l, o, x.resource), "inode %d: an exemption of a request is out of date", l.Ino)
 			c.ownRefs[o]++
@@ -121,7 +121,7 @@ func (c *checker) checkProcessIndexes() {
 	want, sizes := make(map[*resource]intentCounts), make(map[*ProcessIndex]int)
 	for l, place := range c.t.indexPositions {
 		list := place.owner.locks[resourceMode{l.resource, l.Mode}]
-		c.require(l.IsHeld() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its place in a tally", l.Ino)
+		c.require(l.IsHeld() && slices.Index(list, l) == place.index, "inode %d: a lock is not at its recorded position in a process index", l.Ino)
 		if c.err != nil {
 			return
 		}
@@ -138,9 +138,9 @@ func (c *checker) checkProcessIndexes() {
 			}
 		}
 	}
-	c.require(maps.EqualFunc(c.t.indexedIntents, want, maps.Equal), "the tallies count the wrong intents")
+	c.require(maps.EqualFunc(c.t.indexedIntents, want, maps.Equal), "the process indexes have wrong intent counts")
 	for y, size := range sizes {
-		c.require(y.Size() == size, "a tally has the size %d, want %d", y.Size(), size)
+		c.require(y.Size() == size, "a process index has size %d, want %d", y.Size(), size)
 	}
 }
 
@@ -168,12 +168,12 @@ func (c *checker) countLock(l *Lock) {
 	c.seen.Add(l.UID, 1)
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
-	c.require(l.IsPersistent() || !l.isPersisting && !l.isBecomingOrphan, "inode %d: an ordinary lock is recorded or left", l.Ino)
+	c.require(l.IsPersistent() || !l.isPersisting && !l.isBecomingOrphan, "inode %d: a non-persistent lock is persisting or becoming an orphan", l.Ino)
 	c.require(!l.IsHeld() || c.t.HasLock(l.Ino, l.Mode, l.Token, func(o *Lock) bool { return o == l }),
 		"inode %d: a lock is not found by its token", l.Ino)
 	if l.isBecomingOrphan {
 		_, isHindered := l.findOrphanBlocker()
-		c.require(isHindered, "inode %d: a lock could be left, and stays", l.Ino)
+		c.require(isHindered, "inode %d: a lock is still becoming an orphan although nothing blocks it", l.Ino)
 	}
 	if c.err != nil {
 		return
@@ -193,11 +193,11 @@ func (c *checker) countPendingSteps() {
 	for _, f := range c.t.pendingCommands {
 		for _, s := range f.steps {
 			if s.isNullRequest {
-				c.require(s.resource.host.nullRequested, "inode %d: a request for NL is under way, but nullRequested is false", s.resource.ino)
+				c.require(s.resource.host.nullRequested, "inode %d: a request for NL is pending, but nullRequested is false", s.resource.ino)
 				continue
 			}
 			if s.setsRemovable {
-				c.require(s.resource.recall.pendingRemovable > 0, "inode %d: SetRemovable is under way and not counted", s.resource.ino)
+				c.require(s.resource.recall.pendingRemovable > 0, "inode %d: SetRemovable is pending but not counted", s.resource.ino)
 				continue
 			}
 			n := c.pendingSteps[s.resource]
@@ -297,8 +297,8 @@ func (c *checker) checkTotals() {
 	}
 	c.require(maps.Equal(t.lockCount.ByUser(), c.seen.ByUser()), "locks: %v counted, want %v", t.lockCount, c.seen)
 	c.require(maps.Equal(t.waitCount.ByUser(), c.waits.ByUser()), "waiting: %v counted, want %v", t.waitCount, c.waits)
-	c.require(len(t.ownLockUsers) == len(c.ownRefs), "%d locks have listers, want %d", len(t.ownLockUsers), len(c.ownRefs))
+	c.require(len(t.ownLockUsers) == len(c.ownRefs), "ownLockUsers has %d locks, want %d", len(t.ownLockUsers), len(c.ownRefs))
 	for l, n := range c.ownRefs {
-		c.require(len(t.ownLockUsers[l]) == n && l.resource != nil, "inode %d: a lock has %d listers, want %d", l.Ino, len(t.ownLockUsers[l]), n)
+		c.require(len(t.ownLockUsers[l]) == n && l.resource != nil, "inode %d: %d requests list a lock as their own, want %d", l.Ino, len(t.ownLockUsers[l]), n)
 	}
 }

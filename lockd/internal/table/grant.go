@@ -15,7 +15,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 		return false
 	}
 	if l.resource != nil {
-		panic(fmt.Sprintf("table: try of inode %d: the lock is in use", l.Ino))
+		panic(fmt.Sprintf("table: TryRequest of inode %d: the lock is in use", l.Ino))
 	}
 
 	intent := mode.Intent()

@@ -174,7 +174,7 @@ func (l *Lock) forgetRecord() {
 // orphan.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
-		panic("table: a lock to leave is not persistent")
+		panic("table: MakeOrphan of a lock that is not persistent")
 	}
 	t.replaceWithSubstitute(l, substitute, true)
 }

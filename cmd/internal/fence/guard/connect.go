@@ -16,7 +16,7 @@ import (
 // Errors returned by Dial and Call, respectively.
 var (
 	ErrNotRunning = errors.New("no guard is running")
-	ErrNoResponse = errors.New("the guard does not answer")
+	ErrNoResponse = errors.New("the guard is not responding")
 )
 
 // startTimeout limits how long a new guard may take to start and receive its first connection. It

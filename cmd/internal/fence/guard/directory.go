@@ -169,6 +169,6 @@ func (w *recordWriter) write() {
 		err = w.dir.write(armedName, contents)
 	}
 	if err != nil {
-		w.log.Warn("cannot record why the watchdog runs", "err", err)
+		w.log.Warn("cannot record why the watchdog is armed", "err", err)
 	}
 }

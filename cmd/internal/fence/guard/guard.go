@@ -202,7 +202,7 @@ func (g *guard) register(spec *Holder) error {
 	}
 	h := &holder{Holder: *spec, lease: g.leases[spec.Session]}
 	if h.lease == nil || boottime.Now() >= g.killTime(h.groupKey()) {
-		return errors.New("the lease of this host is about to end")
+		return errors.New("this host's lease is about to expire")
 	}
 
 	if spec.Watchdog != nil {
@@ -210,7 +210,7 @@ func (g *guard) register(spec *Holder) error {
 		// the new holder. But the daemon could not tell the replacement about holders from an
 		// earlier session, so they would escape the reset.
 		if first := g.findResetDue(); first != nil && first.holder.Session != spec.Session {
-			return errors.New("holders of an earlier session are not dead yet")
+			return errors.New("holders from a previous session are still alive")
 		}
 		if err := g.resetter.arm(*spec.Watchdog); err != nil {
 			return err

@@ -174,7 +174,7 @@ func (r *resetter) noteArmed(h *holder) {
 }
 
 func (r *resetter) noteExpiry(h *holder) {
-	reason := "the holder had to die (" + h.reason + "), and the guard did not see it dead in time"
+	reason := "the holder had to die (" + h.reason + "), and the guard could not confirm its death in time"
 	if len(h.survivors) > 0 {
 		reason += "; alive: " + strings.Join(h.survivors, ", ")
 	}
