@@ -131,5 +131,5 @@ func checkNotDiverged(dir string) error {
 func divergedError(snapshot string) error {
 	return &kindError{ErrDiverged, "this host has changes that the cluster has lost, probably because a voter was restored from an " +
 		"older disk; the snapshot " + snapshot + " has this host's version of the tree; remove this host with lockfs leave on " +
-		"another one, and let it join again with --reset"}
+		"another one, and rejoin it with lockfs join --reset"}
 }
