@@ -13,8 +13,8 @@ import (
 
 // This file has the helpers for arguments, flags and errors that several commands share.
 
-// argumentCount returns a validator that accepts from least to most positional arguments. If there
-// are too few, the error says that names is missing.
+// argumentCount returns a validator that checks the number of positional arguments against an
+// inclusive range. names describes the required arguments, for the error if some are missing.
 func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {

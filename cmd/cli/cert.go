@@ -31,7 +31,7 @@ only the operator can read it.`,
 	}, certCACommand(), certHostCommand())
 }
 
-// daysFlag adds the --days flag, with usual as its default.
+// daysFlag adds the --days flag with the given default.
 func daysFlag(fs *pflag.FlagSet, usual cert.Days) *int {
 	return fs.Int("days", int(usual), "make the certificate valid for `N` days")
 }

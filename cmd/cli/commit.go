@@ -62,8 +62,8 @@ missing or has never been written has generation 0.`,
 	return cmd
 }
 
-// commitValues takes an EX lock on dir, or reuses the caller's, and atomically commits the updates
-// to the files in it.
+// commitValues atomically commits updates to the files in dir. It takes an EX lock on the
+// directory, unless it can reuse a lock that the caller already holds.
 func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) error {
 	if info, err := os.Stat(dir); err != nil {
 		return exit.Of("commit", dir, err)

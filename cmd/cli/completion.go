@@ -22,8 +22,8 @@ func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
 	}
 }
 
-// completeHolders completes the first argument as a path, and the second with the processes that
-// hold the lock on that path and with their hosts.
+// completeHolders completes the first argument as a path. For the second argument, it offers the
+// processes that hold the lock on that path, and the names of their hosts.
 func completeHolders(cmd *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 	if len(args) == 0 {
 		return nil, cobra.ShellCompDirectiveDefault

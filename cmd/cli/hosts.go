@@ -92,8 +92,9 @@ waiting for its cluster, is located through its data directory.`,
 	return cmd
 }
 
-// hostWarnings returns the warnings that `lockfs hosts` prints: the daemon is still waiting, has an
-// address or join error, or the cluster cannot tolerate a voter failure.
+// hostWarnings returns the warnings that `lockfs hosts` prints. It warns if the daemon is still
+// waiting for its cluster, if it has an address or join error, or if the cluster cannot tolerate a
+// voter failure.
 func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}

@@ -119,8 +119,8 @@ func describeResult(r job.Run) string {
 	return string(r.Outcome)
 }
 
-// printJobOutput prints a job's stored output. It names the run that produced the output on
-// standard error, because later runs may have succeeded or stored nothing.
+// printJobOutput prints a job's stored output. On standard error, it says which run produced that
+// output, because later runs may have succeeded or stored nothing.
 func printJobOutput(cmd *cobra.Command, file string) error {
 	text, err := readJobAttribute(file, job.OutputAttribute)
 	if err != nil {

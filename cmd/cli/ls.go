@@ -53,7 +53,7 @@ ENDS is the time until the lock expires, and NOTE is its note.`,
 }
 
 // listLocks returns the held locks and waiting requests at or below path. If this host has lost
-// contact with its cluster, the list may be stale, and fault describes the problem.
+// contact with its cluster, the list may be stale, and the fault result describes the problem.
 func listLocks(op, path string) (locks []control.Lock, fault string, err error) {
 	m, rel, err := control.Find(op, path)
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"golang.org/x/term"
 )
 
-// printPaged prints text, on a terminal through $PAGER, or through less(1) if PAGER is unset. It
-// prints directly if the pager cannot be started.
+// printPaged prints text. On a terminal, it uses $PAGER, or less(1) if PAGER is unset. It prints
+// the text directly if the pager cannot be started.
 func printPaged(w io.Writer, text string) error {
 	command, isSet := os.LookupEnv("PAGER")
 	if !isSet {

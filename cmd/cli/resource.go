@@ -43,9 +43,10 @@ func findResource(op, path string) (r resource, err error) {
 	return r, nil
 }
 
-// findListedPath maps a path as `lockfs ls` prints it, starting at the root of the tree, to its
-// location in the default mount. Listings escape unprintable characters but not backslashes, so it
-// tries the literal name before the unescaped one.
+// findListedPath takes a path relative to the root of the tree, as `lockfs ls` prints it, and
+// returns its location in the default mount. A backslash is ambiguous, because listings escape
+// unprintable characters but not backslashes, so the literal name is tried before the unescaped
+// one.
 func findListedPath(op, path string) (inMount string, exists bool) {
 	m, _, err := control.Find(op, "")
 	if err != nil || !filepath.IsAbs(path) {
@@ -73,22 +74,22 @@ func (r resource) listing() string {
 	return r.path
 }
 
-// holders returns the held locks of the resource.
+// holders returns the locks that are currently held on the resource.
 func (r resource) holders() ([]control.Lock, error) {
 	held, err := r.mount.HeldAt(r.listing())
 	return r.ownLocks(held), err
 }
 
-// ownLocks filters the resource's listing down to its own locks. The listing DIR/.lock mixes the
-// directory's locks with those of a regular file named .lock. A file's locks may be listed under
-// another hard link, so the filter compares with the directory's path rather than the file's.
+// ownLocks removes the locks of other resources from a listing. This is needed because the listing
+// DIR/.lock mixes the directory's locks with those of a regular file named .lock. The two are told
+// apart by the directory's path, since a file's locks may be listed under another hard link.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }
 
-// explainDenial adds advice about the permissions needed to list locks to an EACCES error, whose
-// default advice is about lock modes. It returns other errors unchanged.
+// explainDenial makes an EACCES error explain which permissions are needed to list locks. The
+// default advice for EACCES is about lock modes. Other errors are returned unchanged.
 func explainDenial(err error) error {
 	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
 		e.Do = "to see locks, you need search permission on all directories above them, and for a directory also read and search permission on the directory itself"

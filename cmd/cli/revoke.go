@@ -72,8 +72,8 @@ the command is dead: it frees the lock even without a response.`,
 	return cmd
 }
 
-// printUnlocked tells the user that the resource has no lock to revoke. It calls the resource free
-// only if no directory above it and no file below it is locked either.
+// printUnlocked tells the user that the resource has no lock to revoke. The message says that the
+// resource is free only if no directory above it and no file below it is locked either.
 func printUnlocked(w io.Writer, path string, r resource) {
 	switch s, err := findBlockers("revoke", path); {
 	case err != nil:
@@ -89,8 +89,8 @@ func printUnlocked(w io.Writer, path string, r resource) {
 // maxNamedHolders is the maximum number of holders listed in an error message.
 const maxNamedHolders = 20
 
-// chooseHolders selects the held locks that the HOLDER argument or --all refers to. With neither,
-// it fails if more than one process holds the lock.
+// chooseHolders selects the held locks that the HOLDER argument or --all refers to. If the user
+// passed neither, it fails when more than one process holds the lock.
 func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock, error) {
 	var names []string
 	isNamed := make(map[string]bool)
@@ -125,9 +125,9 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 }
 
 // revokeLocks revokes the given locks. A lock's entry in .lockfs/held may have vanished since it
-// was listed: the lock was released or converted, or an earlier revocation removed another lock of
-// the same process in its place. In that case revokeLocks lists the locks again and retries with
-// those that the same processes still hold, except for locks acquired in the meantime.
+// was listed, because the lock was released or converted, or because an earlier revocation hit it
+// instead of another lock of the same process. revokeLocks then lists the locks again and retries
+// with those that the same processes still hold, except for locks acquired in the meantime.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
@@ -161,9 +161,9 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// findHolders returns the resource's held locks for which isMeant returns true. Before it reports
-// none, it lists them twice and checks that the daemon is there: a listing can miss a lock that is
-// passing to another process, and an unmounted mount point lists nothing.
+// findHolders returns the resource's held locks for which isMeant returns true. It trusts an empty
+// result only after listing the locks twice and checking that the daemon is running. A listing can
+// miss a lock that is passing to another process, and an unmounted mount point lists nothing.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
 	for range 2 {
 		held, err := r.holders()
@@ -182,9 +182,9 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// locksToRetry returns the held locks that revokeLocks must try again. missed has the locks whose
-// entries had vanished, by process. A held lock qualifies if its process is in missed, and it
-// either has changed mode or is no newer than the locks of that process that were already tried.
+// locksToRetry selects the held locks that revokeLocks must try again. missed maps each process to
+// its locks whose entries had vanished. A lock of such a process is retried if its mode has
+// changed, or if it is no newer than the newest lock of that process that was already tried.
 func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {

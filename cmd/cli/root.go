@@ -41,8 +41,7 @@ func Main() int {
 
 	awaited := daemon.IsAwaited()
 	build := New
-	// Scripts call `lockfs run` in loops, so save the time that it takes to build all other
-	// commands.
+	// Scripts call `lockfs run` in loops, so speed it up by not building the other commands.
 	if len(os.Args) > 1 && os.Args[1] == "run" {
 		build = func() *cobra.Command { return newRoot(run.Command(daemon.Version)) }
 	}

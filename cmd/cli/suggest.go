@@ -20,8 +20,8 @@ var synonyms = map[string]string{
 	"daemon": "mount", "serve": "mount", "start": "mount",
 }
 
-// suggestCommand returns the subcommands of parent that a mistyped word may have meant, joined by
-// "or", or "" if there are none.
+// suggestCommand returns the subcommands that the user may have meant by a mistyped word, joined by
+// "or". It returns "" if no subcommand of parent is similar.
 func suggestCommand(parent *cobra.Command, word string) string {
 	if name := synonyms[strings.ToLower(word)]; name != "" && !parent.HasParent() {
 		return "lockfs " + name
@@ -35,8 +35,8 @@ func suggestCommand(parent *cobra.Command, word string) string {
 	return strings.Join(lines, " or ")
 }
 
-// suggestTopic returns the `lockfs help` command that a mistyped topic or command name may have
-// meant, or "" if there is none.
+// suggestTopic returns the `lockfs help` command that the user probably meant by a mistyped topic
+// or command name, or "" if nothing is similar.
 func suggestTopic(root *cobra.Command, word string) string {
 	for _, page := range manual.Pages() {
 		if resembles(word, page.Topic) {

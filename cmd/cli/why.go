@@ -99,8 +99,8 @@ func findBlockers(op, path string) (r lockReport, err error) {
 		if err != nil {
 			return r, exit.Of(op, path, err)
 		}
-		// Below excludes the directory's own locks, and its parent's if the directory is named
-		// .lock.
+		// Remove the directory's own locks from r.Below. If the directory is named .lock, the
+		// listing also contains its parent's locks, so remove those too.
 		r.Below = slices.DeleteFunc(r.Below, func(l control.Lock) bool {
 			path := l.Fields.Get("path")
 			return path == r.Path || path == filepath.Dir(r.Path)
@@ -177,8 +177,8 @@ func describeHolder(l control.Lock) string {
 	return who + l.DescribeCycle() + ")"
 }
 
-// describeHeld returns the rest of a sentence that starts with the lock's path, such as "is held EX
-// by ...".
+// describeHeld describes a held lock in a phrase such as "is held EX by ...". The caller prints the
+// lock's path in front of it.
 func (r lockReport) describeHeld(now time.Time, l control.Lock) string {
 	if text := l.DescribeHold(now); text != "" {
 		return text

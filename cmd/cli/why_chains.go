@@ -14,13 +14,13 @@ import (
 const (
 	// maxChain limits how deeply a printed chain of blockers is nested.
 	maxChain = 32
-	// fewBlockers is the longest list of blockers that is printed again for the next request. A
-	// longer list that repeats is abbreviated.
+	// fewBlockers is the longest list of blockers that is always printed in full. A longer list is
+	// abbreviated if it is the same as the previous request's.
 	fewBlockers = 3
 )
 
-// chainPrinter prints, for `lockfs why`, the chains of processes that block the requests for one
-// resource. It expands each process and each request only once, so the output is linear in the
+// chainPrinter prints the chains of processes that block the requests for one resource, as shown by
+// `lockfs why`. It expands each process and each request only once, so the output is linear in the
 // number of requests.
 type chainPrinter struct {
 	out *bufio.Writer
@@ -77,8 +77,8 @@ func processName(party string) string {
 	return name
 }
 
-// printBlockers prints what blocks the request l, and must be called in queue order. The requests
-// ahead of l have already been printed, so it names only the first of them.
+// printBlockers prints what blocks a waiting request. It must be called in queue order. Of the
+// requests that are ahead in the queue, it names only the first, since all have been printed.
 func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {

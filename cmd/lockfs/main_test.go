@@ -13,7 +13,8 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"lockfs": main})
 }
 
-// TestScripts runs the scripts that need no mount; tests/cli has the others.
+// TestScripts runs the command-line test scripts that need no mount. Those that need one are in
+// tests/cli.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata",

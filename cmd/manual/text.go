@@ -40,8 +40,8 @@ func replaceMarkup(markdown string) string {
 	})
 }
 
-// linkText renders a link as its label followed, in parentheses, by the `lockfs help` command,
-// repository path or URL that it points to.
+// linkText renders a link as its label, followed by its target in parentheses. The target is shown
+// as a `lockfs help` command, a repository path or a URL.
 func linkText(label, target string) string {
 	file, _, _ := strings.Cut(target, "#")
 	switch {

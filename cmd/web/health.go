@@ -7,8 +7,8 @@ import (
 )
 
 // Health is the banner at the top of the status page, which says whether anything is wrong. It
-// covers the whole cluster, regardless of the filter. Its texts are meant for people and may
-// change.
+// covers the whole cluster, regardless of the page's path filter. Its texts are meant for people
+// and may change.
 type Health struct {
 	Level    Level    `json:"level"`
 	Headline string   `json:"headline"`
@@ -116,8 +116,8 @@ func (h *Health) addJobs(c JobCounts) {
 	}
 }
 
-// group returns a single entry that summarizes n problems, and makes sure that the headline still
-// counts all n.
+// group returns one line that stands for n similar problems, using the singular or plural wording
+// given. The headline still counts each of the problems.
 func (h *Health) group(n int, one, many string) string {
 	h.unlisted += n - 1
 	return countOf(n, one, many)
@@ -125,8 +125,8 @@ func (h *Health) group(n int, one, many string) string {
 
 func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
 
-// SetDown sets Down if the host is not alive and that is a problem. It is normal for a nonvoter to
-// be absent if it is transient or its daemon was stopped.
+// SetDown sets h.Down if the host is not alive and its absence is a problem. It is normal for a
+// nonvoter to be absent if it is transient or its daemon was stopped.
 func (h *Host) SetDown(isTransient bool) {
 	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
 }

@@ -50,13 +50,13 @@ type Host struct {
 	Down     bool    `json:"down,omitempty"` // not alive, and that is a problem; see SetDown
 }
 
-// Locks are the held locks and waiting requests that every user may see, limited to paths that
-// contain Filter.
+// Locks is the part of the status page that lists held locks and waiting requests. It includes only
+// those that every user may see and whose paths contain Filter.
 type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`
 	WaitingTotal int    `json:"waiting-total"`
-	// More means that the totals are too low, because there are more locks than one page reads.
+	// More means that there were too many locks to read them all, so the totals are too low.
 	More bool   `json:"more"`
 	Held []Lock `json:"held"` // the oldest, up to pageRows
 	// Waiting has up to pageRows requests: those in deadlocks first, then the oldest for each file.
@@ -77,8 +77,8 @@ func (l *Locks) HasTerms() bool {
 	return slices.ContainsFunc(l.Held, func(l Lock) bool { return !l.Ends.IsZero() || l.Note != "" })
 }
 
-// Path is a file's path in the forms that the page needs. It is empty if the path is unknown or not
-// public.
+// Path is a file's path on the status page, in both raw and printable form. It is empty if the path
+// is unknown or if some users may not see it.
 type Path struct {
 	Path  string `json:"path,omitempty"`
 	Bytes []byte `json:"path-bytes,omitempty"` // see control.NonUTF8
@@ -86,8 +86,8 @@ type Path struct {
 	Cut   bool   `json:"path-cut,omitempty"`   // the path is too long, and "…" replaces its middle
 }
 
-// maxPath limits the length in bytes of each path on the page, which can contain about two thousand
-// paths.
+// maxPath limits the length of each path on the status page, in bytes. The limit matters because
+// one page can contain about two thousand paths.
 const maxPath = 512
 
 // NewPath builds a Path. If path is longer than maxPath, its middle is replaced with an ellipsis.
@@ -160,7 +160,8 @@ type Blocker struct {
 type Deadlock struct {
 	Time time.Time     `json:"time"`
 	Ago  time.Duration `json:"-"`
-	// Waits starts with the request that was refused. Each is blocked by the next one's process.
+	// Waits lists the requests in the cycle, starting with the one that was refused. Each request
+	// is blocked by the process that made the next one.
 	Waits   []Lock `json:"waits"`
 	LeftOut int    `json:"left-out,omitempty"` // number of waits omitted from the cycle
 }

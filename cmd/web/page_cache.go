@@ -25,8 +25,8 @@ const (
 	maxPages = 8           // number of filters whose contents are cached
 )
 
-// A pageCache builds the status page's contents, one page at a time, and caches them per filter for
-// pageTTL.
+// A pageCache builds the status page's contents and caches them for pageTTL, separately for each
+// path filter. Only one build runs at a time.
 type pageCache struct {
 	build func(filter string) *Page
 

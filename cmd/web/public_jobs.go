@@ -11,19 +11,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// pageJobsRead limits the public jobs that are read for one page, and separately the hidden ones, so
-// that hidden jobs cannot crowd out public ones.
+// pageJobsRead limits how many jobs are read to build the status page. It applies separately to
+// public and hidden jobs, so that hidden jobs cannot crowd out public ones.
 const pageJobsRead = 10_000
 
-// Jobs are the scheduled jobs whose files are world-readable, limited to paths that contain the
-// filter.
+// Jobs is the part of the status page that lists scheduled jobs. It includes only jobs whose files
+// are world-readable and whose paths match the page's filter.
 type Jobs struct {
 	List []Job `json:"list"` // those that need attention first, then by path
 	More bool  `json:"more"` // the page leaves some out
 }
 
-// JobCounts cover all jobs, including hidden ones. They reveal no more than the metrics do. They
-// must not depend on the filter, or a viewer could guess a hidden path letter by letter.
+// JobCounts holds the status page's totals for all jobs, including those that it hides. The totals
+// reveal no more than the metrics do. They must not depend on the page's path filter, or a viewer
+// could guess a hidden path letter by letter.
 type JobCounts struct {
 	Total               int  `json:"total"`
 	NeedAttention       int  `json:"need-attention"`
@@ -138,8 +139,8 @@ func wholeSeconds(d time.Duration, isKnown bool) *int64 {
 	return new(int64(d / time.Second))
 }
 
-// encodableTime returns t, or the zero time if JSON cannot represent it. Anybody who can write a
-// job's file chooses its times, and one bad time would make all of status.json fail.
+// encodableTime returns t, or the zero time if JSON cannot represent it. Anybody who can write to a
+// job's file can store arbitrary times in it, and one bad time would break all of status.json.
 func encodableTime(t time.Time) time.Time {
 	if _, err := t.MarshalText(); err != nil {
 		return time.Time{}

@@ -31,8 +31,8 @@ const (
 	blockersRead = 64 // candidate blockers examined per request
 )
 
-// A publicReader extracts from a state view the locks and requests that every user on this machine
-// may see.
+// A publicReader reads a state view for the status page. It returns only the locks and requests
+// that every user on this machine may see.
 type publicReader struct {
 	view    *state.View
 	mountFS *fs.FS
@@ -82,8 +82,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	return l
 }
 
-// findLocks returns the public locks and requests that match the filter. It sets *more if it stops
-// at pageLocksRead.
+// findLocks returns the public locks and requests that match the filter. It sets *more if it gives
+// up early because it has reached the pageLocksRead limit.
 func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
@@ -106,8 +106,8 @@ func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	return held, waits
 }
 
-// findOrphans returns the public orphan locks that match the filter, which findLocks misses because
-// no host reports them. It sets *more if it stops at pageLocksRead.
+// findOrphans returns the public orphan locks that match the filter. findLocks misses these because
+// no host reports them. *more is set if the search reaches the pageLocksRead limit.
 func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {
@@ -199,8 +199,8 @@ func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	return l
 }
 
-// addBlockers adds to l the processes whose locks block the request r or, if there are none, the
-// processes whose requests are queued ahead of it.
+// addBlockers fills in l.BlockedBy with the processes whose locks block a request. If no lock
+// blocks it, the list names the processes whose requests are queued ahead of it instead.
 func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	var earlier []Blocker
 	link, looks := p.cycles[r.ReportKey], 0
@@ -218,7 +218,7 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 		if by.IsWait {
 			list = &earlier
 		}
-		// A byte range has no report, so a cycle names it by its process.
+		// A byte-range lock has no report, so a wait cycle identifies it by its process.
 		b := p.describeBlocker(by, by.Range != nil && by.Session == link.Blocker.Session && by.Party.PID == link.BlockerPID)
 		if !slices.ContainsFunc(*list, func(x Blocker) bool { return x.Process == b.Process }) && len(*list) < pageBlockers {
 			*list = append(*list, b)
@@ -233,15 +233,16 @@ func (p *publicReader) addBlockers(l *Lock, r *state.Report) {
 	}
 }
 
-// isPublicBlocker reports whether the page may name a blocker whose lock is on the resource ino. If
-// not, it sets l.MoreBlockers instead.
+// isPublicBlocker reports whether the page may show a blocking lock on the resource ino. If not, it
+// sets l.MoreBlockers to mark the list of blockers as incomplete.
 func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	isPublic := p.mountFS.IsPublic(ino)
 	l.MoreBlockers = l.MoreBlockers || !isPublic
 	return isPublic
 }
 
-// describeBlocker converts a public lock or request that blocks another request for the page.
+// describeBlocker converts a blocking lock or request, which must be public, to the form shown on
+// the status page.
 func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
 	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {

@@ -35,8 +35,8 @@ type Daemon interface {
 	Ready() error
 	// Warning describes a problem that does not affect readiness, or returns "".
 	Warning() string
-	// Page returns the contents of the status page, including file and process names only if names
-	// is set. A non-empty filter limits it to paths that contain the filter.
+	// Page returns the contents of the status page. It includes file and process names only if the
+	// names argument is true. If filter is not empty, only paths that contain it are shown.
 	Page(names bool, filter string) *Page
 }
 
@@ -47,8 +47,8 @@ type Server struct {
 	page        pageCache
 }
 
-// Serve starts serving HTTP on l in the background, until Close is called. figures supplies
-// /metrics.
+// Serve starts an HTTP server on the listener, which runs in the background until Close is called.
+// The gatherer supplies the data for /metrics.
 func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logger) *Server {
 	names := isLoopback(l.Addr())
 	s := &Server{serveResult: make(chan error, 1), page: pageCache{build: func(filter string) *Page { return d.Page(names, filter) }}}

@@ -18,17 +18,19 @@ type arena struct {
 	releasedAt atomic.Int64 // clock() when the last release started
 	grantCount atomic.Int64 // incremented non-atomically, so only correct under the lock
 
-	// outage has clock() just before and after the leader was killed (W5). Index 1 is set last.
+	// outage holds the clock readings from just before and just after the leader was killed
+	// (workload W5). The second reading is stored last.
 	outage [2]atomic.Int64
-	// firstNewLock is clock() at the first grant of a new lock requested after the kill (W5).
+	// firstNewLock is the clock reading when the cluster first granted a new lock that was
+	// requested after the leader was killed (workload W5).
 	firstNewLock atomic.Int64
 }
 
 // arenaSize is one page, the smallest size that mmap(2) can map.
 const arenaSize = 4096
 
-// makeArena creates and maps a temporary file, which the workers open by path. drop unmaps and
-// removes it.
+// makeArena creates and maps a temporary file, which the workers open by path. The returned
+// function unmaps and removes the file.
 func makeArena() (a *arena, path string, drop func(), err error) {
 	f, err := os.CreateTemp("", "lockfs-bench-")
 	if err != nil {

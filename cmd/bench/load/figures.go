@@ -30,8 +30,8 @@ type HandOff struct {
 	P99        uint64  `json:"p99_ns"`
 	LeastShare float64 `json:"least_share"` // fewest grants of a client, divided by the mean
 	MostShare  float64 `json:"most_share"`  // most grants of a client, divided by the mean
-	// WaitToFair is the longest wait divided by the wait in a strictly fair queue, which is the
-	// number of clients divided by the grants per second.
+	// WaitToFair is the ratio of the longest wait to the wait expected in a strictly fair queue.
+	// The expected wait is the number of clients divided by the grants per second.
 	WaitToFair float64 `json:"wait_to_fair"`
 }
 

@@ -9,8 +9,8 @@ import (
 )
 
 // onFile sets up a workload that repeats one file operation on a 64-byte file private to the
-// worker. call receives the file's path and a descriptor that holds no lock, and returns the
-// operation.
+// worker. The call argument builds that operation from the file's path and a descriptor that holds
+// no lock.
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)
 	if !ok {

@@ -15,9 +15,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/sysmon"
 )
 
-// Files is a Dial for locks that are files in a directory. With the address "open:DIR", the client
-// locks by opening and closing a file, as in lockfs. With "flock:DIR", it calls flock(2) on a
-// descriptor that stays open.
+// Files is a [Dial] function that uses the files in a directory as locks. With the address
+// "open:DIR", the client locks by opening and closing a file, as in lockfs. With "flock:DIR", it
+// calls flock(2) on a descriptor that stays open.
 func Files(address string) (Client, error) {
 	by, dir, _ := strings.Cut(address, ":")
 	switch by {
@@ -214,7 +214,8 @@ func (l *flockLock) Release() error {
 	return nil
 }
 
-// Value opens the file once for reading. Each Write reopens it for writing, which takes the lock.
+// Value returns a handle that keeps the file open for reading. Each Write opens the file again for
+// writing, which takes the lock.
 func (f *fileClient) Value(name string) (Value, error) { return f.openValue(name, 0) }
 
 // LinearizableValue implements LinearizableClient.
@@ -274,7 +275,8 @@ type cachedValue struct {
 	st    unix.Stat_t
 }
 
-// Read fetches the ctime before the value, so that the cached copy is never older than its ctime.
+// Read returns the value, from memory if the file's ctime has not changed. It fetches the ctime
+// before the value, so that the cached copy is never older than the ctime stored with it.
 func (k *cachedValue) Read(p []byte) (int, error) {
 	if _, _, errno := unix.RawSyscall(unix.SYS_FSTAT, k.fd, uintptr(unsafe.Pointer(&k.st)), 0); errno != 0 {
 		return 0, fmt.Errorf("stat %s: %w", k.name, errno)

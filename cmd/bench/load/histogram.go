@@ -5,7 +5,7 @@ import "math/bits"
 // A histogram counts durations in nanoseconds, with a relative precision of 1/64.
 type histogram struct {
 	Count [buckets]uint32 `json:"-"`
-	// Sparse holds alternating bucket indexes and counts, the form in which workers send them.
+	// Sparse is the compact form of Count that workers send: pairs of a bucket index and its count.
 	Sparse []uint32 `json:"hist"`
 	Ops    uint64   `json:"ops"`
 	Max    uint64   `json:"max"`

@@ -29,7 +29,7 @@ func (j Job) Workers() int {
 	return j.Clients + w.LinearizableReaders
 }
 
-// locksPerClient returns the number of locks that each client of W4 holds.
+// locksPerClient returns how many locks each client holds at once in workload W4.
 func (j Job) locksPerClient() int { return (j.Locks + j.Clients - 1) / j.Clients }
 
 // Measure runs one measurement. After an error the pool must not be used again.
@@ -97,7 +97,8 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 
 func continueLine(int) any { return "go on" }
 
-// killLeader calls outage to kill the leader, and records in the arena when that started and ended.
+// killLeader kills the leader by calling outage, and records the call's start and end times in the
+// arena.
 func killLeader(a *arena, outage func() error) error {
 	a.outage[0].Store(clock())
 	if err := outage(); err != nil {
@@ -107,8 +108,8 @@ func killLeader(a *arena, outage func() error) error {
 	return nil
 }
 
-// round returns the task for worker i of n. name prefixes the lock names, and path is the arena
-// file.
+// round returns the task for worker i of n. name is the prefix for its lock names, and path is the
+// location of the arena file.
 func (j Job) round(i, n int, name, path string) round {
 	host := func(i int) string {
 		if strings.EqualFold(j.Workload, "W5") {

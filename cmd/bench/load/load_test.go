@@ -21,7 +21,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A service is an in-memory lock service. Its flaw flags each make it break one guarantee.
+// A service is a fake, in-memory lock service. It has flags that each make it violate one
+// guarantee, to test that the workloads notice.
 type service struct {
 	mu     sync.Mutex
 	free   sync.Cond
@@ -204,7 +205,8 @@ func TestFlawedServiceFailsTheWorkload(t *testing.T) {
 	}
 }
 
-// TestUnlockedJobSkipsExclusionCheck checks that a job with Unlocked does not check exclusion.
+// TestUnlockedJobSkipsExclusionCheck checks that a job with Unlocked set does not verify that locks
+// are exclusive.
 func TestUnlockedJobSkipsExclusionCheck(t *testing.T) {
 	s, j := newService(), job("W2")
 	s.shares, j.Unlocked = true, true
@@ -242,8 +244,8 @@ func TestFiles(t *testing.T) {
 	}
 	dir := t.TempDir()
 	for _, w := range Workloads {
-		// Skip W5, which needs a leader, and kept, because a local file's ctime may be the same
-		// after two writes.
+		// Skip the workload "W5", which needs a leader, and the workload "kept", which relies on
+		// the ctime. On a local file system, two writes may leave the same ctime.
 		if w.Name == "W5" || w.Name == "kept" {
 			continue
 		}

@@ -67,14 +67,15 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// outageEnded reports whether a W5 worker has measured for long enough after the cluster recovered
-// (done), and whether the workload has timed out (late).
+// outageEnded tells a worker of the leader failure workload when to stop. done means that it has
+// measured for long enough since the cluster recovered, and late that the workload has timed out.
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)
 }
 
-// prepareNewLocks returns the steps for a W5 client that acquires a new lock each time.
+// prepareNewLocks returns the steps for a client that keeps acquiring new locks during the leader
+// failure workload (W5).
 func prepareNewLocks(t *workerRound) workloadSteps {
 	var locks []Lock
 	fresh := func() error {

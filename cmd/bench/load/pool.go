@@ -10,15 +10,16 @@ import (
 	"time"
 )
 
-// A step may take stepTimeout longer than the round's duration, plus timeoutPerLock for each lock
-// in W4. After that, we assume that a lock is never going to be granted, and kill the workers.
+// Timeouts for one step of a workload. A step may last for the round's duration plus stepTimeout,
+// plus timeoutPerLock for each lock in workload W4. After that, we assume that a lock is never
+// going to be granted, and kill the workers.
 const (
 	stepTimeout    = 3 * time.Minute
 	timeoutPerLock = time.Millisecond
 )
 
-// A Pool is a set of workers that runs measurements one at a time. It cannot be reused after one
-// fails.
+// A Pool is a set of workers that runs measurements one at a time. It cannot be reused after a
+// measurement fails.
 type Pool struct {
 	workers    []*workerHandle
 	seq        int
@@ -33,8 +34,8 @@ type workerHandle struct {
 	wait func() // blocks until the worker has exited
 }
 
-// StartProcesses starts n worker processes by running this executable with args, which must make it
-// call RunWorker.
+// StartProcesses starts n worker processes by running this executable with the given arguments.
+// Those arguments must cause the executable to call RunWorker.
 func StartProcesses(n int, args ...string) (*Pool, error) {
 	self, err := os.Executable()
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 // padding.
 const valueSize = 64
 
-// writeInterval is the time between writes in W7. propagationTimeout limits how long after the
-// round a reader waits to see the second write.
+// writeInterval is the time between writes in workload W7. propagationTimeout is how long a reader
+// keeps waiting for the second write once the round is over.
 const (
 	writeInterval      = 100 * time.Millisecond
 	propagationTimeout = 30 * time.Second
@@ -70,8 +70,8 @@ func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 
 const mixedReaders = 64
 
-// prepareMixed sets up W6 with background load: the last mixedReaders workers only perform
-// linearizable reads, which are not measured.
+// prepareMixed sets up workload W6 (a new lock every time) with background load. The last
+// mixedReaders workers generate that load with linearizable reads, which are not measured.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
 	t.Workers -= mixedReaders
 	if t.Worker < t.Workers {

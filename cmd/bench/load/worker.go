@@ -31,7 +31,8 @@ type workerResult struct {
 	Error     string        `json:"error,omitempty"`
 	Elapsed   time.Duration `json:"elapsed,omitempty"`
 	histogram               // latencies of the workload's main operation
-	// Second has the times from release to grant (W3, W8), or from write to first read (W7).
+	// Second is the workload's secondary histogram. It holds the times from a release to the next
+	// grant (W3, W8), or from a write to the first read that sees it (W7).
 	Second  histogram `json:"second"`
 	Changes int       `json:"changes,omitempty"` // W7: writes of the value
 	// NewLockAfter is the time from killing the leader to the first grant of a new lock (W5).
@@ -58,8 +59,8 @@ type workerRound struct {
 	arena  *arena
 }
 
-// RunWorker reads rounds from in, runs them and writes the results to out, until in reaches EOF. It
-// calls between after each round.
+// RunWorker reads rounds from its input, runs them and writes the results to its output, until the
+// input reaches EOF. After each round, it calls the function between.
 func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 	w := worker{bufio.NewReader(in), json.NewEncoder(out)}
 	for {

@@ -20,7 +20,7 @@ type Workload struct {
 	prepare func(*workerRound) (workloadSteps, error)
 }
 
-// Workloads lists all workloads. Those with Files set need a file system.
+// Workloads lists all workloads. Those whose Files field is true can run only on a file system.
 var Workloads = []Workload{
 	{Name: "W1", Description: "one client takes and releases one lock", Clients: []int{1}, Beside: true, Default: true, prepare: preparePairs},
 	{Name: "W2", Description: "each client takes and releases its own lock", Clients: []int{16, 64}, Beside: true, Default: true,

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// TestImageDigestsResolveToBinary follows the digests from the index to the program, as a container
-// engine does.
+// TestImageDigestsResolveToBinary checks that following the digests from the image's index, as a
+// container engine does, leads to the lockfs binary.
 func TestImageDigestsResolveToBinary(t *testing.T) {
 	i := Image{Name: "lockfs:1.2.3", Arch: "arm64", Time: time.Unix(1766000000, 0).UTC(), Program: []byte("the program")}
 	var first, second bytes.Buffer

@@ -32,7 +32,8 @@ func main() {
 	}
 }
 
-// writeFile reads the binary at program, and writes the image that contains it to out.
+// writeFile builds an image from a binary and saves it. program is the path of the binary, and out
+// is the path of the image file.
 func writeFile(i Image, program, out string) error {
 	var err error
 	i.Program, err = os.ReadFile(program)
