@@ -26,7 +26,8 @@ type Alias struct {
 	TTL       time.Duration // the lock is lost this long after the grant; 0: never
 }
 
-// Setting is the value of a boolean option, which is written with "=0" or "=1" or omitted.
+// Setting is the value of a boolean alias option: on ("=1"), off ("=0"), or unset if the option was
+// omitted.
 type Setting uint8
 
 const (
@@ -35,7 +36,8 @@ const (
 	On
 )
 
-// flagOptions maps the options that simply set a lock request flag to that flag.
+// flagOptions lists the alias options whose only effect is to set a flag in the lock request, and
+// gives the flag for each.
 var flagOptions = map[string]ioc.Flags{
 	"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt, "nodlckwt": ioc.NoDlckWt,
 }
@@ -159,8 +161,8 @@ func (a Alias) NeededPermissions() permission.Set {
 }
 
 // KernelCheckedPermissions returns the permissions that the kernel has already checked by the time
-// it sends a request for the alias. With Create, none can be relied on, because the kernel may have
-// checked an earlier file of the same name.
+// it sends a request for the alias. If the alias has the create option, the result is empty,
+// because the kernel may have checked an earlier file of the same name.
 func (a Alias) KernelCheckedPermissions() permission.Set {
 	if a.Create {
 		return 0

@@ -63,9 +63,9 @@ func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 	return previous == 0 || previous == g.Session
 }
 
-// NoteUnlock clears an owner's grant if hasUnlockedAll reports that it has no ranges left, so that
-// the end of the session is not reported to it as a loss. hasUnlockedAll runs under the mutex,
-// which keeps out concurrent grants, and must not block.
+// NoteUnlock is called after an owner unlocks a range. If hasUnlockedAll reports that the owner has
+// no ranges left, its grant is cleared, so that it is not told of lost locks when the session ends.
+// hasUnlockedAll must not block, because it runs under the mutex to keep out concurrent grants.
 func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -74,15 +74,15 @@ func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
 	}
 }
 
-// Session returns the session of the owner's locks, 0 if it has none.
+// Session returns the session in which an owner acquired its locks, or 0 if it holds no locks.
 func (o *Owners) Session(k Owner) uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.grants[k].Session
 }
 
-// HasLost reports whether any owner has locks in a session for which checkSession returns an error.
-// If processes are given, only their owners are considered.
+// HasLost reports whether any owner has lost its locks, meaning that checkSession returns an error
+// for their session. If processes are given, only the lock owners in those processes are checked.
 func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -137,8 +137,8 @@ func (o *Owners) set(k Owner, g Grant) {
 	o.count.Store(int64(len(o.grants)))
 }
 
-// countProcess adjusts the owner count of the process named in k's grant. It does nothing if k has
-// no grant. The caller holds mu.
+// countProcess adjusts the number of lock owners recorded for the process that acquired k's locks.
+// It does nothing if k holds no locks. The caller holds mu.
 func (o *Owners) countProcess(k Owner, by int) {
 	g := o.grants[k]
 	if g.Session == 0 {

@@ -22,10 +22,10 @@ type Request struct {
 	PaidBytes int
 }
 
-// mayWaitLong reports whether a request's handler may wait for a lock or for notifications to the
-// kernel. While such a request is pending, the kernel holds no lock that a notification could need.
-// A READ for a memory mapping does not qualify, because the kernel keeps a page locked for it. Such
-// a READ is recognized by having no lock owner.
+// mayWaitLong reports whether a request's handler may wait for a lock, or for notifications to be
+// written to the kernel. That is safe only if the kernel holds no lock for the request that a
+// notification could need. It is not safe in a READ for a memory mapping, for which the kernel
+// keeps a page locked. Such a READ is recognized by having no lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -50,9 +50,9 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// maxBacklogBytes limits the total size of the requests that one suspension defers. They are not
-// charged to any user, and must not fail because of the suspension, so exceeding the limit fails
-// the suspension instead.
+// maxBacklogBytes limits the total size of the requests that are deferred during one suspension. A
+// separate limit is needed because they are not charged to any user. If it is exceeded, the
+// suspension fails, since a request must never fail because of a suspension.
 const maxBacklogBytes = 64 << 20
 
 var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
@@ -121,8 +121,8 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 	return Request{}, false
 }
 
-// serveSuspended serves or defers a request that was read during a suspension, or while a backlog
-// remains. It returns false if a handler parked and thereby gave up the reading role.
+// serveSuspended serves or defers a request that was read during a suspension, or while older
+// requests are still deferred. It returns false if a handler parked and gave up the reading role.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
 	if !s.addToBacklog(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
@@ -153,9 +153,9 @@ func (l *Loop) pauseReader() {
 }
 
 // serveBacklog serves the deferred requests, unless the loop is suspended. It returns false if a
-// handler parked, in which case the next holder of the reading role continues with the backlog.
-// Handlers that join a lock queue before they park therefore join it in request order, and no
-// handler can stall the backlog.
+// handler parked, in which case the next holder of the reading role continues with the backlog. No
+// handler can therefore stall the backlog. Lock requests keep their order, provided that each
+// handler joins the lock queue before it parks.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isActive.Load() {
 		r, ok := l.suspension.takeRequest()

@@ -267,8 +267,9 @@ func (p *piped) line(b *testing.B) string {
 	return p.out.Text()
 }
 
-// BenchmarkCalls reports each server's cost for every call and thread count, and the other servers'
-// times relative to ours. Each iteration runs one round against every server.
+// BenchmarkCalls measures the latency of each system call on each server, at several thread counts.
+// It also reports the go-fuse servers' times relative to this package's. Each iteration runs one
+// round against every server.
 func BenchmarkCalls(b *testing.B) {
 	needRoot(b)
 	memory := b.TempDir()

@@ -74,7 +74,8 @@ func (p *busyPoll) read(fd int, buf []byte) (int, error) {
 	return unix.Read(fd, buf)
 }
 
-// isSoleClient reports whether thread has sent at least the last soleClientStreak requests.
+// isSoleClient reports whether a thread appears to be the mount's only client, because it sent all
+// of the last soleClientStreak requests.
 func (p *busyPoll) isSoleClient(thread uint32) bool {
 	return thread != 0 && thread == p.thread && p.streak >= soleClientStreak
 }

@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestPollsForASoleClient also checks the backoff after unsuccessful polls.
+// TestPollsForASoleClient checks that the reader busy-polls only while a single thread is sending
+// all requests, and that it backs off exponentially after unsuccessful polls.
 func TestPollsForASoleClient(t *testing.T) {
 	var p busyPoll
 	for _, thread := range []uint32{7, 8, 7} {
@@ -42,7 +43,8 @@ func TestPollsForASoleClient(t *testing.T) {
 	}
 }
 
-// The call to reset simulates a reload, which must not lose the isForbidden callback.
+// TestNoBusyPollWhileCPUIsNeeded checks that the reader does not busy-poll while the isForbidden
+// callback returns true. The callback must survive a reload, which the test simulates with reset.
 func TestNoBusyPollWhileCPUIsNeeded(t *testing.T) {
 	var isForbidden bool
 	p := busyPoll{isForbidden: func() bool { return isForbidden }}
@@ -57,8 +59,8 @@ func TestNoBusyPollWhileCPUIsNeeded(t *testing.T) {
 	}
 }
 
-// TestBusyPollSetsTheMode reads from a pipe with and without data, and checks whether the pipe is
-// left in blocking or non-blocking mode.
+// TestBusyPollSetsTheMode checks that each read leaves the descriptor in the right mode, blocking
+// or non-blocking. It reads from a pipe, both with and without data.
 func TestBusyPollSetsTheMode(t *testing.T) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {

@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// catchUpMarks tracks marks: requests that the loop makes the kernel send as a barrier. When a mark
-// arrives, the loop has read every request that the kernel sent before it.
+// catchUpMarks tracks the marks that CatchUp calls are waiting for. A mark is a request that the
+// loop makes the kernel send as a barrier: when it arrives, the loop has read every earlier
+// request.
 type catchUpMarks struct {
 	last    atomic.Uint64
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
 }
 
-// firstMark is the base for mark IDs. It is larger than any request ID that the kernel assigns
-// itself, since those count up from 1.
+// firstMark is where the request IDs of CatchUp's barrier requests (marks) start. It is larger than
+// any ID that the kernel assigns itself, since those count up from 1.
 const firstMark = 1 << 63
 
 // CatchUp waits until every request that the kernel sent before the call has completed or parked.

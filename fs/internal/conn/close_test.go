@@ -68,7 +68,8 @@ func TestCloseWhileParked(t *testing.T) {
 	}
 }
 
-// TestUnmountWhileParked checks that waiting opens still succeed, because the unmount is lazy.
+// TestUnmountWhileParked checks that opens that are waiting during an unmount still succeed,
+// because the unmount is lazy.
 func TestUnmountWhileParked(t *testing.T) {
 	m := serveTest(t, nil)
 	parked := m.parkOpens(2)
@@ -109,8 +110,8 @@ func TestAbortWithoutFusectl(t *testing.T) {
 	}
 }
 
-// TestCloseAfterExternalUnmount closes a mount that another process has unmounted, while a program
-// has a file open.
+// TestCloseAfterExternalUnmount checks that Close succeeds after another process has unmounted the
+// file system, even though a program still has a file open.
 func TestCloseAfterExternalUnmount(t *testing.T) {
 	m := serveTest(t, nil)
 	holder := m.shell("exec 8<file-a; echo open; read x; cat <&8")
@@ -169,8 +170,8 @@ func TestOpenFailed(t *testing.T) {
 	}
 }
 
-// TestCloseDuringInvalidation calls Close while an invalidation is blocked on a directory that the
-// kernel has locked for a parked MKNOD.
+// TestCloseDuringInvalidation checks that Close does not hang while an invalidation is blocked on a
+// directory that the kernel has locked for a parked MKNOD.
 func TestCloseDuringInvalidation(t *testing.T) {
 	m := serveTest(t, nil)
 	c := m.start("poll", "poll", m.dir+"/poll-a", "1")

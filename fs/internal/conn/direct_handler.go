@@ -119,8 +119,8 @@ func (h *directHandler) handle(fs fuse.RawFileSystem, f *frame) []byte {
 	return out[:length]
 }
 
-// placeResult moves the data of a Read to the start of buf, where it already is in most cases. It
-// returns the length of the data.
+// placeResult makes sure that the data returned by a Read is at the start of buf, and returns its
+// length. Usually the data is already there, and nothing is copied.
 func placeResult(result fuse.ReadResult, status fuse.Status, buf []byte) (int, fuse.Status) {
 	defer result.Done()
 	if status != fuse.OK {

@@ -24,7 +24,7 @@ func (e *echoFS) ask(what string, in any) fuse.Status {
 	return e.status
 }
 
-// fill copies the request's bytes into the reply's.
+// fill copies the bytes of a request struct into a reply struct.
 func fill[I, O any](in *I, out *O) {
 	from := unsafe.Slice((*byte)(unsafe.Pointer(in)), sizeOf[I]())
 	to := unsafe.Slice((*byte)(unsafe.Pointer(out)), sizeOf[O]())

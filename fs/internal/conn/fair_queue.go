@@ -93,8 +93,9 @@ func (q *fairQueue) interrupt(unique uint64) bool {
 	return r != nil
 }
 
-// nextRequest returns the next request to start, placed in the reading role's large buffer. Errors
-// are those of read(2). During a suspension, it drains the fair queue before reading again.
+// nextRequest returns the next request to handle, from either the device or the fair queue. The
+// request's bytes are in the shared input buffer, and any error comes from read(2). During a
+// suspension, the fair queue is drained before the device is read again.
 func (l *Loop) nextRequest() (r Request, err error) {
 	q, buf := &l.role.queue, *l.frames.in
 	for {

@@ -66,8 +66,8 @@ func (p *framePool) take(request []byte) *frame {
 	return f
 }
 
-// keepBuffers transfers the large buffers that a parking request uses to its frame, and gives the
-// reading role fresh ones.
+// keepBuffers is called when a request parks. If the request uses the reader's large buffers, they
+// become the property of its frame, and the reader gets fresh ones.
 func (p *framePool) keepBuffers(f *frame) {
 	if f.largeIn {
 		f.keptIn, p.in = p.in, p.largeBuffer()
@@ -77,7 +77,7 @@ func (p *framePool) keepBuffers(f *frame) {
 	}
 }
 
-// put returns a frame to the pool, and the large buffers that it kept.
+// put returns a frame to the pool, along with any large buffers that it took over when it parked.
 func (p *framePool) put(f *frame) {
 	if f.keptIn != nil {
 		p.buffers.Put(f.keptIn)

@@ -38,8 +38,8 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is added to the imported mark counter so that new CatchUp marks cannot collide with
-// any that the previous Loop sends after Export.
+// maxLateMarks is the number of IDs for CatchUp's barrier requests (marks) that a Loop skips after
+// a reload. This avoids collisions with any marks that the previous Loop sends after Export.
 const maxLateMarks = 1 << 32
 
 // ImportLoop returns a Loop that takes over a mount from a previous Loop. It writes nothing to the

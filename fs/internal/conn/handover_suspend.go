@@ -88,8 +88,8 @@ type suspension struct {
 	abort        context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
-// startStage switches to the next stage, and waits until all earlier requests have completed or
-// parked.
+// startStage advances a suspension to the given stage, and waits until all earlier requests have
+// completed or parked.
 func (l *Loop) startStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -102,8 +102,8 @@ func (l *Loop) startStage(ctx context.Context, next stage) error {
 	return l.AwaitEarlierRequests(ctx)
 }
 
-// stopReader makes the reader stop after a final STATFS, and waits for any delayed replies. No more
-// replies are written afterwards.
+// stopReader stops the reading goroutine by sending it a final STATFS request, and waits for any
+// delayed replies. No more replies are written afterwards.
 func (l *Loop) stopReader(ctx context.Context) error {
 	s := &l.suspension
 	s.mu.Lock()

@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 )
 
-// scene is a mount with several clients blocked in system calls. Each client prints a line when its
-// call returns.
+// scene is the fixture for suspension tests: a mount with several clients blocked in system calls.
+// Each client prints a line when its call returns.
 type scene struct {
 	*mounted
 	interrupted *child   // waits for gate-a, and is interrupted during the suspension
@@ -224,7 +224,8 @@ func TestSuspendFailsOnStuckRequest(t *testing.T) {
 	s.finish()
 }
 
-// TestHandoverKeepsWaitingRequests hands a mount over to a second Loop, and then to a third.
+// TestHandoverKeepsWaitingRequests checks that waiting requests keep their order and eventually
+// complete when a mount is handed over to a second Loop, and then to a third.
 func TestHandoverKeepsWaitingRequests(t *testing.T) {
 	s := newScene(serveTest(t, nil))
 	s.suspend()
@@ -311,8 +312,9 @@ func (t *testFS) copy() *testFS {
 	return next
 }
 
-// TestHandoverUnderLoad repeatedly suspends a loop while many threads open, lock, interrupt each
-// other and create files. Every other suspension ends in a handover to a new loop.
+// TestHandoverUnderLoad checks that repeated suspensions cause no failed calls or leaked handles
+// while many threads open, lock, interrupt each other and create files. Every other suspension ends
+// in a handover to a new loop.
 func TestHandoverUnderLoad(t *testing.T) {
 	s := &scene{mounted: serveTest(t, nil)}
 	clients := []*child{

@@ -65,8 +65,8 @@ type handshake struct {
 	requestTimeout time.Duration
 }
 
-// complete records the negotiated capabilities from go-fuse's reply to INIT, and patches in the
-// request timeout, which go-fuse does not set.
+// complete records the negotiated capabilities from go-fuse's reply to INIT. It also writes the
+// request timeout into that reply, because go-fuse does not set one.
 func (h *handshake) complete(reply []byte) {
 	if native.Uint32(reply[4:]) != 0 || len(reply) < outHeaderSize+36 {
 		return

@@ -106,8 +106,8 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	return m
 }
 
-// within runs do with a timeout. If do takes too long, within calls rescue to unblock it and fails
-// the test.
+// within runs an action with a timeout. If the action takes too long, the test fails, and rescue is
+// called to unblock the action.
 func within(t testing.TB, what string, do, rescue func()) {
 	t.Helper()
 	done := make(chan struct{})

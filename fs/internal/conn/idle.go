@@ -9,8 +9,9 @@ import (
 	"slices"
 )
 
-// idleRequests tracks which parked requests are idle, and blocks their handlers during a
-// suspension. It is guarded by parkedRequests.mu.
+// idleRequests tracks the parked requests that are idle, meaning that they are only waiting and can
+// be replayed after a reload (see Loop.SetIdle). It blocks their handlers during a suspension. It
+// is guarded by parkedRequests.mu.
 type idleRequests struct {
 	lastSeq uint64              // sequence number of the newest idleWait
 	idle    map[uint64]idleWait // keyed by request ID
@@ -24,7 +25,7 @@ type idleRequests struct {
 	nextInterrupted uint64 // ID of the last request that was interrupted before it started
 }
 
-// idleWait records that a handler is idle, and its position among the idle handlers.
+// idleWait is the state of one idle request handler (see Loop.SetIdle).
 type idleWait struct {
 	seq     uint64 // orders the handlers by when they became idle
 	isWoken bool   // the handler has been woken, but the gate is blocking it
@@ -65,8 +66,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume blocks a formerly idle handler while the loop is suspended. After Abandon, it exits
-// the goroutine.
+// awaitResume keeps a handler that has just woken from an idle wait from continuing while the loop
+// is suspended. After Abandon, it exits the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
@@ -186,7 +187,7 @@ func (p *parkedRequests) listIdle() []Request {
 	return requests
 }
 
-// noteInterrupted records that the request about to start was interrupted while it was queued, so
+// noteInterrupted records that the next request to start was interrupted while it was queued, so
 // that it is canceled if it parks.
 func (p *parkedRequests) noteInterrupted(unique uint64) {
 	p.mu.Lock()

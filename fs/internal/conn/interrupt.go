@@ -6,8 +6,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// interruptRetryDelay delays the EAGAIN reply to an INTERRUPT. The kernel resends the INTERRUPT as
-// soon as it gets that reply, which without a delay happens about 190 times in 4 ms.
+// interruptRetryDelay is how long the loop waits before it replies to an INTERRUPT with EAGAIN. The
+// kernel resends the INTERRUPT as soon as it gets that reply, so without a delay the two would
+// repeat the exchange about 190 times in 4 ms.
 const interruptRetryDelay = 200 * time.Microsecond
 
 // Interrupt cancels a parked request, as if its caller had received a signal. The handler must not

@@ -235,7 +235,7 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	f.hasReservedMemory = r.PaidBytes != 0
 	reply := l.handleRequest(f)
 
-	// Park clears current, so the swap fails exactly if the handler parked.
+	// Park clears l.role.current, so the swap fails if and only if the handler parked.
 	holdsRole = l.role.current.CompareAndSwap(f.unique, 0)
 	opcode := f.opcode
 	if holdsRole {
@@ -275,7 +275,7 @@ var mayWake = [opcodes]bool{
 	opIoctl: true,
 }
 
-// startRequest makes a request the current one and returns its frame.
+// startRequest records that the reader is now handling a request, and returns a frame for it.
 func (l *Loop) startRequest(request []byte) *frame {
 	if l.replaceUser != nil {
 		l.replaceUser(header(request))

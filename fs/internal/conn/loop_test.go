@@ -29,7 +29,8 @@ func TestStatAndRead(t *testing.T) {
 	}
 }
 
-// TestLargeTransfers sends requests and replies that need the reading role's large buffers.
+// TestLargeTransfers checks that data arrives intact in requests and replies that are big enough to
+// need the large buffers.
 func TestLargeTransfers(t *testing.T) {
 	m := serveTest(t, nil)
 	script := "dd if=/dev/urandom of=/tmp/conn-$$ bs=1k count=257 2>/dev/null; cat /tmp/conn-$$ > file-a; cmp file-a /tmp/conn-$$ && " +
@@ -42,8 +43,8 @@ func TestLargeTransfers(t *testing.T) {
 	}
 }
 
-// TestLateNotifications sends notifications after the device has been closed, when its descriptor
-// number may have been reused.
+// TestLateNotifications checks that notifications are not written once the device has been closed,
+// because its descriptor number may have been reused.
 func TestLateNotifications(t *testing.T) {
 	m := serveTest(t, nil)
 	m.loop.Close()
@@ -240,10 +241,10 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	}
 }
 
-// TestTryLockAfterConcurrentClosesSucceeds has many threads close and try-lock concurrently.
-// RELEASE is a background request, so by default the kernel would hold back all but 12 of them
-// while it sends later lock requests. The file system stalls in FLUSH, as on a busy machine, to
-// make the RELEASEs pile up.
+// TestTryLockAfterConcurrentClosesSucceeds checks that a try-lock after a close succeeds even when
+// many threads do this at once. RELEASE is a background request, so by default the kernel would
+// hold back all but 12 of them while it sends later lock requests. The file system stalls in FLUSH,
+// as on a busy machine, to make the RELEASEs pile up.
 func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {
@@ -251,7 +252,7 @@ func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	}
 }
 
-// TestCatchUp checks that CatchUp waits for RELEASE requests, which close(2) does not.
+// TestCatchUp checks that CatchUp waits for RELEASE requests, which close(2) does not wait for.
 func TestCatchUp(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.slowClose = true })
 	for i := range 20 {

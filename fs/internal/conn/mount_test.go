@@ -111,8 +111,8 @@ func client(t *testing.T, dir, script string, uid uint32) (string, error) {
 	return string(out), err
 }
 
-// TestRemountAfterKill kills a server while it is handling a request, and then mounts again at the
-// same mount point.
+// TestRemountAfterKill checks that a mount point can be mounted again after its server was killed
+// in the middle of a request.
 func TestRemountAfterKill(t *testing.T) {
 	needRoot(t)
 	dir := t.TempDir()
@@ -151,9 +151,9 @@ func TestRemountAfterKill(t *testing.T) {
 	}
 }
 
-// TestUnprivileged mounts with fusermount3 as an ordinary user. It runs in its own mount namespace,
-// in which /dev/fuse is accessible to all users, as udev normally configures it. Any leftover
-// mounts disappear with the namespace.
+// TestUnprivileged checks that an ordinary user can mount with fusermount3. It runs in its own
+// mount namespace, in which /dev/fuse is accessible to all users, as udev normally configures it.
+// Any leftover mounts disappear with the namespace.
 func TestUnprivileged(t *testing.T) {
 	const nobody = 65534
 	if _, err := exec.LookPath("fusermount3"); err != nil {

@@ -43,7 +43,7 @@ func (w *notificationWriter) InvalInode(ino uint64, offset, length int64) error 
 	return w.notify(codeInvalInode, putInvalInode(b[:], ino, offset, length))
 }
 
-// putInvalInode writes the body of an InvalInode into a message and returns the message.
+// putInvalInode writes the body of an inode invalidation into message, and returns message.
 func putInvalInode(message []byte, ino uint64, offset, length int64) []byte {
 	body := message[outHeaderSize:]
 	native.PutUint64(body[0:], ino)
@@ -96,8 +96,8 @@ func (w *notificationWriter) notify(code int32, message []byte) error {
 	return ignoreNotCached(w.device.notify(message))
 }
 
-// ignoreNotCached returns the error of a notification, or nil if it only says that the kernel has
-// not cached the inode or name.
+// ignoreNotCached returns nil if a notification failed only because the kernel has not cached the
+// inode or name. It returns any other error unchanged.
 func ignoreNotCached(err error) error {
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		return nil

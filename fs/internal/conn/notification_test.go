@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 )
 
-// TestInvalidationAfterUnmountIsNoError writes invalidations when the connection has ended but its
-// descriptor is still open.
+// TestInvalidationAfterUnmountIsNoError checks that no error is logged for invalidations that are
+// written after the connection has ended, while its descriptor is still open.
 func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	m := serveTest(t, nil)
 	var log strings.Builder
@@ -45,8 +45,9 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 	}
 }
 
-// A file's attributes change while the reply that first gives the kernel its inode is still in
-// flight.
+// TestInvalidationDoesNotOvertakeTheReplyWithANewInode changes a file's attributes while the reply
+// that introduces its inode to the kernel is still in flight. The invalidation must wait for that
+// reply, or the kernel would cache the stale attributes.
 func TestInvalidationDoesNotOvertakeTheReplyWithANewInode(t *testing.T) {
 	gate := make(chan struct{})
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid, fs.mknodGate = time.Hour, gate })

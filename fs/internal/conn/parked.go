@@ -81,16 +81,16 @@ func (l *Loop) refusesForMemory(f *frame) bool {
 // ParkedCount returns the number of parked requests whose handlers have not returned yet.
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
-// add registers a parking request and charges its memory to its user. It reports whether the caller
-// must cancel the request: because the connection is ending, because the request has already been
-// interrupted, or because it is idle and over its user's memory limit.
+// add registers a request that is about to park, and charges its memory to its user. It returns
+// true if the caller must cancel the request, which happens if the connection is ending, if the
+// request has already been interrupted, or if it is idle and over its user's memory limit.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid
 	f.isOverLimit = !f.hasReservedMemory && p.memory.Take(uid, f.size) != nil
 	if f.isOverLimit {
-		// Allow the overdraft: unless the request becomes idle, it completes soon and must not be
-		// canceled.
+		// Let the user exceed the limit. Unless the request becomes idle, it completes soon and
+		// must not be canceled.
 		p.memory.AddDebt(uid, f.size)
 	}
 	p.mu.Lock()

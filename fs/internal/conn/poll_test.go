@@ -28,8 +28,8 @@ func TestPollWakes(t *testing.T) {
 	}
 }
 
-// TestPollEveryChange repeatedly wakes an edge-triggered epoll, which sends only one POLL and then
-// relies on notifications.
+// TestPollEveryChange checks that an edge-triggered epoll is woken by every change, even though it
+// sends only one POLL and then relies on notifications.
 func TestPollEveryChange(t *testing.T) {
 	const times = 200
 	m := serveTest(t, nil)

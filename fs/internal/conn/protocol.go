@@ -88,7 +88,7 @@ func sizeOf[T any]() int {
 	return int(unsafe.Sizeof(t))
 }
 
-// cutString returns the text before the first NUL, and false if there is no NUL.
+// cutString returns the text before the first NUL. It returns false if there is no NUL.
 func cutString(b []byte) (string, bool) {
 	end := bytes.IndexByte(b, 0)
 	if end < 0 {

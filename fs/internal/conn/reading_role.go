@@ -20,11 +20,11 @@ type readingRole struct {
 	err      error  // why the reading has ended
 }
 
-// maxSpareReaders is how many idle goroutines are kept to take over the reading role. Reusing them
-// avoids growing a new goroutine's stack, which is a twelfth of the cost of a parking request.
+// maxSpareReaders is how many idle goroutines are kept ready to take over reading when a request
+// parks. A new goroutine would have to grow its stack, which is a twelfth of the cost of parking.
 const maxSpareReaders = 64
 
-// await waits, as a spare reader, to receive the reading role. It returns false if there are
+// await blocks a spare goroutine until it is handed the reading role. It returns false if there are
 // already enough spare readers, or if reading has ended.
 func (r *readingRole) await() bool {
 	defer r.spareReaders.Add(-1)
@@ -39,7 +39,8 @@ func (r *readingRole) await() bool {
 	}
 }
 
-// handOverRole passes the reading role to a spare reader, or to a new one.
+// handOverRole passes the job of reading requests to a spare goroutine, or starts a new goroutine
+// if no spare one is waiting.
 func (l *Loop) handOverRole() {
 	select {
 	case l.role.handover <- struct{}{}:
@@ -49,8 +50,8 @@ func (l *Loop) handOverRole() {
 	}
 }
 
-// runReader is the body of a goroutine that starts with the reading role. The caller has added it
-// to l.goroutines.
+// runReader is the main function of a reader goroutine, which holds the reading role when it
+// starts. The caller must already have added the goroutine to l.goroutines.
 func (l *Loop) runReader() {
 	defer l.goroutines.Done()
 	for l.readRequests() && l.role.await() {

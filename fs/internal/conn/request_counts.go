@@ -17,8 +17,8 @@ var opcodeNames = [opcodes]string{
 	47: "copy_file_range", opTmpfile: "tmpfile", 52: "statx",
 }
 
-// requestCounts counts the requests that were read, by opcode. The last element counts all higher
-// opcodes.
+// requestCounts counts the requests that were read, by opcode. Opcodes too large for the array are
+// counted in its last element.
 type requestCounts [opcodes]atomic.Uint64
 
 func (c *requestCounts) add(opcode uint32) { c[min(opcode, opcodes-1)].Add(1) }

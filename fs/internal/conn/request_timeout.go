@@ -32,7 +32,8 @@ func readRequestTimeouts(dir string) requestTimeouts {
 	return requestTimeouts{read("default_request_timeout"), read("max_request_timeout")}
 }
 
-// longest returns the timeout to request in INIT, in seconds. 0 requests none.
+// longest returns the longest request timeout that the kernel's settings allow, in seconds, for use
+// in the reply to INIT. It returns 0 if the kernel imposes no timeout.
 func (t requestTimeouts) longest() uint16 {
 	switch {
 	case t.maximum > 0:

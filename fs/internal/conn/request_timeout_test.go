@@ -26,8 +26,8 @@ func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	return dir
 }
 
-// TestRequestsLongestAllowedTimeout checks that the mount requests the longest timeout that the
-// kernel's settings allow, and none if they impose none.
+// TestRequestsLongestAllowedTimeout checks that the mount asks for the longest timeout that the
+// kernel's settings allow, and asks for no timeout if the kernel does not impose one.
 func TestRequestsLongestAllowedTimeout(t *testing.T) {
 	for _, c := range []struct {
 		standard, longest string
@@ -39,8 +39,8 @@ func TestRequestsLongestAllowedTimeout(t *testing.T) {
 	}
 }
 
-// TestRequestTimeout checks that, on a kernel that aborts the connection when a lock request waits
-// too long, the user is warned in advance and Serve's error explains the abort.
+// TestRequestTimeout covers kernels that abort the connection when a lock request waits too long.
+// The user must be warned in advance, and Serve's error must explain the abort.
 func TestRequestTimeout(t *testing.T) {
 	var log strings.Builder
 	m := serveTest(t, func(_ *testFS, o *Options) {

@@ -72,7 +72,7 @@ type CommandStream struct {
 	isClosed bool
 }
 
-// runningCommand is a command that has been started, and eventually its response.
+// runningCommand tracks a command that has been started, and holds its response once it finishes.
 type runningCommand struct {
 	done     chan struct{} // closed when the response is ready
 	response []byte        // the unread remainder; guarded by CommandStream.mu
@@ -112,7 +112,7 @@ func isPrintable(line []byte) bool {
 }
 
 // commandCounts limits the number of concurrent commands. History queries have a separate limit,
-// which no single user can exhaust.
+// and no single user may use up all of it.
 type commandCounts struct {
 	mu             sync.Mutex
 	control        int

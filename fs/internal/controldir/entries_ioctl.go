@@ -57,9 +57,10 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	return 0
 }
 
-// locksOfName returns the lock with the given name in d or, if the name refers to a file, all locks
-// on that file. prefix is the path from d to the locks' names. It checks visibility itself, because
-// the kernel has not checked that the user may search d.
+// locksOfName returns the locks that one directory entry stands for: a single lock or, if the entry
+// represents a file, all locks on that file. prefix is the relative path of the directory that
+// lists those locks. locksOfName checks visibility itself, because the kernel has not checked that
+// the user may search this directory.
 func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)

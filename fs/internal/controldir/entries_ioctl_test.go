@@ -48,8 +48,8 @@ func (r *rig) lockInNewDirectory(name string, perm uint32, counts ...int) {
 	}
 }
 
-// TestEntriesIoctlMatchesLockFiles compares the ioctl's output with the files under held/. One
-// file in the middle has too many locks for a single call.
+// TestEntriesIoctlMatchesLockFiles checks that the ioctl returns the same text as the files under
+// held/, even for a file that has too many locks to describe in a single call.
 func TestEntriesIoctlMatchesLockFiles(t *testing.T) {
 	r := newRig(t)
 	r.lockInNewDirectory("d", 0o755, 2, 200, 0, 1)

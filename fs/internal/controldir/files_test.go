@@ -127,8 +127,8 @@ func TestSnapshotFails(t *testing.T) {
 	s.Release()
 }
 
-// TestCommands writes a command and reads its response in pieces, and checks invalid and concurrent
-// commands.
+// TestCommands checks that a command can be written and its response read in pieces, and that
+// invalid and concurrent commands are rejected.
 func TestCommands(t *testing.T) {
 	r := newRig(t)
 	proceed := make(chan struct{})

@@ -90,8 +90,8 @@ func New(o Options) *FS {
 // Lookup handles a LOOKUP of .lockfs itself or of a name below it.
 //
 // The lock files under .lockfs/tree are regular tree nodes rather than control nodes. For those,
-// Lookup leaves out untouched and returns the inode number of the directory that the lock file
-// belongs to.
+// Lookup does not fill in the reply, and instead returns the inode number of the directory that the
+// lock file belongs to.
 func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
 	if nodeid.IsControl(h.NodeId) {
@@ -127,7 +127,7 @@ func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.Entr
 	return 0, nil
 }
 
-// Forget handles FORGET, which drops lookups of the kernel's references to a node.
+// Forget handles FORGET, with which the kernel drops the given number of references to a node.
 func (f *FS) Forget(id, lookups uint64) { f.nodes.Forget(id, lookups) }
 
 // GetAttr handles GETATTR. It returns ESTALE if the node no longer exists.
@@ -156,9 +156,9 @@ func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, sys
 	return file.open(f, c, flags)
 }
 
-// List handles OPENDIR. It passes all of a directory's entries to reply, and returns reply's
-// result. Because the cost of a listing grows with the number of locks, the request parks, and each
-// user may run only one listing at a time, including the call to reply.
+// List handles OPENDIR. It passes all of a directory's entries to the reply callback, and returns
+// the callback's result. A listing gets more expensive as the number of locks grows, so the request
+// parks, and each user may run only one listing at a time. The callback counts as part of it.
 func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Status) fuse.Status {
 	node, ok := f.nodes.Get(id)
 	if !ok {

@@ -10,7 +10,8 @@ import (
 // This file exports and imports the state of .lockfs for a reload. The handover types follow the
 // compatibility rules of fs.Handover.
 
-// NodeHandover describes a .lockfs node that the kernel holds a reference to.
+// NodeHandover describes a node under .lockfs that the kernel still references, so that the next
+// daemon can restore it after a reload.
 type NodeHandover struct {
 	ID, Lookups uint64
 	Entry       string // the top-level name in .lockfs; "" for .lockfs itself

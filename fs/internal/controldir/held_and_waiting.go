@@ -30,8 +30,8 @@ type locksDir struct {
 	isDirLock    bool   // this is a directory's `.lock` entry
 }
 
-// hiddenDir returns the real directory named `.lock` that d shadows. It returns nil if there is
-// none, or if d is not a `.lock` entry.
+// hiddenDir returns the real directory named `.lock` whose name is taken by this `.lock` entry. It
+// returns nil if there is no such directory, or if d is not a `.lock` entry.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
@@ -39,8 +39,8 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// hiddenFile returns the real file named `.lock` that d shadows. It returns nil if there is none,
-// or if d is not a `.lock` entry.
+// hiddenFile returns the real file named `.lock` whose name is taken by this `.lock` entry. It
+// returns nil if there is no such file, or if d is not a `.lock` entry.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	if !d.isDirLock {
 		return nil

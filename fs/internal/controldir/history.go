@@ -90,8 +90,8 @@ func (f *FS) queryHistory(line string, reader permission.Visibility) (string, er
 	return text.String() + remarks.String(), nil
 }
 
-// missingHistory returns a comment line that explains what is missing from a host's response, or ""
-// if the response is complete.
+// missingHistory returns a comment line that explains any gap in one host's history, or "" if that
+// history is complete.
 func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	host := notice.AppendEscaped([]byte("# "), a.Host)
 	switch {
@@ -110,9 +110,9 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 }
 
 // canSeeNotice reports whether a user may see a history line. parent is the inode of the directory
-// that contained the resource at the time. That same directory must still be at the same path, and
-// the user must have search permission on it and all its ancestors. A deleted directory's
-// permissions are unknown, and those of a newer directory with the same name are irrelevant.
+// that contained the resource when the event happened. That directory must still be at the same
+// path, and the user must have search permission on it and all its ancestors. If it has been
+// deleted, its permissions are unknown, and a newer directory with the same name does not count.
 func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	if v.User.UID == 0 {
 		return true

@@ -41,7 +41,7 @@ func formatTime(t time.Time) string {
 	return t.UTC().Format("2006-01-02T15:04:05.000000Z07:00")
 }
 
-// modeName returns the name of a mode, empty for no lock.
+// modeName returns the name of a lock mode, or "" for the mode that means no lock.
 func modeName(m queue.Mode) string {
 	if m == queue.None {
 		return ""
@@ -58,8 +58,8 @@ func addProcessName(add func(key, value string), prefix, name string) {
 }
 
 // formatProcesses returns a comma-separated list of processes, each as host:pid or host:pid/comm.
-// If showsJobs is set, a process's job name, if any, replaces its comm. Both names are chosen by
-// the process, so commas in them are replaced with underscores.
+// If showsJobs is set, a process that has a job name is shown with that instead of its command
+// name. A process can choose both names, so commas in them are replaced with underscores.
 func formatProcesses(list []notice.ProcessIdentity, showsJobs bool) string {
 	names := make([]string, len(list))
 	for i, p := range list {

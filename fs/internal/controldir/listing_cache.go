@@ -67,8 +67,8 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether a lock in d appears in the cached listing with a different
-// "#2"-style suffix, and is still current. l may be nil.
+// hasOtherName reports whether the cached listing already shows this lock under a different name,
+// one with a "#2"-style suffix, and that entry is still valid. The receiver may be nil.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
@@ -89,7 +89,7 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 }
 
 // find returns the lock that the file describes. A lock in the cached listing keeps its listed name
-// for as long as it exists, even if its queue position changes, and never inherits the name of an
+// for as long as it exists, even if its queue position changes. It never takes over the name of an
 // identical lock that has been released.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
@@ -129,8 +129,9 @@ func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) 
 	return namedLock{}, false
 }
 
-// lockedNodes maps inode numbers to the flags lockedItself and lockedBelow, which say whether a
-// node or one of its descendants has locks (or, under waiting/, waiting requests).
+// lockedNodes records which nodes to list under held/ or waiting/. It maps an inode number to the
+// flags lockedItself and lockedBelow, which say whether the node or one of its descendants has
+// locks (or, under waiting/, waiting requests).
 type lockedNodes map[uint64]uint8
 
 const (
@@ -144,9 +145,9 @@ type lockedTree struct {
 	listedDirs sync.Map // inode numbers of the directories already listed from this map
 }
 
-// lockedNodesFor returns the locked nodes needed to list d. In a large tree, one result is reused
-// throughout a recursive walk. Listing the same directory again counts as a new walk, and always
-// gets fresh data.
+// lockedNodesFor returns the set of locked nodes from which a directory's listing is built. In a
+// large tree, one result is reused throughout a recursive walk. Listing the same directory again
+// counts as a new walk, and always gets fresh data.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes

@@ -10,7 +10,7 @@ import (
 )
 
 // TestListedNameNeverMovesToAnotherLock deletes the files of identical locks one by one, as `rm *`
-// does. A name must never move on to another lock.
+// does. A deleted name must never come to refer to one of the remaining locks.
 func TestListedNameNeverMovesToAnotherLock(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("v")

@@ -13,8 +13,8 @@ import (
 // controlNode is a file (controlFile) or directory (controlDir) under .lockfs. Implementations must
 // be comparable, because equal nodes share a node ID.
 type controlNode interface {
-	// attr sets the node's permissions, owner and times in a, which initially describes a
-	// world-readable file. It returns false if the object that the node represents no longer
+	// attr fills in the node's permissions, owner and times. On entry, the attributes are those of
+	// a world-readable file. It returns false if the object that the node represents no longer
 	// exists.
 	attr(f *FS, c *lockd.Call, a *fuse.Attr) bool
 }

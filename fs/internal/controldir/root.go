@@ -21,8 +21,9 @@ const (
 	waitingName = "waiting"
 )
 
-// HiddenDirName is the name under which a real directory called DIR/.lock appears inside
-// .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock, where its own name is already taken.
+// HiddenDirName is the name under which the locks of a real directory called DIR/.lock are listed.
+// Its own name is taken by the entry for DIR's locks, so it appears inside that entry, as
+// held/DIR/.lock/dir and waiting/DIR/.lock/dir.
 const HiddenDirName = "dir"
 
 // rootEntry is an entry of .lockfs.

@@ -69,7 +69,7 @@ func (snapshotFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, sysc
 	return s, 0
 }
 
-// snapshotWriter is the writer's side of a SnapshotStream.
+// snapshotWriter is the io.Writer through which a snapshot's data is fed into a SnapshotStream.
 type snapshotWriter struct{ *SnapshotStream }
 
 // Write passes a copy of p to a reader. It blocks until a reader takes it.

@@ -65,8 +65,8 @@ func (statusFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscal
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// addUsage appends a resource usage line for each user who uses any resources. Only root and the
-// daemon's own user see other users' lines.
+// addUsage appends a line for each user with nonzero resource usage. Only root and the daemon's own
+// user see other users' lines.
 func (f *FS) addUsage(t *keyValueLines, c *lockd.Call) {
 	byUser := f.host.UsageByUser()
 	for _, uid := range slices.Sorted(maps.Keys(byUser)) {

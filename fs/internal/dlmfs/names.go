@@ -37,8 +37,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Names is the set of names that a host has claimed through its `dlmfs` mounts. They name either
-// domains (top-level directories) or the lock files inside them.
+// Names is the set of names that a host has claimed through its `dlmfs` mounts. Each name belongs
+// to either a domain (a top-level directory) or a lock file inside a domain.
 type Names struct {
 	host *lockd.Host
 
@@ -57,9 +57,9 @@ type nameEntry struct {
 	removals uint64          // number of removals on this host; guarded by Names.mu
 }
 
-// acquireNameTimeout limits the wait for a name's NL lock, because the kernel keeps the directory
-// locked in the meantime. A timeout is harmless while the cluster has no quorum, since no host can
-// remove the name then.
+// acquireNameTimeout limits the wait for the NL lock that claims a name, because the kernel keeps
+// the directory locked in the meantime. Giving up is harmless if the cluster has no quorum, since
+// no host can remove the name then.
 const acquireNameTimeout = time.Second
 
 // NewNames returns an empty set of names. It must be called before the host is started.
@@ -80,8 +80,8 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges forgets deleted resources, whose inode numbers are never reused, and releases the
-// names of resources that were moved out of a domain.
+// applyChanges updates the names after changes to the tree. It releases the names of resources that
+// were moved out of a domain, and forgets deleted resources, whose inode numbers are never reused.
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -173,7 +173,7 @@ func (d *Names) Generation(ino uint64) uint64 {
 }
 
 // ensureEntry returns a name's entry, creating it if necessary. It returns nil if the name has been
-// removed on this host, unless made is set, which means that a program is recreating the name.
+// removed on this host, unless a program is recreating the name (made is true).
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -190,9 +190,10 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire claims a name in the tree for this host. It returns false if the resource has been
-// deleted, or if the name has been removed on this host and made is false. Set made when a program
-// is creating the name. Failing to get the NL lock for any other reason does not fail the claim.
+// Acquire claims a name in the tree for this host. made must be true if a program is creating the
+// name. Acquire returns false if the resource has been deleted, or if the name has been removed on
+// this host and is not being recreated. If the NL lock cannot be taken for any other reason, the
+// claim still succeeds.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -241,10 +242,10 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// RetryUnlocked retries an operation that removes or moves names through another mount view, and
-// that this host's own NL locks may have blocked. It first releases the NL locks of those inos that
-// no local program is using, and reacquires them if the operation fails. If there are no such
-// locks, it does not call operation.
+// RetryUnlocked retries a removal or rename that was made through another mount view and may have
+// been blocked by this host's own NL locks. It first releases the NL locks on the given inodes,
+// except those that a local program is using, and reacquires them if the operation fails. If there
+// is no lock to release, it does not retry.
 func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
 	users := map[uint64]uint32{}
 	for _, ino := range inos {
@@ -313,7 +314,8 @@ func (d *Names) Export() (list []NameHandover) {
 	return list
 }
 
-// Restore imports a name from the previous daemon, unless another of the host's mounts already has.
+// Restore imports a name from the previous daemon, unless it has already been imported through
+// another of the host's mounts.
 func (d *Names) Restore(x NameHandover) {
 	d.mu.Lock()
 	if d.names[x.Ino] != nil {

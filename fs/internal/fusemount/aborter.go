@@ -32,8 +32,8 @@ type aborter struct {
 	pipe     int            // the write end's descriptor, valid on lifeline
 }
 
-// setUpAborter opens the connection's abort switch and starts the aborter. On failure, it only logs
-// a warning.
+// setUpAborter opens the connection's abort file in fusectl, and starts the aborter. On failure, it
+// only logs a warning.
 func (m *Mount) setUpAborter() {
 	var err error
 	m.abortSwitch, err = fusectl.OpenAbortSwitch(m.connection)
@@ -45,7 +45,8 @@ func (m *Mount) setUpAborter() {
 	}
 }
 
-// startAborter starts an aborter process, which logs to standard error in the same format as log.
+// startAborter starts an aborter process. The process logs to standard error, in the same format as
+// the given logger.
 func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter, error) {
 	r, w, err := os.Pipe()
 	if err != nil {
@@ -99,8 +100,8 @@ func (m *Mount) DisarmAborter() {
 	}
 }
 
-// stop kills the aborter and then stops the lifeline thread. In the opposite order, the aborter
-// would see the pipe close and abort the connection.
+// stop kills the aborter and then stops the thread that holds its pipe open. In the opposite order,
+// the aborter would see the pipe close and abort the connection.
 func (g *aborter) stop() {
 	_ = g.process.Process.Kill() // fails only if the process has already exited
 	_ = g.process.Wait()         // reports the kill

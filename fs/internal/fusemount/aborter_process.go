@@ -25,8 +25,8 @@ func init() {
 }
 
 // abortOnDaemonExit waits for the pipe on standard input to close. If the aborter was armed, it
-// then aborts the connection by writing to standard output, which is the abort switch. It ignores
-// the SIGTERM that a service manager sends to all of a service's processes.
+// then aborts the connection by writing to standard output, which is the connection's abort file in
+// fusectl. It ignores the SIGTERM that a service manager sends to all of a service's processes.
 func abortOnDaemonExit() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(aborterName), 0) // otherwise ps shows "exe"

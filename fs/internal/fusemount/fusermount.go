@@ -91,8 +91,8 @@ func receiveDevice(socket int) (fd int, err error) {
 	return fds[0], nil
 }
 
-// helperError builds the error for a failed fusermount3 run, preferring its output to its exit
-// status.
+// helperError builds the error for a failed fusermount3 run. It uses the program's error output if
+// there is any, and otherwise its exit status.
 func helperError(helper string, err error, stderr *bytes.Buffer) error {
 	if text := strings.TrimSpace(stderr.String()); text != "" {
 		return fmt.Errorf("%s: %s", helper, text)

@@ -18,8 +18,8 @@ import (
 type Options struct {
 	MountPoint string // an existing directory
 	FSName     string // the source shown in mount tables; "": lockfs
-	// Subtype follows "fuse." in the mount's file system type. New uses it to recognize dead
-	// mounts. The default is lockfs.
+	// Subtype is the part of the mount's file system type after "fuse.". New uses it to recognize
+	// dead mounts. The default is lockfs.
 	Subtype string
 	// AllowOther lets other users access the mount, if the system permits it: see Mount.AllowOther.
 	AllowOther bool

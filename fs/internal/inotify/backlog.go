@@ -14,7 +14,7 @@ const (
 	// events that the kernel queues per watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
 	// maxOverflow limits how many nodes can have events waiting for space in a Backlog. It equals
-	// the default limit on the number of files.
+	// the default limit on the number of files in the tree.
 	maxOverflow = 1 << 20
 )
 
@@ -30,7 +30,8 @@ type Backlog struct {
 	byName       map[Name][]*pendingStep
 	touches      map[uint64]*pendingStep // the last Touch of each node
 	deletedNodes map[uint64]Entry        // nodes with a pending DeleteSelf
-	// overflow holds events that arrived while touches was full. They become steps as it drains.
+	// overflow holds, by node, the events that arrived while the touches map was full. They become
+	// steps once there is space.
 	overflow map[uint64]Events
 
 	current        *Step // the step being emitted
@@ -85,9 +86,9 @@ func (b *Backlog) DeleteNode(e Entry) {
 	b.add(Step{Kind: DeleteSelf, Entry: e})
 }
 
-// AddEvents records events for a node whose name is currently n. If n is zero, the events use
+// AddEvents records events for a node under its current name, n. If n is zero, the events use
 // whatever name the node has when they are emitted. They are merged with the node's pending events,
-// unless it has been renamed in between.
+// unless the node has been renamed in between.
 func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	last := b.touches[node]
 	switch {
@@ -146,8 +147,8 @@ func (b *Backlog) NoteSeen(n Name) {
 	}
 }
 
-// MarkEmitted drops a name's pending events, because a local program's system call has made the
-// kernel emit newer ones.
+// MarkEmitted drops a name's pending events. They are obsolete once a local program's system call
+// has made the kernel emit newer events for that name.
 func (b *Backlog) MarkEmitted(n Name) {
 	if n.isNone() {
 		return
@@ -155,7 +156,8 @@ func (b *Backlog) MarkEmitted(n Name) {
 	for _, p := range slices.Clone(b.byName[n]) {
 		b.dropName(p, n)
 	}
-	// The current step is affected too, unless it is too late. Requeue whatever is left of it.
+	// Drop the name from the current step too, unless its system call has already been permitted.
+	// Requeue whatever is left of the step.
 	if c := b.current; c != nil && !b.isEmitted && (c.Name == n || c.To == n) {
 		b.current = nil
 		if rest, ok := c.withoutName(n); ok {
@@ -187,9 +189,10 @@ func (b *Backlog) FinishStep() { b.current = nil }
 // CurrentStep returns the step that has been started but not finished, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival tries to cancel a name's removal against the pending step that added the name. That
-// is allowed only if the backlog is long and no watcher needs to see either change. On success, it
-// also removes and returns the node's pending events under that name.
+// cancelArrival is called when a name is removed. It tries to drop the pending step that added the
+// name, so that the two changes cancel out. This is allowed only if the backlog is long and no
+// watcher needs to see either change. On success, it also removes and returns the node's pending
+// events under that name.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
@@ -222,7 +225,8 @@ func (b *Backlog) lastChange(n Name) *pendingStep {
 	return nil
 }
 
-// add appends a step of any kind except Touch. If the backlog is full, it adds IN_ATTRIB instead.
+// add appends a step of any kind except Touch. If the backlog is full, it records an IN_ATTRIB
+// event instead (see addFallbackEvent).
 func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)
@@ -231,8 +235,8 @@ func (b *Backlog) add(s Step) {
 	}
 }
 
-// addFallbackEvent adds IN_ATTRIB in place of a step that cannot be emitted, which prompts watchers
-// to rescan the directory.
+// addFallbackEvent adds an IN_ATTRIB event in place of a step that cannot be emitted. The event
+// prompts watchers to rescan the directory.
 func (b *Backlog) addFallbackEvent(s *Step) {
 	if s.Kind == DeleteSelf {
 		b.AddEvents(Name{}, s.Entry.Ino, Attrib)
@@ -242,7 +246,7 @@ func (b *Backlog) addFallbackEvent(s *Step) {
 	}
 }
 
-// names returns the names of the step that are not zero.
+// names returns the names that the step affects: Name and To, omitting either if it is zero.
 func (s *Step) names() []Name { return slices.DeleteFunc([]Name{s.Name, s.To}, Name.isNone) }
 
 func (b *Backlog) push(s Step) {
@@ -285,7 +289,7 @@ func (b *Backlog) remove(p *pendingStep) {
 	}
 }
 
-// unlist removes a step from the byName index for n.
+// unlist removes a step from a name's list in the byName index.
 func (b *Backlog) unlist(p *pendingStep, n Name) {
 	b.byName[n] = slices.DeleteFunc(b.byName[n], func(q *pendingStep) bool { return q == p })
 	if len(b.byName[n]) == 0 {

@@ -10,7 +10,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// tree maps the names of a tree to their entries.
+// tree is a test model of a file tree. It maps each name to the node that it refers to.
 type tree map[Name]Entry
 
 // TestStepsLeadToTheActualTree changes a tree at random while emitting steps. Each step must be
@@ -125,7 +125,7 @@ func checkSteps(t *rapid.T) {
 }
 
 // show applies the backlog's next step, if any, to the tree that watchers have seen. It returns the
-// deleted nodes whose DeleteSelf is still outstanding.
+// deleted nodes that are still waiting for their DeleteSelf step.
 func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
 	s, ok := names.StartStep()
 	if !ok {
@@ -174,7 +174,7 @@ func (t tree) isEmpty(dir uint64) bool {
 	return true
 }
 
-// isBelow reports whether a directory is top or lies below it.
+// isBelow reports whether the directory dir is the same as the directory top, or lies below it.
 func (t tree) isBelow(dir, top uint64) bool {
 	if dir == top {
 		return true
@@ -231,8 +231,8 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-// TestBacklogIsBounded creates and removes names faster than they are emitted, as another host
-// might.
+// TestBacklogIsBounded checks that the backlog stays bounded when names are created and removed
+// faster than their events are emitted, as can happen on another host.
 func TestBacklogIsBounded(t *testing.T) {
 	var l Backlog
 	for i := range uint64(3 * maxPending) {

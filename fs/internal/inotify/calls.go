@@ -44,8 +44,8 @@ func (r *Emitter) pathOfName(n Name) namePath {
 	return namePath{r.pathTo(n.Parent), n.Name}
 }
 
-// callAt runs call on the Emitter's thread, passing it descriptors for the mount's root and for p's
-// directory.
+// callAt runs a function on the Emitter's thread. It passes the function descriptors for the
+// mount's root and for the directory part of the path p.
 func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error) {
 	r.thread.Do(func() {
 		root, ok := r.mount.OpenRoot()
@@ -90,7 +90,8 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 		}
 		if attempt < 0 && s.Name.Parent != s.To.Parent {
 			// If a program has already seen the directory under its new name, the kernel refuses to
-			// resolve the old one. It drops the new name unless that is still in use.
+			// resolve the old one. So make the kernel drop the new name, which works unless that
+			// name is still in use.
 			r.mount.DropName(s.To.Parent, s.To.Name)
 		}
 
@@ -118,8 +119,8 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 	return err
 }
 
-// isBehind reports whether the backlog is so long that looking up a moved directory should not wait
-// for the step of a later move.
+// isBehind reports whether the backlog has more than maxAheadOfMove steps. If so, a directory that
+// has been moved again is looked up right away, without waiting for the step of that later move.
 func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -127,8 +128,8 @@ func (r *Emitter) isBehind() bool {
 }
 
 // movesActualDir reports whether a step's system call should rename the real directory rather than
-// a staged node. That is the only way to emit IN_MOVE_SELF for a directory: the kernel allows a
-// directory only one name, so it cannot be renamed through its inode number as a file can.
+// a placeholder (a staged node). Only renaming the real one emits IN_MOVE_SELF. A file can be
+// renamed through its inode number instead, but the kernel allows a directory only one name.
 //
 // The call must not move the directory back into a parent that it has since left, because ".."
 // would then point there again. For a move between two directories, the kernel itself prevents that
@@ -150,12 +151,13 @@ func (r *Emitter) lookUp(n Name) {
 	})
 }
 
-// maxAheadOfMove is how many pending steps the lookup of a moved directory may wait for. The lookup
-// normally comes after the move's events, because doing it earlier can suppress IN_MOVE_SELF.
+// maxAheadOfMove limits how long the kernel is left unaware of a moved directory's new name, in
+// pending steps. The Emitter normally looks up the new name only after emitting the move's events,
+// because an earlier lookup can suppress IN_MOVE_SELF. With a longer backlog, it does not wait.
 const maxAheadOfMove = 32
 
-// lookUpMovedDirs immediately looks up the moved directories whose Move steps are too far back in
-// the backlog to wait for (see maxAheadOfMove).
+// lookUpMovedDirs makes the kernel look up moved directories under their new names right away. It
+// handles the directories whose Move steps are too far back in the backlog (see maxAheadOfMove).
 func (r *Emitter) lookUpMovedDirs() {
 	r.mu.Lock()
 	dirs, index := r.movedDirs, r.index

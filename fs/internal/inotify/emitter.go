@@ -40,7 +40,7 @@ type Tree interface {
 	LinksOf(node uint64) []Name
 	// IsDir reports whether a node exists and is a directory.
 	IsDir(node uint64) bool
-	// AwaitChanges waits until every change visible in the tree has been added to the Emitter.
+	// AwaitChanges waits until the Emitter has been told about every change visible in the tree.
 	AwaitChanges()
 	// Root returns the node of the root directory.
 	Root() uint64
@@ -217,8 +217,8 @@ func (r *Emitter) emitPending() {
 	r.wakeIfPending()
 }
 
-// runAfterInvalidations calls do once the kernel's cache reflects the log up to index and the
-// Emitter is not paused. It returns false, without calling do, if the Emitter has been stopped.
+// runAfterInvalidations runs a function once the kernel's cache reflects the log up to index and
+// the Emitter is not paused. If the Emitter has been stopped, it returns false without running it.
 //
 // A program that receives an event must be able to see the change, so the invalidations have to
 // come first. They can lag by seconds, so Pause does not wait for them. Instead, Export includes a

@@ -2,11 +2,12 @@ package inotify
 
 import "time"
 
-// EntryChanges records the changes of one log entry in an Emitter: see [Emitter.AddChanges].
+// EntryChanges is the handle through which a caller tells an Emitter about the changes in one log
+// entry: see [Emitter.AddChanges].
 type EntryChanges struct{ r *Emitter }
 
-// AddChanges calls add to record the changes of the log entry at index. None of them are emitted
-// until add returns. AddChanges does not block.
+// AddChanges records the changes of the log entry at index, which the callback supplies. None of
+// them are emitted until the callback returns. AddChanges does not block.
 func (r *Emitter) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,8 +44,9 @@ func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, no
 // AddLinkCount records that a hard link to a file was added or removed.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// AddEventUnder records events for a node under each of the names that it had at the time, because
-// FUSE does not say which name a program used to open a file. nil means the node's current names.
+// AddEventUnder records events for a node under each of the given names, which are those that it
+// had at the time of the change. All of them get the events, because FUSE does not say which name a
+// program used to open a file. If names is nil, the node's current names are used.
 func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
@@ -53,8 +55,8 @@ func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	}
 }
 
-// splitNames splits names into a primary name and additional hard links. If names is empty, it uses
-// the node's current names.
+// splitNames separates a node's primary name from its additional hard links. If the given list is
+// empty, it uses the node's current names.
 func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Name) {
 	if len(names) > 0 {
 		return names[0], names[1:]

@@ -13,9 +13,10 @@ type Handover struct {
 	Index  uint64 // newest log index that it covers
 }
 
-// Difference says that a name changed from Shown, the node that watchers last saw there, to Actual.
-// If Name is zero, it means that the node Shown was deleted. A rename is encoded as two
-// Differences, for compatibility with version 0.3.
+// Difference is a pending name change in a Handover. Shown is the node that watchers last saw under
+// the name, and Actual is the node that is there now. If Name is zero, the Difference instead means
+// that the node in Shown was deleted. A rename is encoded as two Differences, for compatibility
+// with version 0.3.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry

@@ -37,7 +37,8 @@ func (r *Emitter) touchOnce(s *Step, events Events, cached cachedNodes) error {
 		return r.emitAt(namePath{name: "."}, events)
 	case !s.Name.isNone() && s.Name != name:
 		if r.mount.HasNode(node) {
-			// This fails for a directory that still exists, but its Move step gives it IN_ATTRIB.
+			// This fails for a directory that still exists. That is harmless, because the
+			// directory's Move step emits IN_ATTRIB for it.
 			_ = r.emitByNumber(node, events)
 		}
 		if r.isCached(cached, s.Name.Parent) {
@@ -64,9 +65,9 @@ func (r *Emitter) emitByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber runs a call that addresses a node by inode number. A deleted node can be reached
-// that way only once its deletion is in the backlog, which may be slightly after it disappears from
-// the tree. In that case, callByNumber waits and retries.
+// callByNumber makes a system call that addresses a node by inode number. A deleted node can be
+// reached that way only once its deletion is in the backlog, which may be slightly after it
+// disappears from the tree. If the call falls into that gap, callByNumber waits and retries.
 func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -90,9 +91,9 @@ func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	return r.emitAt(r.pathOfName(n), events)
 }
 
-// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a file's watchers, by renaming the file from its
-// inode-number path to an unwatched one. That fails for a directory that still exists, because the
-// kernel allows a directory only one name.
+// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a file's watchers. It does so by renaming the file
+// from Mount.PathByNumber to Mount.UnwatchedPath. This fails for a directory that still exists,
+// because the kernel allows a directory only one name.
 func (r *Emitter) moveSelf(node uint64) error {
 	return r.callAt(namePath{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)

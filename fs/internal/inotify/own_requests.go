@@ -59,9 +59,9 @@ func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	return s.Entry, true
 }
 
-// PermitsRemove reports whether the Emitter's current system call is meant to remove n. The request
-// does not say which node the kernel has under that name, so it is permitted only if the kernel
-// looked the name up during this very call, and therefore has the staged node.
+// PermitsRemove reports whether the Emitter's current system call is meant to remove the name n.
+// The kernel must also have looked up the name during this very call. The request does not say
+// which node it removes, and only that lookup guarantees that it is the staged placeholder.
 func (r *Emitter) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
@@ -83,8 +83,8 @@ func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 }
 
 // RemovedEntry returns the entry for a deleted node if the Emitter's current system call needs it.
-// That is the case for the node of a DeleteSelf step, for a node whose earlier events are being
-// emitted, and for a directory in which the step changes a name.
+// The call needs it to emit the node's DeleteSelf step, to emit events from before the deletion, or
+// to change a name inside a deleted directory.
 func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,7 +111,8 @@ func (r *Emitter) PermitsTouch(node uint64) bool {
 }
 
 // permittedStep returns the current step if it has the given kind and name, and the kernel has
-// looked up all of its names during the current call. The step can no longer be dropped afterwards.
+// looked up all of its names during the current call. Once a step has been returned, MarkEmitted
+// can no longer drop it.
 func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

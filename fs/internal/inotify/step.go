@@ -25,9 +25,11 @@ const (
 	Delete                 // IN_DELETE for Name
 	Move                   // IN_MOVED_FROM for Name and IN_MOVED_TO for To
 	DeleteSelf             // IN_DELETE_SELF for the node, which no longer has a name
-	// Touch emits Events for the node under Name, or under its current name if Name is zero.
+	// Touch emits the step's Events for a node. It uses the step's Name or, if that is zero, the
+	// node's current name.
 	Touch
-	// TouchLink emits Events for Name, an additional hard link, to its directory's watchers only.
+	// TouchLink emits the step's Events for an additional hard link to a file. They reach only the
+	// watchers of the link's directory.
 	TouchLink
 )
 
@@ -62,8 +64,9 @@ func (s *Step) addsName(n Name) bool {
 // removesName reports whether the step deletes n or renames a node away from n.
 func (s *Step) removesName(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// withoutName returns the step with its events for the name n removed, or false if nothing remains.
-// The other half of a rename is kept, as are events for the node's own watchers.
+// withoutName returns a copy of the step that emits no events for the name n. It returns false if
+// no events would remain. The other half of a rename is kept, as are events for the node's own
+// watchers.
 func (s Step) withoutName(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:

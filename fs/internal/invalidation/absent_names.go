@@ -16,8 +16,8 @@ import (
 // check of the view.
 type AbsentNames struct {
 	mu sync.Mutex
-	// expirySeconds holds, per slot, the host clock time in seconds until which a negative entry
-	// may be cached.
+	// expirySeconds holds, for each slot, the time by which its negative entries will have expired,
+	// in seconds on the host's clock.
 	expirySeconds []uint32
 	allUntil      time.Duration // see AddAll
 }
@@ -35,7 +35,7 @@ func absentSlot(parent uint64, name string) uint64 {
 	return (maphash.String(absentSeed, name) + parent) % absentSlots
 }
 
-// Add records that the kernel may cache a negative entry for a name for the duration valid.
+// Add records that the kernel may cache a negative entry for a name. valid is the entry's timeout.
 func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -46,8 +46,9 @@ func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) 
 	*end = max(*end, uint32((now+valid+absentMargin)/time.Second))
 }
 
-// AddAll treats every name as cached for the duration valid. It is used after a reload, when the
-// previous daemon's negative entries are unknown, and must be called before the first request.
+// AddAll assumes that the kernel has a negative entry for every name, with the timeout given in
+// valid. It is used after a reload, when the previous daemon's negative entries are unknown, and
+// must be called before the first request.
 func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + valid + absentMargin }
 
 // Has reports whether the kernel may have a negative entry cached for a name.

@@ -25,9 +25,9 @@ type expiry struct {
 	lowestDropped uint64    // lowest dropped index whose cache entries may be live, or noIndex
 }
 
-// CacheTime returns the cache timeout for the name or attributes in a reply: most, or 0 while the
-// queue is behind. Every timeout sent to the kernel must come from here, so that the queue knows
-// when the cache expires.
+// CacheTime returns how long the kernel may cache the name or attributes in a reply. The result is
+// the given maximum, or 0 while the queue is behind. Every timeout sent to the kernel must come
+// from here, so that the queue knows when the cache expires.
 func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -44,8 +44,8 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 // cache anyway. That is true of names and attributes, but not of pages.
 func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
 
-// fallBehind disables caching after a wait for index has timed out. It returns the time left until
-// the kernel's cache has expired, or 0 if index has been written in the meantime.
+// fallBehind disables caching after a Wait call has timed out. It returns the time left until the
+// kernel's cache has expired, or 0 if the invalidations up to index have been written by now.
 func (q *Queue) fallBehind(index uint64) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -56,8 +56,8 @@ func (q *Queue) fallBehind(index uint64) time.Duration {
 	return time.Until(q.expiry.expiresAt)
 }
 
-// drop discards an invalidation because the queue is full. Its index counts as unwritten until the
-// kernel's cache has expired. The caller holds mu.
+// drop records that an invalidation was discarded because the queue is full. Its log index counts
+// as unwritten until the kernel's cache has expired. The caller holds mu.
 func (q *Queue) drop(index uint64) {
 	if index == 0 {
 		return // no reply waits for it
@@ -74,8 +74,8 @@ func (q *Queue) drop(index uint64) {
 	q.lowestUnwritten.Store(min(q.lowestUnwritten.Load(), index))
 }
 
-// forgetDropped releases the waiters for dropped invalidations, once the kernel's cache has
-// expired.
+// forgetDropped runs once the kernel's cache has expired. It wakes the Wait calls that were blocked
+// on discarded invalidations.
 func (q *Queue) forgetDropped() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -83,10 +83,10 @@ func (q *Queue) forgetDropped() {
 	q.wakeWaiters()
 }
 
-// MarkOverdue records that a reply is being sent ahead of the invalidations up to index, and
-// disables caching until they have been written. It calls dropAttributes for each inode with an
-// unwritten invalidation; for a name, that is its directory. Inodes covered by an earlier call are
-// skipped if nothing has been cached since.
+// MarkOverdue records that a reply is being sent before the invalidations up to index have been
+// written, and disables caching until they are. It calls dropAttributes for each inode that has an
+// unwritten invalidation, and for the directory of each name that has one. Inodes covered by an
+// earlier call are skipped if nothing has been cached since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	q.markMu.Lock()
 	defer q.markMu.Unlock()
@@ -119,9 +119,9 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	return inodes
 }
 
-// addInodes adds the inodes that an invalidation affects to a set for MarkOverdue. That includes
-// Dir: the kernel cannot drop the attributes of an inode that it is still looking up, but every
-// path to that inode leads through Dir.
+// addInodes adds the inodes that an invalidation affects to a set for MarkOverdue. It includes the
+// parent directory, v.Dir, because the kernel cannot drop the attributes of an inode that it is
+// still looking up, and every path to such an inode leads through that directory.
 func (v *Invalidation) addInodes(set map[uint64]bool) {
 	set[v.Ino] = true
 	if v.Dir != 0 {

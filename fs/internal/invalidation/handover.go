@@ -54,8 +54,8 @@ type Pending struct {
 	Flags          uint32
 	At             Name // At.Parent holds Invalidation.Dir
 	Index          uint64
-	// ExpiresIn is the time left until the kernel's cache has expired. It is set only for the entry
-	// that stands for dropped invalidations.
+	// ExpiresIn is the time left until the kernel's cache has expired. It is set only in the
+	// special entry that represents the invalidations that a full queue has discarded.
 	ExpiresIn time.Duration
 }
 

@@ -38,7 +38,8 @@ type Queue struct {
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64 // the lowest index in queue, or noIndex
-	// bySubject indexes queue. It excludes the batch that the writer has taken.
+	// bySubject finds the queued invalidation for a subject. It excludes the batch that the writer
+	// goroutine has already taken.
 	bySubject    map[subject]*Invalidation
 	waiters      []waiter // sorted by index
 	closed       bool
@@ -57,11 +58,12 @@ type Queue struct {
 	done sync.WaitGroup
 }
 
-// smallBatch is the largest batch after which bySubject is cleared and reused instead of
-// reallocated.
+// smallBatch is the batch size up to which the bySubject map is cleared and reused. After a larger
+// batch, the map is reallocated.
 const smallBatch = 64
 
-// noIndex is the lowest index of an empty set of invalidations. It is higher than any real index.
+// noIndex stands in for the lowest log index when there are no invalidations. It is higher than any
+// real index.
 const noIndex = math.MaxUint64
 
 // Kind says what an invalidation drops.
@@ -81,16 +83,16 @@ type subject struct {
 	Kind Kind
 	Ino  uint64 // the inode; for Entry the directory
 	Name string // for Entry
-	// Dir, for Inode and Value, is the directory in which the kernel may currently be looking up
-	// the inode, or 0.
+	// Dir is the directory in which the kernel may currently be looking up the inode, or 0. It is
+	// used only for the kinds Inode and Value.
 	Dir uint64
 }
 
 // Invalidation is one notification to the kernel.
 type Invalidation struct {
 	subject
-	// Offset and Length are the byte range of pages to drop, for Inode. An Offset of -1 drops only
-	// the attributes, and a Length of 0 means to the end of the file.
+	// Offset and Length are the byte range of pages that an Inode invalidation drops. An Offset of
+	// -1 drops only the attributes, and a Length of 0 means to the end of the file.
 	Offset, Length int64
 	Flags          uint32 // for Entry
 
@@ -229,7 +231,8 @@ func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration
 	}
 }
 
-// waitersBefore returns the number of waiters with a lower index. The caller holds mu.
+// waitersBefore returns how many waiters are waiting for a log index below the given one. The
+// caller holds mu.
 func (q *Queue) waitersBefore(index uint64) int {
 	n, _ := slices.BinarySearchFunc(q.waiters, index, func(w waiter, index uint64) int { return cmp.Compare(w.index, index) })
 	return n
@@ -361,8 +364,8 @@ func (q *Queue) takeAll() []*Invalidation {
 	return taken
 }
 
-// startWrite records that v is being written and rest is still to come. It returns false if the
-// queue is closed.
+// startWrite records which invalidation is being written, and which ones remain in its batch. It
+// returns false if the queue is closed.
 func (q *Queue) startWrite(v *Invalidation, rest []*Invalidation) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -378,8 +381,9 @@ func (q *Queue) finishWrite(v *Invalidation) {
 	q.wakeWaiters()
 }
 
-// wakeWaiters recomputes the lowest unwritten index and wakes the waiters below it. It re-enables
-// caching if the queue has caught up. The caller holds mu.
+// wakeWaiters recomputes the lowest log index that has an unwritten invalidation, and wakes the
+// callers waiting for earlier indexes. It re-enables caching if the queue has caught up. The caller
+// holds mu.
 func (q *Queue) wakeWaiters() {
 	if q.closed {
 		return

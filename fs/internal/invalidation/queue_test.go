@@ -186,8 +186,8 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 	})
 }
 
-// TestWaitCoversAllQueuedBefore queues and waits at random. Wait must always return, but only after
-// a write that happened after the invalidation was queued.
+// TestWaitCoversAllQueuedBefore queues random invalidations and waits for some of them. Wait must
+// always return, but only after a write that happened after the invalidation was queued.
 func TestWaitCoversAllQueuedBefore(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	rapid.Check(t, func(t *rapid.T) {

@@ -24,8 +24,8 @@ type Table[T comparable] struct {
 	ids    map[T]uint64
 	nodes  map[uint64]*countedNode[T]
 	byFile map[uint64][]uint64 // IDs in ascending order, keyed by FileOf
-	// names lists the name of each node's first LOOKUP, oldest first. The kernel may already have
-	// forgotten some of them.
+	// names lists the name under which each node was first looked up, oldest first. The kernel may
+	// already have forgotten some of these nodes.
 	names        []nodeName
 	surplusNames []nodeName // names to evict because of maxNamesOfFile
 }
@@ -49,8 +49,8 @@ type countedNode[T comparable] struct {
 	charge         memory.Charge // charged to the user who first looked it up
 }
 
-// Add counts a LOOKUP of a node and returns the node's ID. A new ID has the given kind bit set. Add
-// fails if the node is new and the user is out of memory.
+// Add counts a LOOKUP of a node and returns the node's ID. If the node is new, its ID includes bit,
+// which indicates the kind of node. Add fails if the node is new and the user is out of memory.
 func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -75,8 +75,8 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 	return id, nil
 }
 
-// noteSurplus schedules an older name for eviction if a new node puts its file over maxNamesOfFile.
-// The caller holds mu.
+// noteSurplus is called for each new node. If the node's file now has more than maxNamesOfFile
+// cached names, it schedules an older one for eviction. The caller holds mu.
 func (t *Table[T]) noteSurplus(node T) {
 	if t.FileOf == nil {
 		return
@@ -88,7 +88,7 @@ func (t *Table[T]) noteSurplus(node T) {
 	}
 }
 
-// CountOpen adjusts a node's count of open handles: by is 1 for an open and -1 for a close.
+// CountOpen adjusts a node's count of open handles. Pass 1 for an open and -1 for a close.
 func (t *Table[T]) CountOpen(id uint64, by int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -152,8 +152,8 @@ func (t *Table[T]) set(id uint64, node T) {
 	t.index(id, node)
 }
 
-// index adds an ID to the indexes by node and by file. After Replace, two IDs can have equal nodes,
-// in which case LOOKUP returns the one indexed last. The caller holds mu.
+// index makes an ID findable by its node and by its file. After Replace, two IDs can have equal
+// nodes, in which case LOOKUP returns the one indexed last. The caller holds mu.
 func (t *Table[T]) index(id uint64, node T) {
 	t.ids[node] = id
 	if t.FileOf == nil || t.FileOf(node) == 0 {
@@ -167,7 +167,8 @@ func (t *Table[T]) index(id uint64, node T) {
 	t.byFile[file] = slices.Insert(t.byFile[file], i, id)
 }
 
-// unindex removes an ID from the indexes by node and by file. The caller holds mu.
+// unindex reverses index, so that an ID is no longer found by its node or its file. The caller
+// holds mu.
 func (t *Table[T]) unindex(id uint64, node T) {
 	if t.ids[node] == id {
 		delete(t.ids, node)

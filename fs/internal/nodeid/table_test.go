@@ -39,7 +39,8 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 	table.Forget(1<<61|99, 5) // forgetting an unknown ID is harmless
 }
 
-// The loop may serve many lookups in a row before the invalidation queue gets to run.
+// TestOldNamesAreDroppedAfterBurstOfLookups checks that all surplus names are evicted, even if the
+// loop serves many lookups in a row before the invalidation queue gets to run.
 func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const kept, lookups = 10, 500
@@ -85,8 +86,8 @@ func TestCachedNamesPerFileAreLimited(t *testing.T) {
 	})
 }
 
-// The names of open files are considered for eviction only once, however many lookups follow, and
-// are evicted after they are closed.
+// TestOpenNamesAreNotEvicted checks that a name is not evicted until its file is closed. While the
+// file is open, the name is considered for eviction only once, however many lookups follow.
 func TestOpenNamesAreNotEvicted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const kept, opened = 10, 50

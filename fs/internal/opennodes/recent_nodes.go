@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// recentNodes caches recently deleted nodes for between one and two recentTime periods. Nodes
-// beyond the limits are not cached.
+// recentNodes keeps copies of recently deleted nodes, for programs that looked up a name just
+// before the deletion. Each copy is kept for at least recentTime and at most twice as long. If the
+// cache is full, further nodes are not kept.
 type recentNodes struct {
 	mu         sync.Mutex
 	young, old map[uint64]DeletedNode // by inode

@@ -75,8 +75,8 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	}
 }
 
-// countOther adjusts the descriptor count of a user other than the first opener. The caller holds
-// mu.
+// countOther adjusts how many descriptors a user has open on a node that another user opened first.
+// The caller holds mu.
 func (o *Table) countOther(ino uint64, uid uint32, by int) {
 	others := o.others[ino]
 	others.Add(uid, by)
@@ -117,8 +117,8 @@ func (o *Table) Remove(ino uint64, uid uint32) (last bool) {
 	return true
 }
 
-// CountBarred adjusts the number of a node's open descriptors that can neither lock nor write. by
-// is 1 after such a descriptor has been added, and -1 before it is removed.
+// CountBarred adjusts the count of a node's barred descriptors: those that may neither lock nor
+// write. Pass 1 after such a descriptor has been added, and -1 before it is removed.
 func (o *Table) CountBarred(ino uint64, by int) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -153,8 +153,8 @@ func (o *Table) HasWriter(ino uint64) bool {
 	return o.counts[ino].uses&hadWriter != 0
 }
 
-// NoteDeletion keeps a copy of a deleted node: until the last close if it is open, and otherwise
-// briefly. e.Node is nil if the host never saw the node.
+// NoteDeletion keeps a copy of a deleted node. If the node is open, the copy is kept until the last
+// close; otherwise it is kept only briefly. e.Node is nil if the host never saw the node.
 func (o *Table) NoteDeletion(e DeletedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -261,8 +261,8 @@ func (o *Table) Import(x ExportedNode) {
 	}
 }
 
-// Export returns the copies of deleted nodes that the next daemon needs: all that are open, plus
-// any recently deleted ones whose inodes are listed in further.
+// Export returns the copies of deleted nodes that the next daemon needs. It includes every node
+// that is still open, and those recently deleted nodes whose inode numbers the caller passes in.
 func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -64,7 +64,9 @@ func TestUserIsChargedOnlyWhileFileIsOpen(t *testing.T) {
 	}
 }
 
-// A host that retains an unlinked file can bring it back and modify it, so it can be deleted twice.
+// TestOldCopyIsDroppedIfTheNewOneDoesNotFit checks that a stale copy is not kept when a node is
+// deleted a second time and the new copy exceeds the memory limit. A node can be deleted twice
+// because a host that retains an unlinked file can bring it back and modify it.
 func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
 	o := openedBy(1)
 	o.NoteDeletion(endedWith(100))

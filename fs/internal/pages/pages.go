@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// A File identifies a kernel inode by resource (Ino) and FUSE node ID (Node). A resource has
-// several if it has been opened through aliases.
+// A File identifies a kernel inode by resource (Ino) and FUSE node ID (Node). One resource can have
+// several kernel inodes if it has been opened through aliases.
 type File struct {
 	Ino, Node uint64
 	UID       uint32 // the user charged for the page copies
@@ -53,7 +53,8 @@ func (t *Table) NoteRead(f File, off uint64, data []byte) {
 	t.keep(e, off, data)
 }
 
-// NoteWrite updates the page copies with written-back data that is being committed.
+// NoteWrite updates the saved copies of a file's pages when data that the kernel has written back
+// is committed.
 func (t *Table) NoteWrite(f File, off uint64, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,8 +111,8 @@ func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) 
 	return spans
 }
 
-// Cached yields the node IDs under which the kernel may have cached pages of a resource. With each
-// comes a function to call once that node's pages have been invalidated.
+// Cached yields the node IDs under which the kernel may have cached pages of a resource. Each ID
+// comes with a function, which the caller must call after invalidating that node's pages.
 func (t *Table) Cached(ino uint64) iter.Seq2[uint64, func()] {
 	t.mu.Lock()
 	defer t.mu.Unlock()

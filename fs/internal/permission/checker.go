@@ -16,8 +16,8 @@ type Checker struct {
 	GroupsOf func(c *lockd.Call) ([]uint32, error)
 }
 
-// OnFile returns the caller's permissions on a file, or on a directory's lock file. proven holds
-// the permissions that the kernel has already checked.
+// OnFile returns the caller's permissions on a file, or on a directory's lock file. The proven
+// argument is the set of permissions that the kernel has already checked.
 func (k *Checker) OnFile(c *lockd.Call, n *state.Node, proven Set) Set {
 	return k.permissionsOn(c, ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}, proven)
 }

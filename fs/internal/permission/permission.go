@@ -113,9 +113,9 @@ func (o User) ListGroups() []uint32 {
 // IsInGroup reports whether gid is the user's primary group or a supplementary group.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// permissionsOf returns a user's permissions on a file. The result always includes proven, the
-// permissions that the kernel has already checked, which may exceed what the permission bits grant
-// if the process has capabilities.
+// permissionsOf returns a user's permissions on a file. The result always includes the permissions
+// that the kernel has already checked (proven). Those may exceed what the permission bits grant, if
+// the process has capabilities.
 func permissionsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:
@@ -132,9 +132,9 @@ func permissionsOf(file ownership, user User, proven Set) Set {
 	return other
 }
 
-// AliasPerm returns the permission bits to show for an alias that requires the permission need,
-// given the file's own bits in perm. Each class of users that has that permission on the file may
-// open the alias in any access mode; the other classes may not open it at all.
+// AliasPerm computes the permission bits to show for an alias, from the file's own bits (perm) and
+// the permission that the alias requires (need). Each class of users that has that permission on
+// the file may open the alias in any access mode; the other classes may not open it at all.
 func AliasPerm(perm uint32, need Set) (bits uint32) {
 	file := ownership{perm: perm}
 	for _, shift := range []uint{0, 3, 6} {

@@ -70,8 +70,8 @@ func (v Visibility) CanStatAll(c *state.DeadlockRecord) bool {
 	return true
 }
 
-// CanSearchAll reports whether the user may search all of dirs, which are a resource's ancestors. A
-// resource with no ancestors has no name, and is visible only to root.
+// CanSearchAll reports whether the user may search each of a resource's ancestor directories. An
+// empty list means that the resource has no name, so only root can see it.
 func (v Visibility) CanSearchAll(dirs []*state.Node) bool {
 	for _, d := range dirs {
 		if !v.User.MaySearch(d) {

@@ -131,9 +131,9 @@ func (s *StaleSet) Close() {
 }
 
 // StartRound starts refreshing the files that are due, unless a round is already in progress. It
-// returns a channel that is closed when the round completes, or nil if nothing is due. last is
-// false if some due files are not part of that round, so that the caller must wait for another.
-// Call it only after IsDue has returned true.
+// returns a channel that is closed when the round completes, or nil if nothing is due. If the last
+// result is false, some due files are not part of that round, and the caller must wait for another.
+// Call StartRound only after IsDue has returned true.
 func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

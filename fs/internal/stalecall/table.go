@@ -43,15 +43,17 @@ type Call struct {
 	isOpening  bool        // see HoldDuringOpen
 }
 
-// PinnedFile is an NL lock that keeps a file from being deleted.
+// PinnedFile is an NL lock that keeps a file from being deleted while the kernel retries a system
+// call on it.
 type PinnedFile struct {
 	lock    lockd.Lock
 	Release func() // idempotent
 	timer   *time.Timer
 }
 
-// Pin takes an NL lock on a file, and releases it after MaxRetryTime at the latest. kept is nil if
-// the lock could not be taken, and exists is false if that is because the file is gone.
+// Pin takes an NL lock on a file, and releases it after MaxRetryTime at the latest. It returns nil
+// if the lock could not be taken. The exists result is false if the reason is that the file is
+// gone.
 func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists bool) {
 	kept = new(PinnedFile)
 	if err := host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: MaxRetryTime}); err != nil {
@@ -61,7 +63,7 @@ func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists 
 	return kept, true
 }
 
-// startReleaseTimer sets up Release, and schedules it to run after MaxRetryTime.
+// startReleaseTimer initializes the Release field, and schedules a call to it after MaxRetryTime.
 func (k *PinnedFile) startReleaseTimer(host *lockd.Host) {
 	k.Release = sync.OnceFunc(func() { host.Release(&k.lock) })
 	k.timer = time.AfterFunc(MaxRetryTime, k.Release)
@@ -109,9 +111,9 @@ func (t *Table) Add(thread uint32) {
 	t.count.Store(int64(len(t.calls)))
 }
 
-// ExpectLookup makes a call's MaxRetryTime restart when the thread next looks up name. For RMDIR
-// and RENAME, the kernel first takes the directory lock, which other calls may hold for longer than
-// MaxRetryTime.
+// ExpectLookup arranges for a call's retry period (MaxRetryTime) to restart when its thread next
+// looks up the given name. This is needed for RMDIR and RENAME, where the kernel first waits for
+// the directory lock, which other calls may hold for longer than MaxRetryTime.
 func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -152,8 +154,8 @@ func (t *Table) Get(thread uint32) (Call, bool) {
 	return call, ok && !call.isExpired()
 }
 
-// Remove forgets a thread's call. The caller must call releaseFile once the call's pinned file, if
-// any, no longer needs protection from deletion.
+// Remove forgets a thread's system call. If the call has pinned a file, the file stays pinned until
+// the caller invokes the returned function, which it must do once the file may safely be deleted.
 func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	if t.count.Load() == 0 {
 		return doNothing
@@ -192,8 +194,8 @@ func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 }
 
 // HoldDuringOpen keeps a thread's call and its pinned file from expiring while its OPEN waits for a
-// lock, because a reload may have to replay that OPEN. The caller must call opened when the OPEN
-// completes.
+// lock, because a reload may have to replay that OPEN. The caller must invoke the returned function
+// when the OPEN completes.
 func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	call, repeated := t.Get(thread)
 	if !repeated {

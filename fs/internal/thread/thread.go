@@ -75,8 +75,8 @@ func (t *Thread) Close() { close(t.jobs) }
 // Exited returns a channel that is closed when the thread exits after Close.
 func (t *Thread) Exited() <-chan struct{} { return t.exited }
 
-// run is the thread's goroutine. It never unlocks from the OS thread, so the thread exits with it,
-// and the Go runtime does not clone new threads from it.
+// run is the thread's goroutine. It stays locked to its OS thread, so that the thread exits when
+// the goroutine does, and the Go runtime never clones new threads from it.
 func (t *Thread) run(own []uint, began chan<- error) {
 	runtime.LockOSThread()
 	if unix.Gettid() == unix.Getpid() {

@@ -45,7 +45,8 @@ func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *Notic
 	return s
 }
 
-// filter restricts the stream's subscription to its resource, and to what its reader may see.
+// filter returns the filter for the stream's subscription, which passes only notices that concern
+// the stream's resource and that its reader may see.
 func (s *NoticeStream) filter() notice.Filter {
 	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: permission.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
 }

@@ -26,8 +26,8 @@ type Buffer struct {
 	state          State
 	baseGeneration uint64 // generation of the value that the buffer is based on
 	baseHash       uint64 // hash of that value; 0: unknown
-	// beforeLock is set if O_TRUNC came before the lock was granted. The first write then resets
-	// the base.
+	// beforeLock is set if O_TRUNC came before the lock was granted. The first write then updates
+	// baseGeneration and baseHash, because the value may have changed in between.
 	beforeLock bool
 	data       []byte        // the whole new value
 	failure    syscall.Errno // in state Failed
@@ -77,8 +77,9 @@ func (d *Buffer) Command(ino uint64) *statepb.Commit {
 	}
 }
 
-// Start initializes an inactive buffer with a copy of the file's current value. If the buffer was
-// truncated before its lock was granted, Start rebases it on that value instead.
+// Start prepares the buffer for a write. An inactive buffer is filled with a copy of the file's
+// current value. A buffer that was truncated before its lock was granted stays empty, but records
+// the current value as the one that its commit will replace.
 func (d *Buffer) Start(value []byte, generation uint64) {
 	if d.state == None && d.data == nil {
 		d.baseGeneration, d.baseHash, d.data = generation, hashValue(value), slices.Clone(value)
@@ -148,8 +149,8 @@ func (d *Buffer) SetTime(mtime int64) {
 	}
 }
 
-// Replace replaces the buffer's contents with v, based on the given generation. The buffer takes
-// ownership of v.
+// Replace sets the buffer's contents to v, and takes ownership of v. generation is that of the
+// value that the commit will replace.
 func (d *Buffer) Replace(v []byte, generation uint64) {
 	*d = Buffer{state: Dirty, baseGeneration: generation, data: v}
 }

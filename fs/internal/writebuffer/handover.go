@@ -3,7 +3,7 @@ package writebuffer
 import "syscall"
 
 // Handover is a Buffer's state as handed over in a reload. It follows the compatibility rules of
-// fs.Handover. UnknownWriter holds Buffer.hasMappedWrites.
+// fs.Handover. The UnknownWriter field corresponds to Buffer.hasMappedWrites.
 type Handover struct {
 	State         uint8
 	Base          uint64
