@@ -66,8 +66,9 @@ func (q *Queue[H]) checkIndex() error {
 	return nil
 }
 
-// checkGranted verifies that the granted locks are mutually compatible. The queue does not know
-// about owners, so it skips locks that are marked as overlapping another lock of the same owner.
+// checkGranted verifies that the granted locks are mutually compatible. Locks of one owner may
+// conflict, but the queue does not know about owners, so the check skips the locks that are marked
+// overlapsOwn.
 func (q *Queue[H]) checkGranted() error {
 	var count [modeCount]int
 	for k, n := range q.intents {

@@ -22,12 +22,13 @@ const (
 	// HeadQue puts a request at the head of its queue (DLM_LKF_HEADQUE). A new request still waits
 	// for the waiting conversions.
 	HeadQue
-	// AltPR accepts PR if the mode requested is not available (DLM_LKF_ALTPR).
+	// AltPR accepts PR as a fallback if the requested mode is not available (DLM_LKF_ALTPR).
 	AltPR
-	// AltCW accepts CW if the mode requested is not available. With AltPR, PR is tried first
-	// (DLM_LKF_ALTCW).
+	// AltCW accepts CW as a fallback if the requested mode is not available (DLM_LKF_ALTCW). If
+	// AltPR is also set, PR is tried first.
 	AltCW
-	// NoBAST suppresses blocking notices to the holder of the lock. The queue only stores it.
+	// NoBAST suppresses blocking notices to the holder of the lock. The queue stores this flag but
+	// does not act on it.
 	NoBAST
 	// NoDlckWt excludes the waiting request from deadlock detection (LCK$M_NODLCKWT).
 	NoDlckWt
@@ -50,7 +51,7 @@ const (
 	DeadlockFlags = NoDlckWt | NoDlckBlk
 	// AlternateFlags accept a fallback mode if the requested one is unavailable.
 	AlternateFlags = AltPR | AltCW
-	// TryFlags keep a request from waiting for the holder of a lock.
+	// TryFlags are the flags that make a request fail instead of waiting for a lock that is in use.
 	TryFlags = NoQueue | Try
 )
 
@@ -58,13 +59,14 @@ const (
 // flags that do not apply there, so a new flag has no effect until it is added to the right masks.
 // TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
 const (
-	// TableRequestMask selects the flags passed to the table's queue for the requested resource.
+	// TableRequestMask selects the flags that the host's lock table passes to the queue of the
+	// requested resource.
 	TableRequestMask = QueCvt | HeadQue | DeadlockFlags
-	// TableConversionMask selects the flags passed to the table's queue for a conversion that
-	// cannot wait.
+	// TableConversionMask selects the flags that the host's lock table passes to its queue for a
+	// conversion that is not allowed to wait.
 	TableConversionMask = QueCvt | DeadlockFlags
-	// TableGrantMask selects the flags passed to the table's queue for a new lock that is granted
-	// immediately or imported.
+	// TableGrantMask selects the flags that the host's lock table passes to its queue for a new
+	// lock that is granted immediately or imported.
 	TableGrantMask = DeadlockFlags
 	// IntentMask selects the flags that apply to the intents on the resource's ancestors, both in
 	// the table and in an Acquire command.

@@ -28,8 +28,8 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 	return nil // conversions are granted in place (fs/dlm/lock.c, "DCT")
 }
 
-// canOvertake reports whether w may be granted before the waiters in ahead. That requires each of
-// them to have the same owner as w, or to be paused and compatible with w.
+// canOvertake reports whether w may be granted before the given waiters, which are ahead of it.
+// Each of them must either have the same owner as w, or be paused and compatible with w.
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
@@ -59,8 +59,8 @@ func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	return Join(had, m)
 }
 
-// firstPermittedMode returns the first mode that the ceiling and the granted locks allow for w,
-// trying the requested mode and then its alternates. It returns None if there is none or w is
+// firstPermittedMode tries w's requested mode and then its alternates, and returns the first one
+// that the ceiling and the granted locks allow. It returns None if no mode is allowed, or if w is
 // paused.
 func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	if w.isPaused {
@@ -118,8 +118,8 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt counts the granted locks and intents whose mode is in bad but which do not block w,
-// because they belong to w's holder or owner.
+// countExempt counts the granted locks and intents that have a conflicting mode (one in the set
+// bad) but do not block w, because they belong to w's holder or owner.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
@@ -203,8 +203,8 @@ func (q *Queue[H]) grantableModeAt(i int) Mode {
 	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
-// grantWaiter grants the waiter at index i in mode m. had is the mode that its holder held before,
-// or None.
+// grantWaiter grants mode m to the waiter at index i. The argument had is the mode that the
+// waiter's holder had before the grant, or None.
 func (q *Queue[H]) grantWaiter(i int, had, m Mode) Grant[H] {
 	w := q.waiters()[i]
 	q.removeWaiter(i)

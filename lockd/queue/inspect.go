@@ -79,14 +79,14 @@ func (q *Queue[H]) IsConverting(h H) bool {
 }
 
 // HasHoldingConversion reports whether any waiting conversion may itself be blocking other
-// requests: its holder has CR or stronger, or its owner has other entries or intents in this queue.
+// requests. That is possible if its holder has CR or stronger, or if its owner has other entries or
+// intents in this queue.
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
 
-// WaitersConflict reports whether the mode that some waiter requests is incompatible with m, or
-// with a granted lock or intent. It uses counts, so its cost does not depend on the number of
-// waiters.
+// WaitersConflict reports whether any waiter requests a mode that is incompatible with m, or with a
+// granted lock or intent. It uses counts, so its cost does not depend on the number of waiters.
 func (q *Queue[H]) WaitersConflict(m Mode) bool {
 	return q.wantedModes()&(conflictingModes[m]|conflictingModes[q.GroupMode()]) != 0
 }
@@ -126,9 +126,9 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// Overtakers yields, in queue order, the waiters that may be able to overtake others because they
-// have own entries (see [Request.OwnEntries]). It may omit one that is behind a waiter of another
-// owner, unless it requests NL.
+// Overtakers yields, in queue order, the waiters that may be able to overtake other requests of the
+// same owner (see [Request.OwnEntries]). A waiter that is queued behind another owner's request may
+// be omitted, unless it requests NL.
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
@@ -260,8 +260,8 @@ func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	}
 }
 
-// BlockersOf yields what would block r if it were made now, as a conversion if convert is set. It
-// yields nothing if r would be granted immediately.
+// BlockersOf yields everything that would block the request r if it were made now. If convert is
+// set, r is treated as a conversion. BlockersOf yields nothing if r would be granted immediately.
 func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		w := q.newWaiter(&r)
@@ -335,7 +335,8 @@ func (q *Queue[H]) FirstWaiterFor(m Mode) (h H, ok bool) {
 }
 
 // HasConflictAhead reports whether the holder's request is waiting behind a request for an
-// incompatible mode. It returns false if the request has own entries. It does not scan the queue.
+// incompatible mode. It always returns false for a request with non-empty [Request.OwnEntries]. It
+// does not scan the queue.
 func (q *Queue[H]) HasConflictAhead(h H) bool {
 	j := q.waiterIndex(h)
 	if j < 0 {
@@ -386,15 +387,16 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 }
 
 // FirstBlockedByIntents returns, for each requested mode, the first waiter that is blocked by the
-// granted intents in mode m (CR or CW). It skips a waiter if all those intents are its owner's.
+// granted intents in mode m (CR or CW). A waiter is skipped if all of those intents belong to its
+// own owner.
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
 	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters yields the holders of the waiters that satisfy by. The predicate must match only
-// waiters that a granted lock or intent in mode m blocks, which lets the scan be skipped when there
-// are none.
+// filterWaiters yields the holders of the waiters that match the predicate. The predicate must
+// match only waiters that are blocked by a granted lock or intent in mode m, because the scan is
+// skipped if there can be no such waiter.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		if q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
@@ -408,9 +410,9 @@ func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	}
 }
 
-// firstOfEachMode returns, for each mode that conflicts with m, the first waiter that satisfies by.
-// The result is in queue order. Each scan starts at the first waiter for its mode, so that a grant
-// need not walk past all the waiters that it does not block.
+// firstOfEachMode returns, for each requested mode that conflicts with m, the first waiter that
+// matches the predicate. The result is in queue order. Each scan starts at the first waiter for its
+// mode, so that a grant need not walk past all the waiters that it does not block.
 func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []H) {
 	line, modes := q.waiters(), q.wantedModes()&conflictingModes[m]
 	found := make([]int, 0, modeCount)

@@ -41,7 +41,7 @@ func (q *Queue[H]) addToIndex(i int) {
 	}
 }
 
-// removeLock removes the lock at i. The last one takes its place.
+// removeLock removes the granted lock at index i, and moves the last lock into its place.
 func (q *Queue[H]) removeLock(i int) {
 	last := len(q.granted) - 1
 	gone := q.granted[i]
@@ -62,8 +62,8 @@ func (q *Queue[H]) removeLock(i int) {
 	}
 }
 
-// reuseList returns an emptied slice for reuse. It drops a large one, so that a resource does not
-// hold on to its peak memory use.
+// reuseList returns an emptied slice so that its memory can be reused. A large slice is discarded
+// instead, so that a resource does not stay at its peak memory use.
 func reuseList[E any](emptied []E) []E {
 	if cap(emptied) > 4*indexThreshold {
 		return nil
@@ -193,15 +193,15 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// noteOwner recomputes w.hasOwner. Call it only while w is not included in the ownerCounts, which
-// depend on that field.
+// noteOwner recomputes w.hasOwner, which says whether w's owner has other entries or intents in the
+// queue. The ownerCounts depend on that field, so w must not be included in them during the call.
 func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
 // isHolding reports whether w is a conversion whose holder or owner already has something stronger
 // than NL in this queue. See HasHoldingConversion.
 func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner) }
 
-// countOwner adds w to c.
+// countOwner includes w in the given owner counts.
 func (w *waiter[H]) countOwner(c *ownerCounts) {
 	if n := uint32(len(w.ownEntries)); n > 0 {
 		c.withEntries, c.mostEntries = c.withEntries+1, max(c.mostEntries, n)
@@ -230,8 +230,9 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 }
 
-// canBeOvertaken reports whether any waiter might be allowed to overtake count unpaused waiters. To
-// do so, it must either request NL or list all of them in its own entries.
+// canBeOvertaken reports whether any waiter might be allowed to overtake the given number of
+// unpaused waiters. Such a waiter must either request NL or list all of them in its
+// [Request.OwnEntries].
 func (l *waitList[H]) canBeOvertaken(count int) bool {
 	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }

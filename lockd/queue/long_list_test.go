@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestLongWaitListKeepsItsOrder adds and cancels requests and conversions at every position of a
-// wait list that is long enough to be indexed.
+// TestLongWaitListKeepsItsOrder checks that a wait list that is long enough to be indexed stays in
+// the right order while requests and conversions are added and canceled at every position.
 func TestLongWaitListKeepsItsOrder(t *testing.T) {
 	const holders, blocker = 100, -1
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -51,8 +51,9 @@ func TestLongWaitListKeepsItsOrder(t *testing.T) {
 	}
 }
 
-// TestLongListOfLocksFindsConflicts grants, lowers and releases locks at every position of a list
-// that is long enough to be indexed.
+// TestLongListOfLocksFindsConflicts checks that the queue finds the right conflicting locks in a
+// list that is long enough to be indexed, while locks are granted, lowered and released at every
+// position.
 func TestLongListOfLocksFindsConflicts(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	q := New[int](EX)

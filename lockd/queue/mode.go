@@ -90,8 +90,8 @@ func Meet(a, b Mode) Mode {
 // StrongestCompatible returns the strongest mode that is compatible with m.
 func (m Mode) StrongestCompatible() Mode { return strongestCompatibleModes[m] }
 
-// Intent returns the mode that a holder of m needs on every ancestor of the resource: CR for CR and
-// PR, CW for CW, PW and EX, None for NL and None.
+// Intent returns the mode that a holder of m needs on every ancestor of the resource. CR and PR
+// need CR. CW, PW and EX need CW. For NL and None, it returns None.
 func (m Mode) Intent() Mode { return intentModes[m] }
 
 // Reads reports whether m permits reading the value: CR or stronger.

@@ -123,8 +123,9 @@ func TestParseMode(t *testing.T) {
 	}
 }
 
-// quecvt is the matrix of fs/dlm/lock.c (__quecvt_compat_matrix) without UN and PD. The rows are
-// granted modes and the columns requested ones, NL to EX.
+// quecvt says which conversions may use the QueCvt flag. It is a copy of __quecvt_compat_matrix in
+// Linux's fs/dlm/lock.c, without the pseudo-modes UN and PD. Rows are granted modes and columns are
+// requested modes, both from NL to EX.
 var quecvt = [6][6]int{
 	{0, 1, 1, 1, 1, 1},
 	{0, 0, 1, 1, 1, 1},

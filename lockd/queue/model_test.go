@@ -40,7 +40,8 @@ func (m *model) waits(h int) (modelRequest, bool) {
 	return modelRequest{}, false
 }
 
-// resultingMode returns the mode that the holder would have if a were granted in the given mode.
+// resultingMode returns the mode that the holder would have if the request were granted in the
+// given mode.
 func (m *model) resultingMode(a modelRequest, mode Mode) Mode {
 	if a.convert || a.Intent {
 		return mode
@@ -48,7 +49,8 @@ func (m *model) resultingMode(a modelRequest, mode Mode) Mode {
 	return naiveJoin(m.granted[a.Holder], mode)
 }
 
-// foreignIntents returns the number of granted intents in a mode that do not belong to a's owner.
+// foreignIntents returns the number of granted intents in the given mode that do not belong to the
+// request's owner.
 func (m *model) foreignIntents(a modelRequest, mode Mode) int {
 	return max(0, m.intents[mode]-int(a.OwnIntents[mode-CR]))
 }
@@ -62,7 +64,8 @@ func (m *model) isAboveCeiling(a modelRequest, mode Mode) bool {
 	return mustYield || !naiveCovers(m.ceiling, mode)
 }
 
-// isPermitted reports whether the ceiling and all granted locks permit a in the given mode.
+// isPermitted reports whether the ceiling and all granted locks allow the request to be granted in
+// the given mode.
 func (m *model) isPermitted(a modelRequest, mode Mode) bool {
 	if m.isAboveCeiling(a, mode) {
 		return false
@@ -80,7 +83,7 @@ func (m *model) isPermitted(a modelRequest, mode Mode) bool {
 	return true
 }
 
-// acceptableModes returns the modes that would satisfy a, in order of preference.
+// acceptableModes returns the modes that would satisfy the request, in order of preference.
 func (m *model) acceptableModes(a modelRequest) []Mode {
 	modes := []Mode{m.resultingMode(a, a.Mode)}
 	for _, alt := range []struct {
@@ -95,7 +98,8 @@ func (m *model) acceptableModes(a modelRequest) []Mode {
 	return modes
 }
 
-// grantableBehind returns the mode in which a can be granted behind the requests ahead, or None.
+// grantableBehind returns the mode in which a request can be granted, given the requests that are
+// ahead of it, or None if it must wait.
 func (m *model) grantableBehind(a modelRequest, ahead []modelRequest) Mode {
 	for _, b := range ahead {
 		if a.Mode != NL && !slices.Contains(a.OwnEntries, b.Holder) {
@@ -143,7 +147,7 @@ func (m *model) grantWaiters() (grants []Grant[int]) {
 	return grants
 }
 
-// countsAsConversion reports whether a follows the rules of conversions.
+// countsAsConversion reports whether the request follows the rules for conversions.
 func (m *model) countsAsConversion(a modelRequest) bool {
 	own := a.OwnIntents[0]+a.OwnIntents[1] > 0
 	for _, h := range a.OwnEntries {
@@ -152,7 +156,7 @@ func (m *model) countsAsConversion(a modelRequest) bool {
 	return a.convert || own
 }
 
-// enqueue adds a to the conversion queue if conv is set, and otherwise to the wait queue.
+// enqueue adds a request to the conversion queue if conv is set, and otherwise to the wait queue.
 func (m *model) enqueue(a modelRequest, conv bool) {
 	if len(m.waiters()) == 0 {
 		m.yieldsTo = None
@@ -219,7 +223,8 @@ func (m *model) request(a modelRequest) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// blockers returns a description of each thing that blocks a, in the format of names.
+// blockers returns the set of things that block a request, each described in the format that the
+// names function uses.
 func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	set := map[string]bool{}
 	mode := m.resultingMode(a, a.Mode)
@@ -244,7 +249,8 @@ func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	return set
 }
 
-// blocksAllModes reports whether a granted lock in mode g blocks a in every mode that it accepts.
+// blocksAllModes reports whether a granted lock in mode g conflicts with every mode that the
+// request would accept.
 func (m *model) blocksAllModes(a modelRequest, g Mode) bool {
 	for _, mode := range m.acceptableModes(a) {
 		if naiveCompatible(g, mode) {

@@ -404,8 +404,8 @@ func (p *pair) checkAll(t *rapid.T) {
 	}
 }
 
-// TestRequestCopiesOwn checks that the caller may reuse its list once Request or SetOwn has
-// returned.
+// TestRequestCopiesOwn checks that the queue copies Request.OwnEntries, so that the caller may
+// reuse the slice once Request or SetOwn has returned.
 func TestRequestCopiesOwn(t *testing.T) {
 	q := New[int](EX)
 	for h := 1; h <= 3; h++ {

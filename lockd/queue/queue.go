@@ -37,8 +37,8 @@ type Request[H comparable] struct {
 	// another lock on the same resource, because two descriptors exclude each other even within one
 	// process.
 	OwnEntries []H
-	// OwnIntents are the numbers of granted CR and CW intents that belong to the same owner and do
-	// not block this request.
+	// OwnIntents counts the granted CR and CW intents that belong to the same owner as this
+	// request, and therefore do not block it.
 	OwnIntents [2]uint32
 	// MoreOwnIntents, if not nil, returns counts to add to OwnIntents. The queue calls it on every
 	// check, so many waiting requests can share one counter. Call Recheck after the counts
@@ -53,8 +53,8 @@ type Request[H comparable] struct {
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
 	Holder H
-	// Mode is the mode now held: the requested mode or an alternate, joined with the previous mode
-	// unless the request came from Convert.
+	// Mode is the mode that the holder now has. For a conversion, it is the requested mode or an
+	// alternate. For any other request, it is the join of that mode and the previously held one.
 	Mode      Mode
 	Intent    bool // the grant is for an intent
 	Converted bool // the holder already had a lock here
@@ -120,7 +120,8 @@ type waiter[H comparable] struct {
 	// it (Request).
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	// the holder had CR or stronger when its conversion was queued, or CountsAsConversion was set
+	// keepsLock is set if the holder had CR or stronger when its conversion was queued, or if the
+	// request had CountsAsConversion.
 	keepsLock    bool
 	hasOwner     bool // the request has own entries or intents; see noteOwner
 	fixedIntents [2]uint32
@@ -146,10 +147,10 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// YieldTo makes new requests, but not conversions, give way to a request for mode m that is waiting
-// outside this queue, such as on another host: they are granted only in modes compatible with m.
-// None cancels this. Call SetCeiling afterwards to collect any resulting grants. The setting is
-// discarded when no request is waiting.
+// YieldTo makes new requests give way to a request for mode m that is waiting outside this queue,
+// for example on another host. New requests are then granted only in modes that are compatible with
+// m; conversions are not affected. Passing None lifts the restriction. Call SetCeiling afterwards
+// to collect any resulting grants. The setting is discarded when no request is waiting.
 func (q *Queue[H]) YieldTo(m Mode) {
 	if q.waitList != nil {
 		q.waitList.yieldedMode = m

@@ -105,8 +105,8 @@ func (s *State) applyCommand(c *statepb.Command) {
 	}
 }
 
-// runOperation executes a command's operation and stores the result in done. The operations in the
-// second switch require a session.
+// runOperation executes a command's operation and stores the result in done. The first switch
+// handles the operations that need no session, and the second those that require one.
 func (s *State) runOperation(c *statepb.Command, done *Change) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Format:

@@ -13,7 +13,7 @@ import (
 )
 
 // newFilledState returns a state with two sessions and the given number of files, in directories of
-// 1000 files each. With lock, session 1 holds all of them.
+// 1000 files each. If lock is set, session 1 holds a lock on every file.
 func newFilledState(tb testing.TB, files int, lock bool) (*State, *proposer) {
 	s, q := New(), &proposer{}
 	q.apply(tb, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
@@ -160,8 +160,8 @@ func TestNewLockedFileAllocatesLittle(t *testing.T) {
 	}
 }
 
-// BenchmarkEndSession ends a session with 30,000 reported locks, as when a host dies. No other
-// entry is applied in the meantime.
+// BenchmarkEndSession measures ending a session that has 30,000 reported locks, as happens when a
+// host dies. No other entry is applied in the meantime.
 func BenchmarkEndSession(b *testing.B) {
 	const files = 30_000
 	for _, delay := range []string{"0", "5"} {

@@ -14,8 +14,8 @@ import (
 // misses any blockers beyond the bound.
 const maxScannedBelow = 1024
 
-// BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request for
-// mode on it. It may miss some; see maxScannedBelow.
+// BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request to
+// lock that resource in the given mode. It may miss some; see maxScannedBelow.
 func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		if queue.Compatible(v.HostLock(ino, OrphanHolder), mode) {
@@ -44,8 +44,8 @@ func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*Persis
 	}
 }
 
-// reportsAtAndBelow yields the reports for the directory where wait is queued, and for the nodes
-// below it. It may miss some; see maxScannedBelow.
+// reportsAtAndBelow yields the reports for the directory where the given wait is queued, and for
+// the nodes below that directory. It may miss some; see maxScannedBelow.
 func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		if v.reports.Len() <= maxScannedBelow {
@@ -73,8 +73,8 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 	}
 }
 
-// boundedWalk visits the nodes below a directory whose locks may block a request for that
-// directory. It gives up after maxScannedBelow locks and names.
+// boundedWalk walks the tree below a directory, looking for nodes whose locks may block a request
+// for that directory. It gives up after visiting maxScannedBelow locks and names.
 type boundedWalk struct {
 	view     *View
 	mayBlock func(ino uint64) bool // false skips the node and its subtree

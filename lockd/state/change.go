@@ -11,53 +11,56 @@ import (
 type Kind uint8
 
 // The comment on each kind lists the Change fields that it sets, in addition to Kind and Index. For
-// [CommandDone] and [SeqGap], Session is the session that sent the command. For changes to the
-// tree, it is the session that caused them, or 0 for none or the leader.
+// [CommandDone] and [SeqGap], Session is the session that sent the command. For a change to the
+// tree, it is the session that caused the change, or 0 if the leader or no session caused it.
 const (
 	_ Kind = iota
 
-	// CommandDone carries a command's result, and follows all its other changes: Session, Seq,
-	// Code, and Ino and Generation where they apply. For Acquire, Ino and Wanted identify the step
-	// that is waiting (Code Waiting) or was refused (Busy, TooMany). For a RangeLock that waits,
-	// Code is Waiting and ID is set. For Make, Ino is the new node, or the existing one if Code is
-	// Exists.
+	// CommandDone carries a command's result, and comes after all of the command's other changes.
+	// It sets Session, Seq and Code, and also Ino and Generation where they apply. For Acquire, Ino
+	// and Wanted identify the step that is waiting (Code Waiting) or was refused (Busy, TooMany).
+	// For a RangeLock that waits, Code is Waiting and ID is set. For Make, Ino is the new node, or
+	// the existing one if Code is Exists.
 	CommandDone
 	// SeqGap rejects a command because earlier commands are missing, or have used up the entry's
-	// step budget: Session, Seq (received), NextSeq (expected). The command had no effect, and the
-	// host must resend all commands from NextSeq onward, in order.
+	// step budget. It sets Session, Seq (the number received) and NextSeq (the number expected).
+	// The command had no effect, and the host must resend all commands from NextSeq onward, in
+	// order.
 	SeqGap
 
-	// NodeCreated reports a new name: Parent, Name, Ino, Session. For a hard link, AttrChanged
-	// follows.
+	// NodeCreated reports a new name in a directory. It sets Parent, Name, Ino and Session. For a
+	// hard link, it is followed by AttrChanged.
 	NodeCreated
-	// NodeRemoved reports that a node lost its last name: Parent, Name, Ino, Session. Unlinked is
-	// set if sessions still retain the file. If Parent is 0, an unlinked file was finally deleted.
+	// NodeRemoved reports that a node lost its last name. It sets Parent, Name, Ino and Session,
+	// and also Unlinked if sessions still retain the file. If Parent is 0, a file that was already
+	// unlinked has finally been deleted.
 	NodeRemoved
-	// LinkRemoved reports that a file lost one of several names: Parent, Name, Ino, Session.
-	// AttrChanged follows.
+	// LinkRemoved reports that a file lost one of several names. It sets Parent, Name, Ino and
+	// Session, and is followed by AttrChanged.
 	LinkRemoved
-	// NodeMoved reports a rename: Parent, Name, NewParent, NewName, Ino, Session. If it replaced a
-	// node, that node's removal comes first.
+	// NodeMoved reports a rename. It sets Parent, Name, NewParent, NewName, Ino and Session. If the
+	// rename replaced a node, that node's removal comes first.
 	NodeMoved
 	AttrChanged  // Ino, Session: permissions, owner, times or link count changed
 	XattrChanged // Ino, Name (the attribute), Session
-	// ValueCommitted reports a new value: Ino, Generation, Session. See Node.Invalid for whether it
-	// is valid.
+	// ValueCommitted reports a new value. It sets Ino, Generation and Session. Check Node.Invalid
+	// to find out whether the value is valid.
 	ValueCommitted
-	// ValueInvalidated reports that the value is invalid until the next commit under PW or EX: Ino,
-	// Session (which held the lock).
+	// ValueInvalidated reports that a value is invalid until the next commit under PW or EX. It
+	// sets Ino and Session, which is the session that held the lock.
 	ValueInvalidated
 
-	// HostGranted reports that a host lock was granted or raised: Session, Ino, Mode (the resulting
-	// mode), GrantSeq, Converted (the request was a conversion).
+	// HostGranted reports that a host lock was granted or raised. It sets Session, Ino, Mode (the
+	// resulting mode) and GrantSeq, and also Converted if the request was a conversion.
 	HostGranted
-	// HostLowered reports that a host lock was lowered to Mode, or released if that is None:
-	// Session, Ino. It is not emitted for locks that are released because their session ended or
-	// their node was removed.
+	// HostLowered reports that Session's host lock on Ino was lowered to Mode, or released if Mode
+	// is None. It is not emitted for locks that are released because their session ended or their
+	// node was removed.
 	HostLowered
-	// HostRefused reports that a waiting try-lock was refused, because OtherSession replied to its
-	// recall with InUse: Session, Ino, Wanted. It is also sent to a session whose Remove or Rename
-	// returned Recalling, and to one that sent AskInUse, whose request keeps waiting.
+	// HostRefused reports that Session's waiting try-lock for mode Wanted on Ino was refused,
+	// because OtherSession replied to the recall with InUse. The same reply also produces this
+	// change for a session whose Remove or Rename returned Recalling, and for a session that sent
+	// AskInUse. In the latter case, the request keeps waiting.
 	HostRefused
 	// Recall asks Session to lower its host lock on Ino, which blocks OtherSession's request for
 	// Wanted. PID and Name identify the requesting thread, if known. If IsTryLock is set, the
@@ -66,17 +69,18 @@ const (
 	// cancelled. If Unlinked is set, the file will survive without its name, and the holder may
 	// also reply with SetRemovable.
 	Recall
-	// RecallCancelled reports that the holder's lock no longer blocks a request of this kind:
-	// Session, Ino, IsTryLock.
+	// RecallCancelled withdraws a Recall, because Session's lock on Ino no longer blocks any
+	// request of that kind. IsTryLock says whether the recall was for a try-lock or an ordinary
+	// request.
 	RecallCancelled
 
-	// SessionOpened is the result of OpenSession: Session, Host, Nonce, TTL. If it was refused,
-	// Session is 0 and Code is TooMany or NameTooLong.
+	// SessionOpened is the result of OpenSession. It sets Session, Host, Nonce and TTL. If the
+	// command was refused, Session is 0 and Code is TooMany or NameTooLong.
 	SessionOpened
 	SessionRenewed // Session, Stamp
 	SessionEnded   // Session, Host, Reason; precedes the changes that it causes
-	// BatchRenewed reports a batch of renewals: Nonce (identifies the leader's clock), ID (the
-	// batch number). Session.Renewed shows which sessions the entry renewed.
+	// BatchRenewed reports that a batch of renewals was applied. Nonce identifies the leader's
+	// clock, and ID is the batch number. Session.Renewed shows which sessions the entry renewed.
 	BatchRenewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
@@ -85,41 +89,44 @@ const (
 	LockDelayEnded   // Ino
 	LimitsSet        // the limits were changed, or refused with Code Invalid
 
-	// HostSet is the result of SetHost, even if nothing changed: Host (the ID), Name. If it was
-	// refused, Code is Exists (another host has the name), TooMany, NameTooLong or Invalid (the ID
-	// or name is empty).
+	// HostSet is the result of SetHost, and is emitted even if nothing changed. It sets Host (the
+	// host's ID) and Name. If the command was refused, Code is Exists (another host has the name),
+	// TooMany, NameTooLong or Invalid (the ID or name is empty).
 	HostSet
-	// HostRemoved reports that a host left the host list: Host (the ID), Name. Its session, if any,
-	// is unaffected.
+	// HostRemoved reports that a host left the host list. It sets Host (the host's ID) and Name.
+	// The host's session, if any, is unaffected.
 	HostRemoved
-	// CycleSuspected asks each host involved in a suspected deadlock to send a Confirm command for
-	// the current round: ID (see [View.Suspicion]).
+	// CycleSuspected asks each host involved in a suspected deadlock to reply with a Confirm
+	// command. ID identifies the suspicion. Hosts pass it to [View.Suspicion] to get the cycle and
+	// the current round of confirmation.
 	CycleSuspected
-	// DeadlockFound reports that a suspicion was confirmed: ID (see [View.Deadlocks]). Session, Ino
-	// and Owner (the report ID) identify the victim, a wait for mode Wanted.
+	// DeadlockFound reports that a suspected deadlock was confirmed. ID identifies the deadlock
+	// (see [View.Deadlocks]). The victim is a wait for mode Wanted, and is identified by Session,
+	// Ino and Owner, which holds its report ID.
 	DeadlockFound
-	// WaitReported announces that a host has reported a waiting request: Session, Ino (where it is
-	// queued), Wanted, PID and Name (the thread), ID (the report). It may be the request that
-	// caused a Recall, or one behind it.
+	// WaitReported announces that a host has reported a waiting request. It sets Session, Ino
+	// (where the request is queued), Wanted, PID and Name (the requesting thread), and ID (the
+	// report). The request may be the one that caused a Recall, or one that is queued behind it.
 	WaitReported
 	WatchesSet // Session: its Session.Watches were replaced
-	// NoticeRelayed carries a notice about a lock of a process to the hosts that watch the
-	// resource: Session, Event, Ino, Mode, Token, PID and Name of the process. For EventBlocking,
-	// PID and Name are those of the requester, with Host and Wanted. For EventLost, NewName is the
-	// reason. For EventOverflow, ID is the number of dropped notices.
+	// NoticeRelayed carries a notice about a process's lock to the hosts that watch the resource.
+	// It sets Session, Event, Ino, Mode and Token, and the PID and Name of the process. For
+	// EventBlocking, PID and Name describe the requester instead, and Host and Wanted are set too.
+	// For EventLost, NewName is the reason. For EventOverflow, ID is the number of dropped notices.
 	NoticeRelayed
 	// SearchDeferred reports that deadlock detection did not finish within this entry and will
-	// continue in a later one. The leader makes sure to propose one (package expiry).
+	// continue in a later one. Package expiry makes sure that the leader proposes such an entry.
 	SearchDeferred
 	LevelRaised // the format level was raised; see [View.Level]
-	// HostRemovable reports that a host lock now allows other hosts to unlink the file: Session,
-	// Ino. See statepb.SetRemovable.
+	// HostRemovable reports that Session's host lock on Ino now allows other hosts to unlink the
+	// file. See statepb.SetRemovable.
 	HostRemovable
-	// WorkDeferred reports that tearing down a session or expiring lock delays did not finish
-	// within this entry. The leader proposes another entry soon (package expiry).
+	// WorkDeferred reports that this entry ran out of steps while it was tearing down a session or
+	// ending expired lock delays. Package expiry makes the leader propose another entry soon, in
+	// which the work continues.
 	WorkDeferred
-	// OrphanLockExpired reports that an orphan lock reached the end of its duration: Ino, Mode,
-	// Token, and the Host, PID and Name of its last holder.
+	// OrphanLockExpired reports that an orphan lock reached the end of its duration. It sets Ino,
+	// Mode and Token, and the Host, PID and Name of the lock's last holder.
 	OrphanLockExpired
 	numKinds
 )

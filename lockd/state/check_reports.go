@@ -92,7 +92,8 @@ func (v *View) checkSuspicions() error {
 	return nil
 }
 
-// checkReportIndex rebuilds the report index and compares its sizes with the maintained one's.
+// checkReportIndex rebuilds the report index from scratch, and verifies that the incrementally
+// maintained index has the same sizes.
 func (s *State) checkReportIndex() error {
 	g := buildReportIndex(&s.cur)
 	has := func(g *reportIndex) [7]int {

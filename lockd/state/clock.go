@@ -31,8 +31,9 @@ const (
 // Clock returns the current reading of the state's clock, which times the expiry of orphan locks.
 func (v *View) Clock() time.Duration { return v.clock }
 
-// NextLockExpiry returns the state clock reading at which the next orphan lock expires, or 0 if
-// some lock's countdown has not started yet. ok is false if no orphan lock has a duration.
+// NextLockExpiry returns the time, on the state's clock, at which the next orphan lock expires. It
+// returns 0 if some lock's countdown has not started yet. ok is false if no orphan lock has a
+// duration.
 func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
 	if p, ok := v.orphans.byExpiry.Min(); ok {
 		return p.Options.expiresAt, true

@@ -31,8 +31,8 @@ func (v *View) HasManySuspicions(uid uint32) bool {
 	})
 }
 
-// usersOf returns the users of the first and last waits in a cycle. A suspicion is attributed to
-// just these two, because a cycle can be long.
+// usersOf returns the users of the first and last waits in a suspicion's cycle. The suspicion
+// counts against only these two users, because a cycle can be long.
 func (v *View) usersOf(x *Suspicion) (first, last uint32) {
 	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
 }

@@ -33,9 +33,9 @@ type cycleGuess struct {
 }
 
 // guessCycle returns a cycle through w, or nil if the guesses fail. If w is not in any suspicion
-// yet, the cycle may include dependencies that a host has rejected. Otherwise a single rejection
-// would stop a whole crowd from pairing with its oldest wait. If that cycle is rejected too, w gets
-// another search.
+// yet, the cycle may include dependencies that a host has rejected. Without this exception, a
+// single rejection would stop every wait in a crowd from forming a cycle with the crowd's oldest
+// wait. If the guessed cycle is rejected too, w is searched again.
 func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []CycleLink {
 	if w.Kind == ReportRange || !s.cur.BoundsEntryWork() {
 		return nil
@@ -63,8 +63,8 @@ func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	return links
 }
 
-// followQueues returns a cycle through g.wait that visits the same queues as model, in the same
-// order, or nil if it finds none.
+// followQueues uses a known cycle (model) as a pattern. It returns a cycle through g.wait that
+// visits the same queues in the same order, or nil if it finds none.
 func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	from := g.wait
 	for i := 0; i < len(model)+len(links); i++ {
@@ -83,9 +83,9 @@ func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	return nil
 }
 
-// findPartner returns a wait in the same queue as k that from depends on, or nil. To give each
-// cycle a different victim, it prefers the queue's oldest wait if that would not be the victim, and
-// otherwise the wait after k.
+// findPartner looks in the same queue as k for a wait on which the given wait depends, and returns
+// nil if it finds none. So that each cycle gets a different victim, it prefers the queue's oldest
+// wait, unless that wait would become the victim. In that case it prefers the wait after k.
 func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink) {
 	oldest := g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session})
 	partners := [...]*Report{oldest, g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session, ID: k.ID + 1})}
@@ -135,9 +135,10 @@ func (s *State) canGuessNext() bool {
 	return w != nil && s.guessCycle(w, nil, nil) != nil
 }
 
-// findBlocker returns a lock of other's process that blocks w, or nil. It checks only up to
-// maxInspectedLocks locks, starting with the one that other is converting. It ignores locks held by
-// ancestors that are waiting for w's process to exit, because those form a cycle with w alone.
+// findBlocker returns a lock that blocks w and belongs to the process of the other wait, or nil. It
+// checks at most maxInspectedLocks locks, starting with the one that the other wait is converting.
+// It ignores the locks of ancestors that are waiting for w's process to exit, because such a lock
+// forms a cycle with w alone.
 func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if w == other || w.Kind == ReportRange || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil

@@ -43,8 +43,9 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// visitByLocksBelow visits the wait to if it delays the release of a lock whose intent blocks w on
-// the directory p.ino. It reports whether it skipped such a lock for belonging to w's process.
+// visitByLocksBelow visits another wait (to) if that wait delays the release of a lock whose intent
+// on the directory p.ino blocks w. It reports whether it skipped such a lock because the lock
+// belongs to w's process.
 //
 // A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], only
 // its first blocking lock is followed, unless that dependency is rejected. Locks that w inherited
@@ -95,8 +96,8 @@ type processAt struct {
 	resourceMode
 }
 
-// firstBlockingLock returns the first lock of the given wait's process whose intent conflicts with
-// p, or nil. It caches the result.
+// firstBlockingLock looks at the locks acquired by the given wait's process, and returns the first
+// one whose intent on the directory p.ino conflicts with p.mode, or nil. It caches the result.
 func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	key := processAt{hostProcess{of.Session, of.Tgid}, p}
 	first, isKnown := f.firstLocks[key]
@@ -127,9 +128,9 @@ func (r *Report) blocksByIntent(v *View, p resourceMode) bool {
 	return r.Ino != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(intent, p.mode) && v.isWithin(r.Ino, p.ino)
 }
 
-// keepsIntent reports whether the wait to, which is queued below dir, keeps its intent on dir while
-// w waits for dir. It always does if both are on the same host. Otherwise it backs off and releases
-// the intent (table/retreat.go), unless its owner holds a lock on or below dir.
+// keepsIntent reports whether a wait that is queued below dir (to) keeps its intent on dir while w
+// waits for dir. It always does if both waits are on the same host. Otherwise it backs off and
+// releases the intent (see table/retreat.go), unless its owner holds a lock on or below dir.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {

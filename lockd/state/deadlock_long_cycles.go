@@ -5,9 +5,9 @@ package state
 
 import "slices"
 
-// longCycles records the waits in the long cycles already known to a batch of searches, so that a
-// ring of a thousand processes is not found a thousand times. The value is true if the wait's cycle
-// has no dependency that a host has rejected.
+// longCycles records the waits that are part of a long cycle that a batch of searches already knows
+// about, so that a ring of a thousand processes is not found a thousand times. A wait maps to true
+// if no host has rejected any dependency in its cycle.
 type longCycles map[ReportKey]bool
 
 func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
@@ -18,8 +18,9 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 	}
 }
 
-// addDenied adds the long suspicions that a host has declined to confirm because a lock can still
-// be released. It adds only those linked entirely by locks, which cannot be out of date.
+// addDenied records the long cycles that a host has declined to confirm because a lock can still be
+// released. It records a cycle only if every wait in it is blocked by a lock, because such a cycle
+// cannot be out of date.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
 		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&

@@ -48,7 +48,8 @@ func (t *waitingState) reportLock(pid int, ino uint64, mode queue.Mode) {
 	}}})
 }
 
-// newWait returns a report of process pid waiting for ino, without applying it.
+// newWait returns a report that says that the given process is waiting for the given node. It does
+// not apply the report.
 func (t *waitingState) newWait(pid int, ino uint64, mode queue.Mode) *statepb.Reported {
 	t.lastID++
 	return &statepb.Reported{
@@ -239,10 +240,10 @@ func reread(t *testing.T, s *State) *State {
 	return x
 }
 
-// TestParentWaitsForManyChildren covers a process that holds the lock that all its children are
-// waiting for, and waits for them to exit. While it can still release the lock, hosts must be asked
-// to confirm only a few cycles, however many children there are. Once it cannot, each child's
-// request must be refused in turn.
+// TestParentWaitsForManyChildren has a parent hold a lock and wait for its children to exit, while
+// all the children wait for that lock. As long as the parent can still release the lock, hosts must
+// be asked to confirm only a few cycles, however many children there are. Once it cannot, each
+// child's request must be refused in turn.
 func TestParentWaitsForManyChildren(t *testing.T) {
 	const rounds = 8
 	for _, stuck := range []bool{false, true} {

@@ -37,8 +37,8 @@ const (
 	CauseRange                  // a byte range held by the next wait's process
 )
 
-// CycleLink is one wait of a cycle with the lock or wait that blocks it. The wait of the next link
-// belongs to the owner of that blocker.
+// CycleLink is one wait in a cycle, together with the lock or wait that blocks it. The owner of
+// that blocker is in turn waiting, and its wait is the next link.
 type CycleLink struct {
 	Wait       ReportKey
 	Cause      Cause
@@ -62,8 +62,8 @@ type SuspicionReply struct {
 	// can release the lock involved.
 	Stuck bool
 	Wrong bool // one of the host's links is incorrect, such as a queue position
-	// Bit i is set if the lock in link i can still be released. Zero means that it could be any of
-	// the host's locks.
+	// ReleasableLinks has bit i set if the lock in link i can still be released. If no bit is set,
+	// any of the host's locks in the cycle may be the releasable one.
 	ReleasableLinks uint64
 }
 
@@ -199,8 +199,8 @@ func (s *State) searchOtherCycles(x *Suspicion) {
 }
 
 // rejectedEdges returns the dependencies that hosts have declined to confirm, or nil if there are
-// none. Each starts at a lock or byte range that can still be released, or links a wait to one that
-// is not actually ahead of it.
+// none. A host rejects a dependency if it is on a lock or byte range that can still be released, or
+// on a wait that is not actually ahead in the queue.
 func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	for _, x := range s.cur.suspicions {
 		for _, a := range x.Replies {
@@ -224,16 +224,16 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	return rejected
 }
 
-// selfWaitLock returns the lock in a cycle that consists of a single wait. In such a cycle, the
-// lock's holder is waiting for the exit of the very process that is requesting the lock.
+// selfWaitLock returns the blocking lock if the cycle consists of a single wait. In such a cycle,
+// the lock's holder is waiting for a process to exit, while that process is waiting for the lock.
 func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
 
-// releasableLocks returns the locks in single-wait cycles (see selfWaitLock) that their host says
-// can still be released. While that is true, no other cycle through such a lock is a deadlock, so
-// the search ignores the lock. This can save thousands of suspicions, for example when a shell
-// holds a lock that all its children are waiting for.
+// releasableLocks returns the locks that block a single-wait cycle (see selfWaitLock) but,
+// according to their host, can still be released. As long as such a lock can be released, no other
+// cycle through it is a deadlock either, so the search ignores it. This can save thousands of
+// suspicions, for example when a shell holds a lock that all its children are waiting for.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
 		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) {
@@ -246,8 +246,8 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks schedules the searches that were suppressed while x's lock was among the
-// releasableLocks.
+// searchReleasedLocks schedules the searches that were skipped while the lock in the suspicion's
+// single-wait cycle was considered releasable; see releasableLocks.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -340,9 +340,10 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 }
 
-// restartRounds is called when a session gains a lock on ino. It starts a new round for each
-// suspicion in which one of that session's waits is queued there behind another host's. The host
-// may have confirmed the cycle before it learned of the grant, and the wait may now be over.
+// restartRounds is called when a session gains a lock on ino. It starts a new round of confirmation
+// for each suspicion in which a wait of that session is queued on ino behind another host's wait.
+// The session's host may have confirmed the cycle before it learned of the grant, and its wait may
+// now be over.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {

@@ -26,8 +26,8 @@ func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 // [WorkDeferred].
 func (v *View) HasDeferredWork() bool { return v.closingSessions.Len() > 0 || v.HasDeferredDelays() }
 
-// HasDeferredDelays reports whether the expiry of lock delays was deferred. Finishing it requires a
-// Renew command, which carries the leader's clock.
+// HasDeferredDelays reports whether an entry ran out of steps before it had checked all lock delays
+// for expiry. Only a Renew command can finish that work, because it carries the leader's clock.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
 
 // SetStepsPerEntry overrides the step budget (maxWorkSteps), so that a simulation can exercise

@@ -96,7 +96,9 @@ func seedSnapshots(t testing.TB) (snapshots [][]byte) {
 	return snapshots
 }
 
-// FuzzApply applies arbitrary bytes to the states of the seed history.
+// FuzzApply applies arbitrary bytes as an entry to one of the states of the seed history. The
+// invariants must still hold, earlier views must not change, and a refused entry must have no
+// effect.
 func FuzzApply(f *testing.F) {
 	entries, snapshots := seedEntries(), seedSnapshots(f)
 	for i, e := range entries {
@@ -136,8 +138,8 @@ func FuzzApply(f *testing.F) {
 	})
 }
 
-// FuzzReadSnapshot reads arbitrary bytes, both as they are and with corrected checksums, so that
-// the records themselves are tested.
+// FuzzReadSnapshot reads arbitrary bytes as a snapshot. It tries each input both as it is and with
+// corrected checksums, so that the code that decodes the records is reached too.
 func FuzzReadSnapshot(f *testing.F) {
 	for _, s := range seedSnapshots(f) {
 		f.Add(s)
@@ -333,9 +335,9 @@ func TestDamagedSnapshots(t *testing.T) {
 	}
 }
 
-// TestHostileSnapshots changes, removes, repeats and swaps records of snapshots with valid
-// checksums. ReadSnapshot must refuse the result or return a valid state, which must stay valid
-// when entries are applied to it.
+// TestHostileSnapshots changes, removes, repeats and swaps the records of a snapshot, while keeping
+// its checksums valid. ReadSnapshot must either refuse the result or return a valid state, which
+// must stay valid when entries are applied to it.
 func TestHostileSnapshots(t *testing.T) {
 	snapshots, entries := seedSnapshots(t), seedEntries()
 	rng := rand.New(rand.NewPCG(1, 2))

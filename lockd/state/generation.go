@@ -14,21 +14,23 @@ package state
 // small if one entry's budget covers all nodes below it, which allows up to 1,024 nodes.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor has what is needed to compute a path's generation floor, the highest generation that
-// may have been used there before: the hash under which its own floor is stored, and the subtree
-// floor that it inherits.
+// A pathFloor is the key for looking up a path's generation floor, which is the highest generation
+// that may have been used at that path before. It holds the path's hash, and the lower bound that
+// the path inherits from its ancestors.
 type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // highest subtree floor among the path's ancestors
 }
 
-// withName returns the pathFloor of a directory entry. p must come from pathFloorBelow.
+// withName returns the pathFloor of the named entry in a directory. p must be the result of
+// pathFloorBelow for that directory.
 func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift converts a stored generation to the one that programs see at this path, which is above the
-// subtree floor. Zero, for a value that was never committed, stays zero.
+// lift converts a stored generation to the one that programs see at this path, by raising it above
+// the floor that the path inherits from its ancestors. Generation 0 means that no value was ever
+// committed, and is returned unchanged.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -42,8 +44,8 @@ func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
 	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
 
-// pathFloorIn returns the pathFloor of a name in a directory. The root has the name "" in directory
-// 0.
+// pathFloorIn returns the pathFloor of a name in a directory. For the root, pass directory 0 and an
+// empty name.
 func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	p := pathFloor{hash: emptyPathHash.extend("/")}
 	var buf [16]uint64
@@ -80,7 +82,7 @@ func (v *View) nextGeneration(n *Node) uint64 {
 	return last + 1
 }
 
-// noteGeneration keeps highestGeneration at or above the generation of a node.
+// noteGeneration raises v.highestGeneration to the node's generation, if that is higher.
 func (v *View) noteGeneration(n *Node) {
 	if v.HasGenerationFloors() && !n.IsUnlinked() {
 		v.highestGeneration = max(v.highestGeneration, n.Generation)
@@ -97,9 +99,9 @@ func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	}
 }
 
-// raiseGenerationForNewPath raises the generation of a node that has arrived at a new path, so that
-// it exceeds that path's floor and is at least before, the generation that programs saw previously.
-// It reports whether the node changed.
+// raiseGenerationForNewPath raises the generation of a node that has moved to a new path. The new
+// generation exceeds that path's floor, and is no lower than the one that programs saw before the
+// move. It reports whether the node changed.
 func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
@@ -140,8 +142,8 @@ func (s *State) changePaths(top movedNode) {
 	}
 }
 
-// listMovedNodes returns top and all nodes below it. If there are too many for one entry, it
-// returns only top, and isSmall is false.
+// listMovedNodes returns the moved node and all nodes below it. If there are too many to update in
+// one entry, it returns only the moved node, and isSmall is false.
 func (s *State) listMovedNodes(top movedNode) (nodes []movedNode, isSmall bool) {
 	nodes = []movedNode{top}
 	for i := 0; i < len(nodes); i++ {

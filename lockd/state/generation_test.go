@@ -40,8 +40,9 @@ func (seen pathGenerations) check(v *View) error {
 	})
 }
 
-// The test moves small directories around at random. It varies the step budget, which determines
-// how many nodes make a directory count as large.
+// TestGenerationNeverRepeatsBelowMovedDirectories moves directories around at random, and checks
+// that a different value at the same path always has a higher generation. It varies the step
+// budget, so that the same directories sometimes count as small and sometimes as large.
 func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}

@@ -32,7 +32,7 @@ func (g *commandGenerator) addCrowd() {
 
 func (c crowd) session(i int) uint64 { return c.sessions[i%len(c.sessions)] }
 
-// report returns a report from the process of member i.
+// report returns a report of a lock or wait of the crowd's i-th process.
 func (c crowd) report(i int, kind ReportKind, ino uint64, mode queue.Mode) *statepb.Reported {
 	process := c.first + uint64(i)
 	return &statepb.Reported{
@@ -60,7 +60,8 @@ func (c crowd) addFiles() {
 	}
 }
 
-// addDirectory creates and locks a directory, fills it with values, and may fence or move it.
+// addDirectory creates and locks a directory and fills it with values. It may then set a fence on
+// the directory or move it.
 func (c crowd) addDirectory() {
 	parent, name, ino, session := c.randomDirectory(), fmt.Append(nil, "dir", c.state.cur.nextIno), c.state.cur.nextIno, c.session(0)
 	c.add(session, &statepb.Make{Parent: parent, Name: name, Dir: true, Lock: true})
@@ -104,8 +105,8 @@ func (c crowd) addRing() {
 	}
 }
 
-// addReports adds reports for member i, merging them into the previous command if that is a Report
-// from the same session.
+// addReports adds reports for the crowd's i-th process. If the previous command is a Report from
+// the same session, they are merged into it.
 func (c crowd) addReports(i int, reports ...*statepb.Reported) {
 	if n := len(c.commands); n > 0 && c.commands[n-1].Session == c.session(i) && c.commands[n-1].GetReport() != nil {
 		last := c.commands[n-1].GetReport()
@@ -132,8 +133,9 @@ func (c crowd) addHeirs() {
 	}
 }
 
-// addQueue adds readers that convert their lock, wait for another node, or wait for a lock that
-// their parent holds. In another variant, one process holds all the locks.
+// addQueue adds processes that each hold a lock and wait. Depending on the variant, they convert
+// their read lock, wait for another node, or wait for a lock that their parent holds. In a fourth
+// variant, a single process holds all the locks.
 func (c crowd) addQueue() {
 	ino, other, kind, mode := c.busyNode(), c.busyNode(), c.draw(4), pick(c.commandGenerator, queue.EX, queue.PR, queue.CW)
 	for i := range c.size {
@@ -185,7 +187,7 @@ func (c crowd) addAnswers() {
 	}
 }
 
-// addBarriers continues deferred searches, as the leader does.
+// addBarriers adds a Barrier command, which the leader uses to continue deferred deadlock searches.
 func (c crowd) addBarriers() { c.add(0, &statepb.Barrier{}) }
 
 // addHosts makes all sessions request the same lock, and adds more hosts and sessions.

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// operationKinds lists the functions that draw an operation, each repeated according to its weight.
-// They may change g.sender.
+// operationKinds lists the functions that draw a random operation. Each appears as many times as
+// its weight, so that some are picked more often. The functions may change g.sender.
 var operationKinds = func() (kinds []func(*commandGenerator) proto.Message) {
 	for _, k := range []struct {
 		weight int

@@ -47,8 +47,8 @@ type commandGenerator struct {
 	ended    []deletedNode // deleted files, as hosts remember them
 }
 
-// drawnByRapid returns a draw function backed by rapid, so that failures can be shrunk. It draws
-// bit by bit, because rapid's ranges are biased toward small numbers.
+// drawnByRapid returns a source of random numbers that is backed by rapid, so that failures can be
+// shrunk. It draws each number bit by bit, because rapid's ranges are biased toward small numbers.
 func drawnByRapid(t *rapid.T) func(int) int {
 	bit := rapid.Bool()
 	return func(most int) (n int) {
@@ -202,7 +202,7 @@ func (g *commandGenerator) randomSession() uint64 {
 	return pick(g, g.state.cur.sessions.Keys()...)
 }
 
-// randomNode draws an inode number, mostly of an existing node.
+// randomNode draws an inode number, usually that of an existing node.
 func (g *commandGenerator) randomNode() uint64 {
 	if g.oneIn(8) {
 		return g.number(int(g.state.cur.nextIno))
@@ -210,10 +210,11 @@ func (g *commandGenerator) randomNode() uint64 {
 	return g.earlyNode(40)
 }
 
-// busyNode draws one of the first nodes, so that their locks are contended.
+// busyNode draws one of the few oldest nodes, so that requests contend for the same locks.
 func (g *commandGenerator) busyNode() uint64 { return g.earlyNode(pick(g, 2, 2, 2, 6)) }
 
-// earlyNode draws one of the most+1 nodes with the lowest inode numbers.
+// earlyNode draws an existing node from those with the lowest inode numbers. It skips a random
+// number of nodes, up to the given maximum.
 func (g *commandGenerator) earlyNode(most int) (ino uint64) {
 	before := g.draw(min(most, g.state.cur.nodes.Len()-1))
 	for ino = range g.state.cur.nodes.Scan {
@@ -224,7 +225,7 @@ func (g *commandGenerator) earlyNode(most int) (ino uint64) {
 	return ino
 }
 
-// randomDirectory draws an inode number, mostly of a directory.
+// randomDirectory draws an inode number, usually that of a directory.
 func (g *commandGenerator) randomDirectory() uint64 {
 	n := g.state.cur.Node(g.earlyNode(40))
 	if n.Dir || g.oneIn(8) {
@@ -233,7 +234,7 @@ func (g *commandGenerator) randomDirectory() uint64 {
 	return n.Parent
 }
 
-// randomEntry draws a directory and a name in it, mostly of an existing node.
+// randomEntry draws a directory and a name in it. The name usually refers to an existing node.
 func (g *commandGenerator) randomEntry() (uint64, []byte) {
 	if n := g.state.cur.Node(g.randomNode()); n != nil && n.Parent != 0 && !g.chance() {
 		return n.Parent, []byte(pick(g, n.Names()...))

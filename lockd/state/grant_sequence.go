@@ -17,6 +17,6 @@ func (s *State) nextGrantSeq() uint64 {
 // token. It increases when a cluster is restored from a snapshot.
 func (v *View) TokenBase() uint64 { return v.tokenBase }
 
-// Token returns the lowest fencing token of this host lock, with a local grant count of 0. base is
-// [View.TokenBase].
+// Token returns the lowest fencing token of this host lock, the one whose local grant count is 0.
+// Pass the result of [View.TokenBase] as base.
 func (h *HostLock) Token(base uint64) uint64 { return (base + h.GrantSeq) << TokenCountBits }

@@ -131,7 +131,7 @@ func stackOf(err error) []byte {
 	return nil
 }
 
-// copyBySnapshot returns the state of a host that has read a snapshot of s.
+// copyBySnapshot copies a state by writing a snapshot of it and reading that snapshot back.
 func copyBySnapshot(s *State) (*State, error) {
 	var b bytes.Buffer
 	if _, err := s.View().WriteTo(&b); err != nil {

@@ -30,12 +30,13 @@ func ParseHoldLabel(text string) (l HoldLabel) {
 	return l
 }
 
-// String returns the note to store, which can be longer than MaxNote.
+// String encodes the label as the note to be stored. The result can be longer than MaxNote.
 func (l HoldLabel) String() string {
 	return addTag(addTag(l.Note, sudoTag, l.SudoUser), ownerTag, l.Owner)
 }
 
-// cutTag returns the value of the tag at the start of text, if there is one, and the rest.
+// cutTag returns the value of the given tag at the start of text, if it is there, and the text that
+// remains.
 func cutTag(text, tag string) (value, rest string) {
 	if after, ok := strings.CutPrefix(text, tag); ok {
 		quoted, err := strconv.QuotedPrefix(after)
@@ -47,8 +48,8 @@ func cutTag(text, tag string) (value, rest string) {
 	return "", text
 }
 
-// addTag prepends a tag for cutTag to parse. It omits an empty tag, unless text would be mistaken
-// for one.
+// addTag prepends a tag to text, in the format that cutTag parses. A tag with an empty value is
+// omitted, unless the start of the text would then be mistaken for that tag.
 func addTag(text, tag, value string) string {
 	if value == "" && !strings.HasPrefix(text, tag) {
 		return text

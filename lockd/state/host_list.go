@@ -74,7 +74,8 @@ func (v *View) addHost(h Host) {
 }
 
 // deleteHostEntry removes a host from the host list and returns it, or nil if it was not there. It
-// always forks the list, so the caller may then modify it without affecting views.
+// always makes a private copy of the list, so the caller may then modify the list without affecting
+// views.
 func (s *State) deleteHostEntry(id string) *Host {
 	v := &s.cur
 	v.hosts, v.hostIDs = v.hosts.Fork(), v.hostIDs.Fork()

@@ -213,8 +213,9 @@ func (c *contendedLock) requestCode(session uint64) Code {
 	return OK
 }
 
-// storeRequest stores c after a session has changed its lock or request, and updates that session's
-// lock count. had says whether the session held or was waiting for the lock before.
+// storeRequest stores the lock c after a session has changed its host lock or request, and updates
+// that session's lock count. The argument had says whether the session held or was waiting for the
+// lock before the change.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
 		s.addLockCount(session, ino, 1)
@@ -240,7 +241,7 @@ func (s *State) mustRefuseTryLock(c *contendedLock, session uint64) bool {
 	return false
 }
 
-// canRaise reports whether a session's host lock can be raised immediately to cover mode.
+// canRaise reports whether a session's host lock can be raised immediately to cover the given mode.
 func (s *State) canRaise(ino, session uint64, mode queue.Mode) bool {
 	l, ok := s.cur.locks.Get(ino)
 	switch {
@@ -276,7 +277,8 @@ func (s *State) raiseLock(ino, session uint64, mode queue.Mode) {
 	}
 }
 
-// setSoleLock grants mode to a session. No other session may hold or be waiting for the resource.
+// setSoleLock grants a host lock in the given mode to a session. No other session may hold or be
+// waiting for the resource.
 func (s *State) setSoleLock(ino, session uint64, mode queue.Mode) {
 	old, ok := s.cur.locks.Get(ino)
 	if !ok {

@@ -92,7 +92,8 @@ func (v *View) Recalls(ino, session uint64) iter.Seq[Change] {
 	}
 }
 
-// eachHostLock yields the host locks of a resource. It returns false if yield did.
+// eachHostLock yields the host locks of a resource. It returns false if yield stopped the
+// iteration.
 func (l *resourceLock) eachHostLock(ino uint64, yield func(HostLock) bool) bool {
 	c := l.contended
 	if c == nil {

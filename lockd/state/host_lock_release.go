@@ -31,8 +31,8 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 	}
 }
 
-// lowerLock lowers a session's host lock on a contended resource from have to keep, and records the
-// resulting grants.
+// lowerLock lowers a session's host lock on a contended resource, and records the resulting grants.
+// The argument have is the current mode, and keep is the new one.
 func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, keep queue.Mode) {
 	if have == keep {
 		return
@@ -62,10 +62,10 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.scheduleSearchesAt(ino, session)
 }
 
-// promoteBlockedBy retries promotion (see [queue.Queue.Promote]) after a host that held mode has
-// lowered its lock while converting, or has withdrawn its conversion. A conversion that this lock
-// blocked could not be promoted before, and gets another chance. That includes conversions with
-// QueCvt, because snapshots do not preserve the flag.
+// promoteBlockedBy retries [queue.Queue.Promote] for the conversions that a host's lock in the
+// given mode used to block. It is called after that host has lowered its lock while converting, or
+// has withdrawn its conversion, because those conversions could not be promoted until then.
+// Conversions with QueCvt are retried too, because snapshots do not preserve that flag.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -138,9 +138,10 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	s.storeContended(ino, c)
 }
 
-// invalidateAndDelay protects a resource whose holder's session has ended, unless the host closed
-// the session itself. It marks the value invalid if the session held PW or EX, and starts any lock
-// delay. If it returns a lock, the caller must pass that to storeContended.
+// invalidateAndDelay protects a resource after its holder's session has ended. It marks the value
+// invalid if the session held PW or EX, and starts the resource's lock delay, if any. Neither
+// happens if the host closed the session itself. If the result is not nil, the caller must pass it
+// to storeContended.
 func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {
@@ -193,7 +194,7 @@ func (s *State) dropNodeLocks(ino uint64) {
 	}
 }
 
-// removeIfEphemeral removes a file without locks if its directory is ephemeral.
+// removeIfEphemeral removes a file that has no locks left, if it is in an ephemeral directory.
 func (s *State) removeIfEphemeral(ino uint64) {
 	n := s.cur.Node(ino)
 	if n == nil || n.Dir || n.Parent == 0 || !s.cur.Node(n.Parent).Ephemeral {

@@ -9,8 +9,8 @@ import (
 )
 
 // XattrJob is the attribute in which `lockfs run --once-per` records a job's outcome; see package
-// job. It is an ordinary attribute. The state only keeps an index of the files that have it, which
-// is not part of snapshots and costs no steps.
+// job. The state treats it as an ordinary attribute, except that it keeps an index of the files
+// that have it. That index is not saved in snapshots and costs no steps.
 const XattrJob = "user.lockfs-job"
 
 // JobFiles returns the files in the tree that have XattrJob, ordered by inode number.
@@ -32,8 +32,8 @@ func (n *Node) isJobFile() bool {
 	return hasRecord
 }
 
-// replaceJobFile updates the index of job files when old is replaced by n. old is nil for a new
-// node, and n is nil for a deleted one.
+// replaceJobFile updates the index of job files when a node changes from old to n. old is nil if
+// the node is new, and n is nil if it was deleted.
 func (v *View) replaceJobFile(old, n *Node) {
 	switch wasJob, isJob := old.isJobFile(), n.isJobFile(); {
 	case isJob && !wasJob:

@@ -56,8 +56,9 @@ func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 // descriptor. At older format levels, some daemons may not support such locks.
 func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
-// RefusesRenameOfLockedNames reports whether a posix Rename is refused even within one directory if
-// another session holds a lock that protects the node's name.
+// RefusesRenameOfLockedNames reports whether the format level refuses a posix Rename, even within
+// one directory, when another session holds a lock that protects the node's name. See
+// [View.LocksProtectName].
 func (v *View) RefusesRenameOfLockedNames() bool { return v.level >= 4 }
 
 // HasSetAttrByWriter reports whether the format level supports SetAttr.ByWriter, which indicates
@@ -83,8 +84,8 @@ func (v *View) HasAskInUse() bool { return v.level >= 4 }
 // lock blocks. See [queue.Queue.Promote].
 func (v *View) PromotesConversions() bool { return v.level >= 4 }
 
-// SeesConversionsFromNL reports whether deadlock detection treats a conversion from NL as waiting
-// for the host that recalled its host lock.
+// SeesConversionsFromNL reports whether deadlock detection knows that a conversion from NL must
+// wait for another host that has recalled the lock from the converting host.
 func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
 // HasTimedLocks reports whether the format level has the state's clock, and supports [HoldOptions]

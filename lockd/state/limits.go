@@ -17,16 +17,16 @@ type Limits struct {
 	XattrLen  uint64 // bytes in one extended attribute's value
 	XattrsLen uint64 // bytes in all of a node's extended attributes, names included
 	Sessions  uint64
-	// Ranges limits the byte-range locks and waits of one session. A new lock needs capacity for
-	// two, because it may split an existing one.
+	// Ranges limits the number of byte-range locks and waits of one session. A new lock needs space
+	// for two ranges, because it may split an existing lock.
 	Ranges    uint64
 	HostLocks uint64 // host locks per session, held or awaited
 	UserNodes uint64 // nodes per non-root user; 0: no per-user limit
 	UserBytes uint64 // bytes per non-root user; 0: no per-user limit
 }
 
-// NoUserLimit is the value that clears UserNodes or UserBytes in a SetLimits command, where 0 means
-// no change.
+// NoUserLimit removes the UserNodes or UserBytes limit in a SetLimits command. A special value is
+// needed because 0 leaves a limit unchanged.
 const NoUserLimit uint64 = math.MaxUint64
 
 // DefaultLimits returns the limits of a new cluster. The session limit increases with the format

@@ -21,8 +21,8 @@ const (
 	maxTargetLen = 4095 // symlink target: PATH_MAX minus the trailing NUL
 )
 
-// Names returns a new slice with the names of a node, Name first. The root and unlinked files have
-// none.
+// Names returns a new slice with all of the node's names, starting with n.Name. The root and
+// unlinked files have no names.
 func (n *Node) Names() []string {
 	if n.Parent == 0 {
 		return nil

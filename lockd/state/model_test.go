@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// applyTo applies one command and checks the invariants. It returns the changes, of which the last
-// is the result if the command has a session.
+// applyTo applies one command, checks the invariants and returns the changes. If the command has a
+// session, the last change is its result.
 func applyTo(t *rapid.T, s *State, session uint64, op any) []Change {
 	c := newCommand(op)
 	if session != 0 {
@@ -306,7 +306,7 @@ func kindOf(write bool) byte {
 	return 'r'
 }
 
-// grant grants waits in their order until none can be granted. It returns their IDs.
+// grant grants waits in arrival order until no more can be granted, and returns their IDs.
 func (m *rangeModel) grant() (ids []uint64) {
 	for again := true; again; {
 		again = false
@@ -402,7 +402,7 @@ func TestRangeModel(t *testing.T) {
 	})
 }
 
-// TestHostModel compares the list of hosts with a map.
+// TestHostModel checks that the state's host list behaves like a plain map.
 func TestHostModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, m := New(), map[string]Host{}

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// orphanIndex speeds up finding an orphan lock on a resource that has many. byKind and byToken
-// contain every orphan lock except, possibly, the oldest on each resource, so they are empty in
+// orphanIndex speeds up the search for an orphan lock on a resource that has many of them. The
+// byKind and byToken trees may omit the oldest orphan lock on each resource, so they are empty in
 // most clusters.
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
@@ -65,7 +65,8 @@ func (x orphanIndex) remove(p *PersistentLock) {
 	}
 }
 
-// findNext returns the first lock in tree at or after from on the same resource, or nil.
+// findNext returns the first lock in the tree that sorts at or after the given one and is on the
+// same resource, or nil.
 func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *PersistentLock) {
 	tree.AscendGreaterOrEqual(&from, func(p *PersistentLock) bool {
 		if p.Ino == from.Ino {
@@ -95,7 +96,7 @@ func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 }
 
 // FindOrphanLock returns an orphan lock on a resource with the given mode and token, or nil. If pid
-// is not 0, it must match the lock's last holder.
+// is not 0, it must also be the PID of the lock's last holder.
 func (v *View) FindOrphanLock(ino uint64, mode queue.Mode, token uint64, pid uint32) *PersistentLock {
 	isMeant := func(p *PersistentLock) bool { return p.Mode == mode && p.Token == token && (pid == 0 || p.PID == pid) }
 	if oldest := v.firstPersistentLock(ino, OrphanHolder); oldest == nil || isMeant(oldest) {

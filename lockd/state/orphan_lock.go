@@ -17,8 +17,8 @@ func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	}
 }
 
-// orphanPersistentLock turns a persistent lock into an orphan lock, and lowers its session's host
-// locks until they are compatible with it. It reports whether the lock exists.
+// orphanPersistentLock turns a persistent lock into an orphan lock, and lowers the host locks of
+// its former session until they are compatible with the orphan. It reports whether the lock exists.
 func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	p := s.makeOrphanLock(key)
 	if p == nil {
@@ -102,8 +102,8 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 	s.removeOrphanLock(orphan)
 }
 
-// checkAdoption returns OK if the session may adopt orphan, or else the reason why not. orphan may
-// be nil.
+// checkAdoption returns OK if the session may adopt the given orphan lock, which may be nil.
+// Otherwise it returns the reason for refusing.
 func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session uint64) Code {
 	switch {
 	case orphan == nil || uint32(orphan.Mode) != op.Mode || orphan.Key() != op.Key || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):

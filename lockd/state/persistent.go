@@ -44,7 +44,7 @@ type PersistentLock struct {
 	Comm     string
 }
 
-// IsOrphan reports whether no process has the lock.
+// IsOrphan reports whether this is an orphan lock, which no process holds.
 func (p *PersistentLock) IsOrphan() bool { return p.Session == OrphanHolder }
 
 // ModeAt returns the mode that the lock holds on ino, which must be its resource or an ancestor:
@@ -77,8 +77,8 @@ func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
 	return v.persistent.Get(ReportKey(k))
 }
 
-// PersistentLocks returns the persistent locks of a resource, and then its orphan locks, the oldest
-// first.
+// PersistentLocks returns a resource's persistent locks that processes still hold, followed by its
+// orphan locks, oldest first.
 func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino})
 }
@@ -88,8 +88,8 @@ func (v *View) OrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino, Session: OrphanHolder})
 }
 
-// FirstPersistentLocks yields up to count persistent locks per session on a resource, excluding
-// orphan locks.
+// FirstPersistentLocks yields the persistent locks on a resource, but at most count of them for
+// each session. It omits orphan locks.
 func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		from, seen := PersistentKey{Ino: ino}, 0
@@ -145,8 +145,9 @@ func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	}
 }
 
-// persistentModes counts by mode the persistent locks and their intents that a session, or
-// OrphanHolder, has at a resource.
+// persistentModes tracks which modes a session's host lock on a resource must keep covering. For
+// each resource and session (including OrphanHolder), it counts the persistent locks and their
+// intents by mode.
 type persistentModes map[resourceSession][queue.EX + 1]int32
 
 func countPersistentModes(v *View) persistentModes {

@@ -34,8 +34,8 @@ func TestRangesPerFileAreLimited(t *testing.T) {
 	}
 }
 
-// TestSplitRangesAreCounted checks that each part of a lock that unlocking has split counts towards
-// the limit.
+// TestSplitRangesAreCounted checks that when an unlock splits a lock, each remaining part counts
+// towards the limit.
 func TestSplitRangesAreCounted(t *testing.T) {
 	s, q := newFilledState(t, 2, false)
 	code := func(op any) Code {

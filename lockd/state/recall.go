@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. They
-// do not apply to a holder that made the blocked request itself.
+// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. The
+// cached recalls are not valid for a holder whose own request is the one being blocked.
 type modeRecalls [queue.EX + 1][2]recall
 
 // forMode returns the recalls for a mode. m may be nil.
@@ -61,8 +61,8 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 }
 
 // holdersToRecheck returns the holders whose recalls may have changed, ordered by session. Usually
-// these are the holders that have changed themselves. If the recalls for a mode have changed and
-// another holder has that mode, it returns all holders.
+// these are just the holders whose own lock or request has changed. But if the recalls for a mode
+// have changed and any other holder has that mode, it returns all holders.
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {
@@ -90,7 +90,7 @@ func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) 
 	return list
 }
 
-// emitRecalls emits Recall and RecallCancelled for the recalls of a holder that have changed.
+// emitRecalls emits a Recall or RecallCancelled for each of a holder's recalls that has changed.
 func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before [2]recall) {
 	for k, r := range h.recalls {
 		if r == before[k] {

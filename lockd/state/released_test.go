@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// releasedState is a client for a released version's state machine. That runs as a separate
-// process, because one binary cannot contain two versions of package statepb.
+// releasedState is a client for the state machine of a released version. That state machine runs in
+// a separate process, because one binary cannot contain two versions of package statepb.
 type releasedState struct {
 	in  *gob.Encoder
 	out *gob.Decoder
@@ -39,8 +39,8 @@ type releasedReply struct {
 	Snapshot []byte
 }
 
-// stepEdits patch each released version to expose the steps that an entry has spent, like
-// spentSteps.
+// stepEdits holds, for each released version, the source patches that make it report how many steps
+// an entry has spent, as spentSteps does in this version.
 var stepEdits = map[released.Version][]released.Edit{
 	released.V04: {
 		{File: "lockd/state/entry_steps.go", Old: "s.workSteps = s.stepsPerEntry", New: "commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry"},
@@ -97,8 +97,8 @@ func (r *releasedState) send(t testing.TB, q releasedRequest) releasedReply {
 }
 
 // apply applies an entry to both s and the released version's state. They must agree on whether to
-// accept it, spend the same steps, and have equal digests afterwards. With swap, each version then
-// continues from the other's snapshot.
+// accept it, spend the same steps, and have equal digests afterwards. If swap is set, each version
+// then continues from the other's snapshot.
 //
 // It returns the resulting state, and whether the entry was refused. The state is nil if the entry
 // crashed the released version, in which case the current version may produce any result.
@@ -149,8 +149,9 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 	return append(b, byte(g.number(255)), byte(g.number(255)))
 }
 
-// TestReleasedVersionComesToSameDigests applies the same logs with this version and with each
-// released one: the seed history and random ones. Hosts of both versions may be in one cluster.
+// TestReleasedVersionComesToSameDigests checks that this version and each released one reach the
+// same state from the same log, because hosts of both versions may be in one cluster. It uses the
+// seed history and random logs.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
 	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })

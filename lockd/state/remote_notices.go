@@ -55,8 +55,8 @@ func (s *State) setWatches(op *statepb.Watch, done *Change) {
 	s.emit(Change{Kind: WatchesSet, Session: done.Session})
 }
 
-// validWatches reports whether there are at most MaxWatches inode numbers, strictly ascending and
-// without 0.
+// validWatches reports whether a list of watched inode numbers is valid. It must be strictly
+// ascending, must not contain 0, and may have at most MaxWatches elements.
 func validWatches(inos []uint64) bool {
 	for i, ino := range inos {
 		if ino == 0 || i > 0 && inos[i-1] >= ino {
@@ -87,7 +87,7 @@ func (s *State) relayNotices(op *statepb.Tell, done *Change) {
 	}
 }
 
-// parseNotice returns a notice as a change, or false if it is not valid.
+// parseNotice converts a notice from a Tell command to a Change, and reports whether it is valid.
 func parseNotice(t *statepb.Told) (Change, bool) {
 	c := Change{
 		Kind: NoticeRelayed, Event: Event(min(t.Event, 255)), Ino: t.Ino, Mode: queue.Mode(min(t.Mode, 255)), Token: t.Token,

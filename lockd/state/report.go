@@ -59,9 +59,9 @@ type WaitDetails struct {
 	RangeID          uint64      // for a byte range, the ID of the wait
 	FirstIndex       uint64      // log index of the wait's first report
 
-	// HeldByParents lists the locks of processes that are blocked in wait(2) until this wait's
-	// process exits, and so cannot be released before the wait ends. Unlike HeldLocks, they can
-	// block the wait itself.
+	// HeldByParents lists the locks of processes that are blocked in wait(2) until the waiting
+	// process exits. Those locks cannot be released before this wait ends. Unlike HeldLocks, they
+	// can block this wait itself.
 	HeldByParents []ReportKey
 }
 
@@ -106,9 +106,9 @@ const (
 	maxListedLocks = 4096
 )
 
-// parseReport converts a report that a host sent, and reports whether it is valid. near is the
-// details of a similar report, or nil. If the report is for a held lock and its details equal near,
-// it shares them.
+// parseReport converts a report that a host sent, and reports whether it is valid. To save memory,
+// the caller may pass the details of a similar report as near. The report of a held lock shares
+// those details if they are equal to its own.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -261,8 +261,8 @@ func (v *View) firstReport(ino, session uint64) *Report {
 	return nil
 }
 
-// dropNodeReports removes the reports for a removed node, until the entry runs out of steps. Any
-// that remain stay until their hosts withdraw them.
+// dropNodeReports removes the reports for a removed node, until the entry runs out of steps. The
+// remaining reports are kept until their hosts withdraw them.
 func (s *State) dropNodeReports(ino uint64) {
 	first := ReportKey{Ino: ino}
 	for r := s.cur.reports.Next(first); r != nil && s.hasSteps(); r = s.cur.reports.Next(first) {
@@ -309,9 +309,9 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports limits how many reports from a wait's own host Blockers scans for requests that are
-// ahead of it. It scans the oldest ones, where those requests are, so the first waits in a crowd do
-// not scan all the rest.
+// maxOwnReports limits how many reports Blockers scans when it looks for requests that are ahead of
+// a wait on the same host. It scans the oldest reports, because those requests are among them.
+// Without the limit, each of the first waits in a crowd would scan all the others.
 const maxOwnReports = 1024
 
 // locksAndOwnWaits yields the locks on the resource where w is queued, and then the oldest waits

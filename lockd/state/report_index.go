@@ -26,8 +26,8 @@ type reportIndex struct {
 	// only one.
 	rangeWaits map[rangeWaitAt][]*Report
 
-	// A streak is a run of consecutive waits from one process in a host's queue. Waits with
-	// NoDlckBlk are ignored.
+	// The next two trees index streaks. A streak is a run of consecutive waits from one process in
+	// a host's queue, not counting waits with NoDlckBlk.
 	blockingWaits *btree.BTreeG[*Report] // the waits without NoDlckBlk, in queue order
 	streakHeads   *btree.BTreeG[*Report] // the first wait of each streak, in queue order
 
@@ -41,8 +41,9 @@ type rangeWaitAt struct {
 	rangeWaitKey
 }
 
-// A delayedRelease links a lock to a wait that delays its release: the waiting process inherited
-// the lock, is converting it, or is one whose exit the holder is waiting for.
+// A delayedRelease links a lock to a wait that delays its release. A wait does so if the waiting
+// process inherited the lock or is converting it, or if the lock's holder is waiting for that
+// process to exit.
 type delayedRelease struct {
 	lock ReportKey
 	wait *Report
@@ -168,9 +169,9 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 // a dead end.
 const maxDeadEndLocks = 16
 
-// isDeadEnd reports whether no holder of a lock on the file is waiting for anything, ignoring
-// releasable locks. The file's waits then depend only on those holders and on earlier waits in the
-// queue, so they cannot be part of a cycle.
+// isDeadEnd reports whether the waits on a file can be ruled out as part of a cycle, because none
+// of the file's lock holders is waiting for anything. The file's waits depend only on those holders
+// and on earlier waits in the same queue. Locks that can still be released are ignored.
 func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
@@ -184,8 +185,8 @@ func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bo
 // minReport sorts before all reports in a comparison of keys.
 var minReport Report
 
-// delayedKeys returns the locks whose release the wait delays, except those that its own process
-// acquired.
+// delayedKeys returns the keys of the locks whose release this wait delays, except for the locks
+// that the waiting process acquired itself.
 func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	return func(yield func(ReportKey) bool) {
 		for _, keys := range [...][]ReportKey{r.HeldLocks, r.HeldByParents} {
@@ -198,8 +199,9 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	}
 }
 
-// waitsOfHolders yields the waits that delay the release of the lock h: those of its owner, of
-// processes that inherited it, and of processes whose exit a holder is waiting for.
+// waitsOfHolders yields the waits that delay the release of the lock h. They belong to the lock's
+// owner, to processes that inherited the lock, and to processes that a holder is waiting for in
+// wait(2).
 func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		for w := range g.waitsOfProcess(h.Session, h.Tgid) {
@@ -221,8 +223,8 @@ func isEmpty(waits iter.Seq[*Report]) bool {
 }
 
 // processKey returns a search key that sorts before a process's locks (ReportHeld) or waits
-// (ReportWait). The key is valid only until the next call: every reported lock needs one, so the
-// memory is reused.
+// (ReportWait). The key is valid only until the next call. Its memory is reused because every
+// reported lock needs such a key.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
 	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
 	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}

@@ -92,8 +92,9 @@ func (g *reportIndex) removeFromStreak(w *Report) {
 	}
 }
 
-// updateStreakHead records whether w, which directly follows ahead in the queue, starts a new
-// streak of waits from one process. Either may be nil.
+// updateStreakHead records whether w starts a new streak, that is, a run of consecutive waits from
+// one process. The first argument is the wait directly ahead of w in the queue. Either wait may be
+// nil.
 func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	switch {
 	case w == nil:
@@ -104,13 +105,15 @@ func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	}
 }
 
-// waitAhead returns the element of waits that directly precedes w in its host's queue, or nil.
+// waitAhead returns the wait in the given tree that directly precedes w in its host's queue, or
+// nil.
 func waitAhead(waits *btree.BTreeG[*Report], w *Report) (ahead *Report) {
 	waits.DescendLessOrEqual(w, findNeighbor(w, &ahead))
 	return ahead
 }
 
-// waitBehind returns the element of waits that directly follows w in its host's queue, or nil.
+// waitBehind returns the wait in the given tree that directly follows w in its host's queue, or
+// nil.
 func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 	waits.AscendGreaterOrEqual(w, findNeighbor(w, &behind))
 	return behind

@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// parseReport parses the words of a script line with a report.
+// parseReport parses a script line that describes a report.
 func (r *script) parseReport(verb string, args []string, opt map[string]string) *statepb.Report {
 	number := func(s string) uint64 {
 		n, _ := strconv.ParseUint(s, 10, 64)

@@ -14,8 +14,8 @@ import (
 type reportTree struct {
 	keyedTree[*Report]
 
-	// otherLocks holds the held locks in keyedTree.others, so that ScanLocks need not skip over
-	// thousands of waits.
+	// otherLocks is the subset of keyedTree.others that describes held locks. It lets ScanLocks
+	// find them without skipping over thousands of waits.
 	otherLocks *btree.BTreeG[*Report]
 
 	waits *btree.BTreeG[waitByMode] // reports of kind ReportWait; see View.WaitsBlockedBy
@@ -40,7 +40,8 @@ func (a waitByMode) less(b waitByMode) bool {
 }
 
 // WaitsBlockedBy yields reported waits on a resource that are blocked by a session's lock or intent
-// in mode held. For each conflicting mode, it yields that mode and one wait from another session.
+// in the given mode. For each conflicting mode, it yields that mode and one wait from another
+// session.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
 		for from := (waitByMode{ino: ino}); v.reports.waits.Len() > 0; {
@@ -68,7 +69,7 @@ func newReportTree() reportTree {
 	return reportTree{keyedTree: newKeyedTree(less), otherLocks: btree.NewG(ordered.Degree, less), waits: btree.NewG(ordered.Degree, waitByMode.less)}
 }
 
-// Copy returns a copy that must not be changed, in O(1).
+// Copy returns a read-only copy in O(1) time.
 func (t *reportTree) Copy() reportTree {
 	return reportTree{keyedTree: t.keyedTree.Copy(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone()}
 }

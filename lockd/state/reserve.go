@@ -10,8 +10,8 @@ import (
 // owns. The user's host prevents this with a check before it proposes a command. Only the few
 // commands that are already in flight can slip past that check.
 
-// CheckReserve returns NoSpace if adding more to the root-owned node n on behalf of user uid would
-// eat into the capacity reserved for root. Otherwise it returns OK. n may be nil.
+// CheckReserve returns NoSpace if a user other than root is about to grow a root-owned node by so
+// much that it would use capacity that is reserved for root. Otherwise it returns OK. n may be nil.
 func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	if n == nil || n.UID != quota.Root || uid == quota.Root {
 		return OK
@@ -23,9 +23,9 @@ func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	return v.checkLimit(quota.Limit{Total: v.limits.Bytes}, uid, bytes, 0, more.Bytes)
 }
 
-// GrowthBy returns the existing node that a command would grow, and by how much, for
-// [View.CheckReserve]. For an Update, it returns one of the root-owned files and their combined
-// growth. n is nil if no existing node can grow.
+// GrowthBy returns the existing node that a command would grow, and the amount of growth, which are
+// the inputs to [View.CheckReserve]. For an Update, it returns one of the root-owned files and the
+// combined growth of all of them. n is nil if no existing node can grow.
 func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Make:

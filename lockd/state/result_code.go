@@ -21,8 +21,9 @@ const (
 	Recalling
 	NoSpace // the cluster's node or byte limit has been reached
 	TooBig  // the value or attribute exceeds its limit
-	// Stale means that the command was based on outdated information: the value's generation has
-	// changed, the name refers to a different node, or (posix) locks protect the name.
+	// Stale means that the command was based on outdated information. The value's generation has
+	// changed, the name refers to a different node, or the command has the posix flag although
+	// locks protect the name (see View.LocksProtectName).
 	Stale
 	NotHolder   // the session does not hold the lock that the command needs
 	NoSession   // the session does not exist or has ended
@@ -30,8 +31,8 @@ const (
 	NameTooLong // the name exceeds its limit
 	TooDeep     // the path exceeds its limit
 	NoAttr      // the attribute does not exist
-	// Reserved means that lockfs uses the name itself: .lockfs in the root and, if
-	// View.ReservesLockName, .lock.
+	// Reserved means that lockfs uses the name itself. This applies to .lockfs in the root, and
+	// also to .lock if View.ReservesLockName is true.
 	Reserved
 	Loop // a directory cannot move below itself
 	// TooMany means that the limit on sessions, or on one session's locks and waits, has been

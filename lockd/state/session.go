@@ -38,9 +38,9 @@ func (v *View) liveSessionIDs() map[sessionRequest]uint64 {
 	return ids
 }
 
-// openSession opens a session, or returns the existing one for a repeated request. The ID is the
-// entry's index or, if that is taken, the next unused number. The host name, version and boot ID
-// are limited to 255 bytes each.
+// openSession opens a session, or returns the existing one for a repeated request. The session's ID
+// is the index of the log entry or, if that ID is taken, the next unused number. The host name,
+// version and boot ID are limited to 255 bytes each.
 func (s *State) openSession(op *statepb.OpenSession) Code {
 	request := sessionRequest{op.Host, op.Nonce}
 	if x, ok := s.cur.Session(s.sessionIDs[request]); ok {
@@ -109,7 +109,7 @@ func (s *State) renewBatch(op *statepb.Renew) {
 	s.emit(Change{Kind: BatchRenewed, Nonce: op.Clock, ID: op.Batch})
 }
 
-// renewLevel returns the lowest format level that has all fields of the command.
+// renewLevel returns the lowest format level that supports all the fields that the command sets.
 func renewLevel(op *statepb.Renew) uint32 {
 	if op.Batch != 0 || op.AllUpTo != 0 || len(op.Except)+len(op.Sessions) > 0 {
 		return relayLevel

@@ -152,7 +152,7 @@ func (s *State) continueStage(x *sessionState, ino uint64) (isComplete bool) {
 			s.dropReport(r.ReportKey)
 			return false
 		}
-		// stageProtect has already acted on the real reason
+		// The reason no longer matters, because stageProtect has already acted on the real one.
 		s.dropSessionLock(ino, x.ID, ReasonLeft)
 		s.dropFileRanges(ino, x.ID)
 		if s.cur.IsRetainedBy(ino, x.ID) {

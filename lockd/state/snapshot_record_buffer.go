@@ -2,8 +2,9 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// recordBuffer builds the kinds of record that a snapshot can contain by the million. Each record
-// overwrites the previous one, so that writing a large snapshot creates little garbage.
+// recordBuffer is reusable memory for the most common kinds of snapshot record, of which there can
+// be millions. Each record overwrites the previous one, so that writing a large snapshot creates
+// little garbage.
 type recordBuffer struct {
 	record statepb.Record
 	text   []byte

@@ -76,8 +76,8 @@ func checkSavedFields(list ...*statepb.SavedReport) error {
 	return nil
 }
 
-// reportFromProto decodes a report that reportToProto wrote. It does not apply the validity rules
-// for reports from hosts, because those in a deadlock record need not satisfy them.
+// reportFromProto decodes a report that reportToProto wrote. It skips the validation that applies
+// to reports from hosts, because the reports in a deadlock record need not pass it.
 func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	if p.GetReport() == nil {
 		return nil, fmt.Errorf("%w: an empty report", ErrCorrupt)
@@ -92,7 +92,8 @@ func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	return r, nil
 }
 
-// loadedReports is the state that loadReport keeps between the reports of a snapshot.
+// loadedReports is what loadReport remembers about the reports that it has already read from a
+// snapshot, so that later reports can share their details.
 type loadedReports struct {
 	last    *Report // nil before the first one
 	details map[ReportDetails]*ReportDetails

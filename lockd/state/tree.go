@@ -16,9 +16,10 @@ const (
 	ControlName = ".lockfs"
 )
 
-// checkName returns whether a directory may have an entry with this name: OK, Invalid (empty, ".",
-// "..", with a slash or a NUL), NameTooLong or Reserved. An alias ("name@ex") is a plain name here;
-// package fs never creates one.
+// checkName returns OK if a directory may have an entry with this name. Otherwise it returns
+// NameTooLong, Reserved or Invalid. A name is invalid if it is empty, "." or "..", or contains a
+// slash or a NUL. An alias ("name@ex") counts as a plain name here; package fs never creates a node
+// with such a name.
 func (v *View) checkName(parent uint64, name []byte) Code {
 	switch {
 	case len(name) == 0 || string(name) == "." || string(name) == "..":
@@ -64,9 +65,9 @@ func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) 
 	return n, OK
 }
 
-// KeyHint is a bit in the Perm of a Make command. It tells the hosts that the file is created only
-// to be locked, through an alias. It has no effect on the state, and every release ignores the bits
-// above 0o7777, so it belongs to no format level.
+// KeyHint is a bit in the Perm field of a Make command. It tells the hosts that the file is being
+// created through an alias, for the sole purpose of locking it. The bit has no effect on the state,
+// and every release ignores the bits above 0o7777, so it belongs to no format level.
 const KeyHint = 1 << 31
 
 func (s *State) makeNode(op *statepb.Make, done *Change) {

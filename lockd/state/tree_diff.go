@@ -40,8 +40,9 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
-// addCreation adds the changes for a node that the old view lacks. An unlinked file has no name to
-// announce, but a host may still have it cached from before it was deleted and recreated.
+// addCreation adds the changes for a node that is missing from the old view. An unlinked file has
+// no name to announce. Its attributes and value are reported as changed instead, because a host may
+// still have them cached from before the file was deleted and recreated.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})

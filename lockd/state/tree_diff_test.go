@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// namedTree models what changes can describe: all directory entries, and the properties of each
-// node that has a name.
+// namedTree models the part of the tree that changes describe: all directory entries, and the
+// properties of each node that has a name.
 type namedTree struct {
 	names map[dirent]bool
 	nodes map[uint64]string

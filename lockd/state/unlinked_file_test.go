@@ -8,8 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestRemovedFileKeepsItsCommits has three hosts write to an unlinked file, close it, and recreate
-// it from any copy that they ever had. No acknowledged commit may be lost.
+// TestRemovedFileKeepsItsCommits checks that an unlinked file never loses an acknowledged commit.
+// Three hosts write to the file, close it, and try to recreate it from any copy that they ever had.
 func TestRemovedFileKeepsItsCommits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

@@ -48,8 +48,8 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	done.Generation = n.Generation
 }
 
-// storeValue gives n a new value and the next generation, and stores it. n must be a private copy
-// of the node. inPlace is passed on as Change.InPlace.
+// storeValue sets a node's value, advances its generation, and stores the node. n must be a private
+// copy. inPlace is passed on as Change.InPlace.
 func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
 	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
@@ -94,8 +94,8 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 	return v, OK
 }
 
-// newSize returns the length of the value after a commit, and whether the limit allows it. A value
-// that was stored under a higher limit may keep its length.
+// newSize returns the length of the value after a commit, and whether the limit allows that length.
+// A value that is already too long, because the limit has been lowered, may keep its length.
 func newSize(op *statepb.Commit, old, limit uint64) (uint64, bool) {
 	size := old
 	switch c := op.Change.(type) {

@@ -1,9 +1,9 @@
 package state
 
-// CanDescendFrom reports whether v could have resulted from applying more entries to earlier. A
-// host that receives a snapshot has no log entries to compare, so this is how it detects that the
-// cluster has lost some of its history. A false result is certain, but a true one is not, because
-// later changes can hide the loss. The cost grows with the size of the tree.
+// CanDescendFrom reports whether v could have resulted from applying more entries to the earlier
+// view. A host that receives a snapshot has no log entries to compare, so this is how it detects
+// that the cluster has lost some of its history. A false result is conclusive, but a true one is
+// not, because later changes can hide the loss. The cost grows with the size of the tree.
 func (v *View) CanDescendFrom(earlier *View) bool {
 	if v.index < earlier.index {
 		return true

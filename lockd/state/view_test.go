@@ -85,8 +85,8 @@ func TestCodes(t *testing.T) {
 	}
 }
 
-// TestConcurrentViews reads views concurrently while entries are applied. It is meant for the race
-// detector.
+// TestConcurrentViews checks that views can safely be read while entries are being applied. It
+// relies on the race detector to find violations.
 func TestConcurrentViews(t *testing.T) {
 	s, q := newFilledState(t, 200, true)
 	views := make(chan *View, 4)

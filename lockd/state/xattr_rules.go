@@ -63,9 +63,9 @@ func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	return rule, ok
 }
 
-// LevelPermitsXattr reports whether the format level is high enough for an attribute. If not,
-// SetXattr fails with Invalid, just as it does in older versions, which is why levelOf need not
-// check attribute names.
+// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not,
+// SetXattr fails with Invalid. Older versions fail in the same way, so levelOf need not check
+// attribute names.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
 // checkXattr reports whether the node may have the attribute with this value.

@@ -44,8 +44,9 @@ func (f *File) Check(isDelayed bool) error {
 	return nil
 }
 
-// ownersReach tracks the two owners whose ranges extend furthest into a file, and for each the
-// offset after its last byte.
+// ownersReach lets Check find overlaps between different owners' ranges in a single pass. It tracks
+// the two owners whose ranges extend furthest into the file, and the offset just past each one's
+// last byte.
 type ownersReach struct {
 	first, second struct {
 		owner OwnerKey
@@ -65,7 +66,7 @@ func (f *ownersReach) add(r *Range) {
 	}
 }
 
-// endOfOthers returns the offset after the last byte in any range of an owner other than o.
+// endOfOthers returns the offset just past the last byte that is covered by any owner other than o.
 func (f *ownersReach) endOfOthers(o OwnerKey) uint64 {
 	if f.first.owner == o {
 		return f.second.end

@@ -150,7 +150,7 @@ func (f *File) WaitsOf(o OwnerKey) iter.Seq[*Entry] {
 	}
 }
 
-// HasOtherWait reports whether an owner has any wait other than besides, which may be nil.
+// HasOtherWait reports whether an owner has any wait apart from the given entry, which may be nil.
 func (f *File) HasOtherWait(o OwnerKey, besides *Entry) bool {
 	for w := range f.WaitsOf(o) {
 		if w != besides {
@@ -196,10 +196,11 @@ func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	}
 }
 
-// FindBlocker returns the first lock that conflicts with want, or else a conflicting wait that is
-// queued before place, or nil. A request may overtake waits if its owner already holds a lock on
-// the file, because they may be waiting for that very lock. passed is the number of the owner's own
-// entries that the search skipped, for step accounting.
+// FindBlocker returns the first lock that conflicts with the requested range. Failing that, it
+// returns a conflicting wait that is queued before the given place, or nil. Waits are ignored if
+// the requester already holds a lock on the file, because they may be waiting for that very lock.
+// The second result counts the requester's own entries that the search skipped, so that the caller
+// can charge steps for them.
 func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed int) {
 	isOwn := func(e *Entry) bool {
 		if e.OwnerKey() == want.OwnerKey() {

@@ -85,9 +85,10 @@ type Tree[O Order] struct {
 	firstPlace  uint64 // the lowest place of any entry
 }
 
-// A subtree may weigh maxImbalance times as much as its sibling. A single rotation restores that
-// if the inner grandchild weighs less than rotationRatio times the outer one. Only these two
-// integers keep such a tree balanced (Hirai and Yamamoto, "Balancing weight-balanced trees").
+// A subtree may weigh up to maxImbalance times as much as its sibling. When it gets heavier, a
+// single rotation restores the balance if the inner grandchild weighs less than rotationRatio times
+// the outer one. This is the only pair of integers that keeps such a tree balanced (Hirai and
+// Yamamoto, "Balancing weight-balanced trees").
 const (
 	maxImbalance  = 3
 	rotationRatio = 2
@@ -233,7 +234,8 @@ type Query struct {
 	from   *Entry // only entries at or after this key; nil: all
 }
 
-// AnyPlace is greater than every Entry.Place. As Query.Before, it matches entries at any position.
+// AnyPlace is greater than every Entry.Place. Use it as Query.Before to match entries at any
+// position in the queue.
 const AnyPlace = math.MaxUint64
 
 func (q *Query) matches(e *Entry) bool { return e.Place < q.Before && e.excludes(q.Want) }
@@ -258,8 +260,8 @@ func (t *Tree[O]) search(q *Query, yield func(*Entry) bool) (wantsMore bool) {
 	return t.left.search(q, yield) && t.entry.Start <= q.Want.End && (!q.matches(t.entry) || yield(t.entry)) && t.right.search(q, yield)
 }
 
-// Extract calls take with the entries that match, in order, and returns the tree without those for
-// which it returned true. That tree is only for further searches, since it may be out of balance.
+// Extract calls take with each matching entry, in order, and returns a tree without the entries for
+// which take returned true. The result may be unbalanced, so use it only for further searches.
 func (t *Tree[O]) Extract(q *Query, take func(*Entry) bool) *Tree[O] {
 	if !t.mayMatch(q) {
 		return t

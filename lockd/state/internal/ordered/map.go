@@ -11,8 +11,8 @@ import (
 	"github.com/google/btree"
 )
 
-// Degree is the degree of the state's B-trees. After each copy, the next change copies the tree
-// nodes on its path, so small ones are cheaper.
+// Degree is the degree of the state's B-trees. It is low because the first change after each copy
+// must clone the tree nodes on its path, and small nodes are cheaper to clone.
 const Degree = 16
 
 // Map is an ordered map that can be copied in O(1), for keys that are too sparse for an InodeMap.

@@ -22,9 +22,9 @@ type Names struct {
 type nameBlock struct {
 	dir  uint64
 	last string
-	// packed holds, for each name, a length byte, the name and the inode number. If the length byte
-	// is longName, the name is instead the next element of longNames, which share their bytes with
-	// the nodes.
+	// packed holds a length byte, the name and the inode number for each entry. If the length byte
+	// is longName, the name is stored as the next element of longNames instead, where it shares its
+	// bytes with the node's own name.
 	packed    string
 	longNames []string
 }
@@ -68,7 +68,7 @@ func (x *Names) Get(dir uint64, name string) uint64 {
 // HasAny reports whether a directory has any name.
 func (x *Names) HasAny(dir uint64) bool { return x.blockFrom(dir, "") != nil }
 
-// After returns the entries of a directory that follow a name, in byte order.
+// After returns the entries of a directory whose names sort after the given name, in byte order.
 func (x *Names) After(dir uint64, name string) iter.Seq[NameEntry] {
 	return func(yield func(NameEntry) bool) {
 		x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, func(b *nameBlock) bool {
@@ -107,7 +107,8 @@ func (x *Names) Delete(dir uint64, name string) {
 	}
 }
 
-// blockFrom returns the directory's first block whose last name is at least name, or nil.
+// blockFrom returns the directory's first block whose last name sorts at or after the given name,
+// or nil.
 func (x *Names) blockFrom(dir uint64, name string) (b *nameBlock) {
 	x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, takeBlockOf(dir, &b))
 	return b
@@ -124,8 +125,8 @@ func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] 
 	}
 }
 
-// replaceBlock replaces the block old, which may be nil, with the entries in list. It splits them
-// into two blocks if there are too many.
+// replaceBlock replaces an existing block, which may be nil, with the given entries. It splits them
+// into two blocks if there are too many for one.
 func (x *Names) replaceBlock(dir uint64, old *nameBlock, list []NameEntry) {
 	if old != nil && (len(list) == 0 || list[len(list)-1].Name != old.last) {
 		x.blocks.Delete(old)

@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// TestNamesMatchSortedMaps fills and empties directories with short and long names, comparing
-// them with maps. Copies must not be affected by later changes.
+// TestNamesMatchSortedMaps adds and deletes short and long names, and checks that the index always
+// agrees with plain maps. Copies of the index must not be affected by later changes.
 func TestNamesMatchSortedMaps(t *testing.T) {
 	const maxNameLen = 255
 	random := rand.New(rand.NewPCG(1, 2))
