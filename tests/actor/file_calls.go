@@ -94,8 +94,8 @@ func pread(p *interpreter, a []string) (string, error) {
 	return quote(b[:max(n, 0)]), err
 }
 
-// writeResult formats the result of a write: the byte count for a short write, and an empty string
-// otherwise.
+// writeResult formats the result of a write. It returns the number of bytes written if the write
+// was short, and an empty string otherwise.
 func writeResult(n, all int, err error) (string, error) {
 	if err == nil && n < all {
 		return strconv.Itoa(n), nil

@@ -24,8 +24,9 @@ func flock(p *interpreter, a []string) (string, error) {
 
 var lockTypes = map[string]int16{"r": unix.F_RDLCK, "w": unix.F_WRLCK, "u": unix.F_UNLCK}
 
-// fcntl calls fcntl(2) with a lock command and the arguments FD TYPE START LENGTH. START is an
-// offset, "end" or "end-N" (relative to the end of the file), or "cur" (the current offset).
+// fcntl calls fcntl(2) with the lock command cmd. The slice a holds the call's arguments, FD TYPE
+// START LENGTH. START is an offset, "end" or "end-N" (relative to the end of the file), or "cur"
+// (the current offset).
 func (p *interpreter) fcntl(cmd int, a []string) (unix.Flock_t, error) {
 	lk := unix.Flock_t{Type: lockTypes[a[1]], Len: parseNumber(a[3])}
 	switch rest, end := strings.CutPrefix(a[2], "end"); {

@@ -35,8 +35,8 @@ type interpreter struct {
 	fds map[string]int // keyed by the name that the test chose
 }
 
-// systemCall implements one kind of call. run returns an empty string if the call succeeds and has
-// no value to report.
+// systemCall implements one of the calls that a test can ask an actor to make. Its run function
+// returns an empty string if the call succeeds and has no value to report.
 type systemCall struct {
 	argCount int
 	run      func(p *interpreter, a []string) (string, error)

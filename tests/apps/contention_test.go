@@ -39,9 +39,10 @@ func recordToken(log string, token uint64) error {
 	return errors.Join(first, second, file.Close())
 }
 
-// Every holder appends its token twice, so each log must consist of pairs of increasing tokens.
-// `lockfs run` holds each file until all languages wait for it, which proves that they contend for
-// that very file.
+// TestAllLanguagesContendForOddKeys checks that the clients of all languages map each unusual key
+// to the same file, and exclude each other there. `lockfs run` holds each file until all the
+// clients are waiting for it. Every holder appends its fencing token to a log twice, so each log
+// must consist of pairs of increasing tokens.
 func TestAllLanguagesContendForOddKeys(t *testing.T) {
 	t.Parallel()
 	var contenders []string
@@ -99,7 +100,9 @@ func areIncreasingPairs(tokens []string) bool {
 	return true
 }
 
-// A request often arrives just as the other host's release deletes the file, and must start over.
+// TestTwoHostsTakeTurns checks that clients on two hosts exclude each other while they contend for
+// the same keys. A request often arrives just as the other host's release deletes the key's file,
+// and must then start over.
 func TestTwoHostsTakeTurns(t *testing.T) {
 	t.Parallel()
 	const rounds = 15

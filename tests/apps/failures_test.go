@@ -107,8 +107,9 @@ func TestPartition(t *testing.T) {
 	patient.expect("ready", "held", "released")
 }
 
-// A stopped daemon cannot report the loss, so the clients must detect it themselves: other hosts
-// will take over their locks.
+// TestStoppedDaemonLosesItsLocks checks that clients notice the loss of their locks while their
+// daemon is stopped. Other hosts will take over those locks, and the daemon cannot report that, so
+// the clients must detect it themselves.
 func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})
@@ -121,8 +122,9 @@ func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed", "leader")
 }
 
-// Like the client of a stopped daemon, a paused holder has not heard from the daemon for a while,
-// but it must not conclude that its lock is lost.
+// TestPausedHolderKeepsItsLock checks that a client still holds its lock after being paused for ten
+// seconds. Like the client of a stopped daemon, it has not heard from the daemon for a while, but
+// it must not conclude that the lock is lost.
 func TestPausedHolderKeepsItsLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -165,7 +167,9 @@ func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 	d.MustRunScript(t, "test ! -e $T/missing && test ! -e $M/orders && grep -x value $M/used/a")
 }
 
-// Node.js reads the token from an alias, for which the daemon must see the process. Python doesn't.
+// TestDaemonInAnotherPIDNamespace checks that all clients can take locks when the daemon cannot see
+// their processes. Only the Node.js client fails to get the fencing token, because it reads the
+// token from an alias, which works only if the daemon can see the process.
 func TestDaemonInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	prefix := strings.Fields("setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child")

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// runGoClient is the client program for Go. The language type documents its commands.
+// runGoClient is the main function of the Go client program. Its commands are documented in the
+// comment on the type named language.
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{"lock": lockInGo, "lead": leadInGo, "contend": contendInGo}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
@@ -29,7 +30,8 @@ func runGoClient(args []string) int {
 	return 1
 }
 
-// errorClass returns the name of the error class that corresponds to err in Python and Node.js.
+// errorClass returns the name of the error class that the Python and Node.js packages use for the
+// same failure as err.
 func errorClass(err error) string {
 	for kind, class := range map[error]string{
 		client.ErrBusy: "BusyError", client.ErrTimeout: "LockTimeoutError", client.ErrLost: "LostError",

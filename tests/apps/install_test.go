@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// installShell returns a shell in an empty directory, with a git repository of the two packages in
-// ./lockfs. Building in the checkout would leave files there.
+// installShell returns a shell in a temporary directory, where ./lockfs is a git repository with a
+// copy of the Python and Node.js packages. The tests build from this copy so that they leave no
+// files in the checkout.
 func installShell(t *testing.T) *harness.Shell {
 	shell := harness.Start(t, "lock").Shell(t)
 	shell.MustRun("cd " + t.TempDir() + " && git init -q lockfs && mkdir lockfs/fs && cp -r " + top + "/fs/{python,node} lockfs/fs")
@@ -44,7 +45,8 @@ func TestPythonPackageInstalls(t *testing.T) {
 	}
 }
 
-// npm cannot install from a subdirectory of a git URL, so this follows the manual: pack and install.
+// TestNodePackageInstalls checks that the Node.js package can be installed as the manual describes.
+// It has to be packed first, because npm cannot install from a subdirectory of a git URL.
 func TestNodePackageInstalls(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node", "npm")

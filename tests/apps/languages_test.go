@@ -62,7 +62,8 @@ func needPrograms(t *testing.T, programs ...string) {
 	}
 }
 
-// clients are the client programs of all languages, running the same command in the background.
+// clients is a group of background client programs, one per language, that all run the same
+// command.
 type clients struct {
 	t    *testing.T
 	logs map[string]string // the output file of each language

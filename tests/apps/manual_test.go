@@ -106,7 +106,9 @@ func TestRecipeForOtherLanguages(t *testing.T) {
 	}
 }
 
-// The manual has root create the directory for the application's user.
+// TestDirectoryOfAnOrdinaryUser checks that an unprivileged user can lock keys in a directory that
+// root has created for that user, as the manual recommends. In a directory that root owns, the
+// client must explain why it fails.
 func TestDirectoryOfAnOrdinaryUser(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

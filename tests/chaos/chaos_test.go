@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// sessionTTL and opTimeout are far longer than the faults that must not cause lock loss, even
-	// on a busy machine.
+	// sessionTTL and opTimeout are long enough that the brief faults, which must not cause the loss
+	// of any lock, stay well within them even on a busy machine.
 	sessionTTL = 30 * time.Second
 	opTimeout  = 2 * sessionTTL
 

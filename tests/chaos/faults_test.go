@@ -69,7 +69,7 @@ func (f fault) count() int {
 }
 
 // reload reloads a host's daemon. On a busy machine a reload may time out and leave the old daemon
-// running. That is retried, but fails the test if it happens too often.
+// running. Such a reload is retried, but the test fails if too many of them time out.
 func reload(r *round, host int) {
 	d := r.cluster.Hosts[host]
 	began := time.Now()

@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// failJob is the workload for scheduled jobs. It retries the worker's own job, which fails with a
-// different exit code each time. The job's history must then list exactly those runs, and its
-// stored output must come from the last one.
+// failJob is the workload for scheduled jobs. Each worker keeps retrying a job of its own, which
+// fails with a different exit code each time. The job's history must list exactly those runs, and
+// its stored output must come from the last one.
 func failJob(p *process) error {
 	file, code := filepath.Join(p.lockDir, p.name), 100+p.steps%25
 	printed, err := lockfsOutput("run", "-n", "--once-per", "month", "--retry-failed", "--keep-output", file,

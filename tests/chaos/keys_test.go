@@ -13,8 +13,8 @@ import (
 // keysDir is the name of the ephemeral directory that the "keys" workload uses.
 const keysDir = "ephemeral"
 
-// countUnderKey is the lock-per-key workload. It locks and releases a new key, and then increments
-// the counter while holding a key that all workers share.
+// countUnderKey is the lock-per-key workload. It locks and releases a key that has never been used,
+// and then increments the counter while holding the lock on a key that all workers share.
 func countUnderKey(p *process) error {
 	dir := filepath.Join(p.lockDir, keysDir)
 	if err := withFile(fmt.Sprintf("%s/%s-%d@ex,create", dir, p.name, p.steps), unix.O_RDONLY, func(int) error { return nil }); err != nil {
@@ -25,9 +25,9 @@ func countUnderKey(p *process) error {
 	})
 }
 
-// addOneUnderKey increments the counter, checking that nobody else changed it while the key was
-// locked. It locks the counter file itself only for the write, so that a worker that has lost the
-// key cannot write late.
+// addOneUnderKey increments the counter, and checks that nobody else changed it while this worker
+// held the key's lock. It also locks the counter file, but only around the write, so that a worker
+// that has lost the key's lock cannot write after its successor.
 func addOneUnderKey(key, count int) error {
 	var before, after [9]byte
 	if _, err := unix.Pread(count, before[:], 0); err != nil {

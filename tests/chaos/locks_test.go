@@ -226,8 +226,8 @@ func countByUpdate(p *process) error {
 	return err
 }
 
-// keepLock acquires one lock and never releases it. Each step checks that the lock's fencing token
-// has not changed.
+// keepLock is the workload that acquires one lock and never releases it. Each step checks that the
+// lock's fencing token has not changed.
 func keepLock(p *process) (err error) {
 	if p.fd == 0 {
 		if p.fd, err = clientproc.Open(filepath.Join(p.lockDir, p.name), unix.O_RDWR|unix.O_CREAT); err != nil {

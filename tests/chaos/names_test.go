@@ -114,8 +114,8 @@ func awaitNotice(p *process) (err error) {
 	return p.makeNameAndAwait("\n")
 }
 
-// makeNameAndAwait creates a file, reads p.fd until it reports the file's name followed by the
-// terminator end, and then removes the file.
+// makeNameAndAwait creates a file, waits for an event about it on the worker's descriptor, and then
+// removes the file. It recognizes the event by the file's name followed by the given terminator.
 func (p *process) makeNameAndAwait(end string) error {
 	name := "step-" + strconv.Itoa(p.steps)
 	path := filepath.Join(p.posixDir, p.name, name)

@@ -50,7 +50,8 @@ func (w *worker) hasEnded() bool {
 	}
 }
 
-// workerPlace is the host and user that a worker runs as. C workers ignore uid and run as root.
+// workerPlace says on which host and as which user a worker runs. Workers that are written in C
+// ignore the user and run as root.
 type workerPlace struct{ host, uid int }
 
 // workerPlaces lists where the workers of each workload run. Two of them share a host, to exercise
@@ -114,12 +115,13 @@ func (r *round) start(w *worker) {
 	w.Process = clientproc.StartCommand(r.t, cmd)
 }
 
-// expectLoss allows the workers on a host to fail, until the next awaitProgress completes.
+// expectLoss records that a host is about to lose its locks, so that its workers are allowed to
+// fail until the next call to awaitProgress returns.
 func (r *round) expectLoss(host int) { r.lossHost = host }
 
-// checkWorkers restarts workers that exited because their host lost its locks, and reports whether
-// there were any. It first restarts that host's daemon if necessary. Any other worker exit fails
-// the test.
+// checkWorkers restarts any workers that exited because their host lost its locks, after restarting
+// that host's daemon if necessary. It reports whether it restarted a worker. If a worker has exited
+// for any other reason, the test fails.
 func (r *round) checkWorkers() (restarted bool) {
 	r.t.Helper()
 	if r.lossHost >= 0 && !r.cluster.Hosts[r.lossHost].IsRunning() {

@@ -135,7 +135,7 @@ func withFile(path string, flags int, use func(fd int) error) error {
 	return errors.Join(err, os.NewSyscallError("close", unix.Close(fd)))
 }
 
-// nextCount sleeps for about holdTime, and returns the counter value that follows value. Counters
+// nextCount sleeps for about holdTime, and then returns the given counter value plus one. Counters
 // are zero-padded to a fixed length.
 func nextCount(value []byte) ([]byte, error) {
 	sleepAbout(holdTime)

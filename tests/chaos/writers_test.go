@@ -39,9 +39,9 @@ func writeUnderRun(p *process) error {
 
 func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
 
-// write runs writerScript in its own process session, under the command locker, which takes the
-// lock. The script must not inherit the lock's descriptor, because each sleep would then block on
-// exit while the daemon is paused.
+// write runs writerScript in a new session (see setsid(1)). The arguments are a wrapper command
+// that takes the lock and then runs the script. The script must not inherit the lock's descriptor,
+// because each sleep(1) that it starts would then block on exit while the daemon is paused.
 func (p *process) write(locker ...string) error {
 	line := fmt.Sprintf("%s %s-%d", p.host, p.name, p.steps)
 	args := append(locker[1:], "setsid", "--wait", "sh", "-c", writerScript, line, p.journal, flagPath(filepath.Dir(p.journal), p.host))
@@ -86,9 +86,9 @@ func (r *round) readJournals() map[string][]string {
 	return journals
 }
 
-// whileWritersStay calls cause, which must make a host's session expire, while writers on that host
-// hold their locks. Those writers do not exit on their own until writers on other hosts have taken
-// over.
+// whileWritersStay injects a fault while the writers on the given host hold their locks. The cause
+// function must make that host's session expire. The host's writers do not exit on their own until
+// writers on other hosts have taken over.
 func (r *round) whileWritersStay(host int, cause func()) {
 	name := harness.HostName(host)
 	flag := flagPath(r.journals, name)

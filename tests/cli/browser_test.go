@@ -62,8 +62,8 @@ func startBrowser(t *testing.T) *browser {
 	return b
 }
 
-// call sends a DevTools command, waits for the response, and decodes it into result unless that is
-// nil.
+// call sends a DevTools command and waits for the response. If result is not nil, the response is
+// decoded into it.
 func (b *browser) call(method string, parameters map[string]any, result any) {
 	b.t.Helper()
 	b.calls++
@@ -151,7 +151,8 @@ func (b *browser) texts(selector string) string {
 	return fmt.Sprint(b.eval(`Array.from(document.querySelectorAll(` + "`" + strings.TrimSpace(selector) + "`" + `), (e) => e.textContent).join("\n")`))
 }
 
-// awaitTexts waits until texts returns want.
+// awaitTexts waits until the elements that match a CSS selector have the expected text, which is
+// given with one line per element.
 func (b *browser) awaitTexts(selector, want string) {
 	b.t.Helper()
 	b.await(fmt.Sprintf(`Array.from(document.querySelectorAll(%q), (e) => e.textContent).join("\n") === %q`, selector, want))

@@ -77,7 +77,8 @@ func (a *httpClient) get(path string) string {
 	return text
 }
 
-// awaitAnswer polls path until the response has the status code want and its body contains with.
+// awaitAnswer polls path until the response has the expected status code and its body contains the
+// given text.
 func (a *httpClient) awaitAnswer(path string, want int, with string) {
 	a.t.Helper()
 	for end := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {

@@ -23,9 +23,10 @@ print("cleaned up", flush=True)
 sys.exit(int(sys.argv[1]))
 `
 
-// A scenario is an interactive shell session. Each step consists of text to type and text to wait
-// for. $L expands to flock(1) or `lockfs run`, followed by the lock's path. The programs record
-// what they observe in the file "seen", which must match the field seen.
+// A scenario is an interactive shell session that must behave the same with flock(1) and with
+// `lockfs run`. $L stands for either command, followed by the lock's path. Each step consists of
+// text to type and text to wait for. The programs record what they observe in the file "seen",
+// whose expected contents are in the field of the same name.
 type scenario struct {
 	name  string
 	steps [][2]string
@@ -34,8 +35,8 @@ type scenario struct {
 
 const ctrlC, ctrlZ = "\x03", "\x1a"
 
-// detached returns the steps that start signalCounter without a terminal, and run command once it
-// is ready.
+// detached returns the steps of a scenario that starts signalCounter without a terminal, waits
+// until it is ready, and then runs the given command.
 func detached(command string) [][2]string {
 	return [][2]string{{`setsid -w sh -c 'echo $$ >pid; exec $L python3 counter.py 0' </dev/null & ` +
 		`until [ -e started ]; do sleep 0.05; done; ` + command + "\r", "cleaned up"}}

@@ -226,8 +226,9 @@ func (o *pageOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// wait waits until the given number of commands have finished and the output, normalized by plain,
-// matches want. It gives up after stepLimit.
+// wait waits until the given number of commands have finished and their output matches the expected
+// pattern. It normalizes the output with the plain function before matching, and gives up after
+// stepLimit.
 func (o *pageOutput) wait(commands int, want *regexp.Regexp, plain func(string) string) (got string, ok bool) {
 	late := time.After(stepLimit)
 	for {

@@ -59,8 +59,9 @@ func TestPageShowsHoldsAndJobs(t *testing.T) {
 	}
 }
 
-// A request for the root directory is blocked by two locks that the page must not reveal: one below
-// a private directory, and one below a directory that denies access to its group.
+// TestPageHidesBlockersOfHiddenFiles checks that the status page does not reveal locks on hidden
+// files, even when they block a request for the root directory. One such lock is below a private
+// directory, and the other is below a directory that denies access to its group.
 func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
 	d, a := startHTTP(t)
 	d.shell(t, `cd $M && mkdir -m 700 secret1 && mkdir -m 705 secret2 && touch secret{1,2}/volume && : <secret1/volume@ex,persistent`)

@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// A correction patches text in a past release's manual or examples that the current version does
-// not reproduce.
+// A correction is a patch to a past release's manual or examples. It is needed where the current
+// version does not behave as the old text says.
 type correction struct {
 	old, new string
 	reason   string // quote from upgrading.md; empty if the old page was simply wrong

@@ -59,9 +59,10 @@ func startService(t *testing.T) (d *daemon, config string, await func(prefix str
 	return d, config, await
 }
 
-// beginReload starts a reload that stalls until finish is called, and returns the PID of the new
-// daemon. It stalls the reload by replacing the data directory's lock file and holding the new one:
-// the new daemon waits for that lock, and the old daemon waits for the new one.
+// beginReload starts a reload and returns the PID of the new daemon. The reload stalls until the
+// returned function is called. To stall it, beginReload replaces the data directory's lock file and
+// locks the replacement. The new daemon then waits for that lock, and the old daemon waits for the
+// new daemon.
 func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, finish func()) {
 	t.Helper()
 	lock := filepath.Join(d.data(), "lock")
@@ -90,9 +91,10 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 	}
 }
 
-// TestNewDaemonIsNotAChildOfTheOldOne checks that a reload's new daemon is not a descendant of the
-// old one, which systemd requires in order to wait for it when the service stops. It also checks
-// that the new daemon feeds the watchdog, and that a failed reload reports its exit code.
+// TestNewDaemonIsNotAChildOfTheOldOne checks that the daemon started by a reload is not a
+// descendant of the old daemon. If it were, systemd could not wait for it when the service stops.
+// The test also checks that the new daemon feeds the watchdog, and that a failed reload reports its
+// exit code.
 func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	d, config, await := startService(t)
 	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))

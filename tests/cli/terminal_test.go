@@ -54,7 +54,7 @@ func inTerminal(t *testing.T, env []string, argv ...string) *terminal {
 	w.cmd.Env = env
 	w.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	// These signals are ignored if the tests run in the background of a script or under nohup.
-	// Installing a handler keeps the program from inheriting that.
+	// Installing a handler restores their default action in the child program.
 	for _, sig := range []os.Signal{syscall.SIGINT, syscall.SIGHUP} {
 		if signal.Ignored(sig) {
 			signal.Notify(make(chan os.Signal, 1), sig)
@@ -185,9 +185,10 @@ func (w *terminal) awaitNoProcess(args ...string) {
 	})
 }
 
-// continueLineReader brings a stopped lineReader to the foreground. Once the shell has printed the
-// job's command line, it is no longer reading input. A SIGCONT trap could not signal readiness
-// instead: if the signal arrives just before read(2), bash runs the trap only after the next line.
+// continueLineReader brings a stopped lineReader to the foreground. It waits until the shell has
+// printed the job's command line, after which the shell no longer reads input. The reader cannot
+// use a SIGCONT trap to announce that it is ready: if the signal arrives just before read(2), bash
+// runs the trap only after the next line of input.
 func (w *terminal) continueLineReader() {
 	w.t.Helper()
 	w.typeText("fg\r")

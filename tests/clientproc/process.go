@@ -28,7 +28,8 @@ type Process struct {
 	lines []string
 }
 
-// Start runs one of the programs that the package's TestMain passed to harness.Main as a client.
+// Start starts a client process that runs the named program. The package's TestMain must have
+// passed that program to harness.Main.
 func Start(t testing.TB, program string, args ...string) *Process {
 	t.Helper()
 	self, err := os.Executable()
@@ -117,8 +118,8 @@ func (p *Process) Wait() []string {
 	return p.Lines()
 }
 
-// MustEnd waits for the client to exit, and fails the test unless its last line is want. It returns
-// the preceding lines.
+// MustEnd waits for the client to exit, and fails the test unless its last line equals want. It
+// returns the preceding lines.
 func (p *Process) MustEnd(want string) []string {
 	p.t.Helper()
 	lines := p.Wait()
@@ -137,8 +138,8 @@ func LastLine(lines []string) string {
 	return lines[len(lines)-1]
 }
 
-// WaitForMoreLines waits until each client has printed count more lines. It fails the test if a
-// client exits first.
+// WaitForMoreLines waits until each client has printed the given number of additional lines. It
+// fails the test if a client exits first.
 func WaitForMoreLines(t testing.TB, count int, clients ...*Process) {
 	t.Helper()
 	if ended := MoreLinesOrEnd(t, count, clients...); ended != nil {
@@ -146,8 +147,8 @@ func WaitForMoreLines(t testing.TB, count int, clients ...*Process) {
 	}
 }
 
-// MoreLinesOrEnd waits until each client has printed count more lines, and returns nil. If a client
-// exits before that, it returns that client instead.
+// MoreLinesOrEnd waits until each client has printed the given number of additional lines, and
+// returns nil. If a client exits first, it returns that client instead.
 func MoreLinesOrEnd(t testing.TB, count int, clients ...*Process) (ended *Process) {
 	t.Helper()
 	before := make([]int, len(clients))

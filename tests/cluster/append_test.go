@@ -134,8 +134,9 @@ func appendProgram(args []string) int {
 	})
 }
 
-// copyTargets holds the descriptors of two scratch files that a client copies to: one on the local
-// disk, and one in the mount, because copy_file_range(2) needs both files in the same file system.
+// copyTargets holds the descriptors of two scratch files, into which a client copies the file under
+// test. One is on the local disk. The other is in the mount, because copy_file_range(2) needs both
+// files to be in the same file system.
 type copyTargets struct{ local, mounted int }
 
 func openCopyTargets(dir, host string) (c copyTargets, err error) {

@@ -55,7 +55,8 @@ func increment(fd int) (token uint64, n int, err error) {
 	return t.Token, n, err
 }
 
-// counterHistory collects the output of countProgram clients. Its maps are keyed by counter name.
+// counterHistory collects the output of countProgram clients, so that a test can check that no
+// increment was lost or duplicated. Its maps are keyed by counter name.
 type counterHistory struct {
 	acknowledged map[string]map[int]uint64 // the fencing token of each committed number
 	// unacknowledged counts the increments that were started but never acknowledged.

@@ -40,12 +40,13 @@ const (
 	// parent holds the lock and waits for the child.
 	closedBeforeCommand = `%[3]s -o $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// rangeHolder starts a single-threaded process that locks a byte range. The process requests
-	// the lock on file a once letPythonRequest is run.
+	// rangeHolder starts a single-threaded process that locks a byte range. Running
+	// letPythonRequest then makes the process request the lock on the file "a".
 	rangeHolder = `python3 $W/holder.py r a & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// threadedHolder starts a process that locks file a, and requests b once letPythonRequest is
-	// run. A second thread releases a after the number of seconds substituted for %s.
+	// threadedHolder starts a process that locks the file "a". Running letPythonRequest then makes
+	// the process request the file "b". A second thread releases "a" after the number of seconds
+	// substituted for %s.
 	threadedHolder   = `python3 $W/holder.py a b %s & until [ -e $W/has ]; do sleep 0.02; done`
 	letPythonRequest = `touch $W/go; wait $!`
 
@@ -53,8 +54,9 @@ const (
 	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
 		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// replaceChildByHeir runs on another host. It makes the child of lockByLastingChild exit, and
-	// waits until the lock is no longer listed under that child but under an heir.
+		// replaceChildByHeir makes the child process of lockByLastingChild exit, and waits until
+		// listings show the lock under an heir instead of under that child. It runs on a different host
+		// from the child.
 	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
 		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
 
@@ -171,8 +173,8 @@ var falseDeadlockCases = []struct {
 		{host: 2, setup: fmt.Sprintf(threadedHolder, "4"), request: letPythonRequest},
 		{host: 2, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
-	// The parent waits for any one of its children, not for the blocked one in particular. Its host
-	// would break a possible deadlock after 1 s.
+	// The parent waits for whichever child exits first, so it does not depend on the blocked one.
+	// If its host took this for a possible deadlock, it would break it after 1 s.
 	{"a parent releases its lock", []participant{
 		{host: 1, setup: "exec 8<$K/a; flock 8", request: "sleep 3 8<&- & flock $K/b true 8<&- & wait -n; exec 8<&-; wait"},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},

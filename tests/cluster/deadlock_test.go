@@ -14,7 +14,7 @@ import (
 )
 
 // TestDeadlocks creates real and apparent deadlocks between processes on three hosts. Only the real
-// ones are broken, each with a single EDEADLK, and every host lists them.
+// ones must be broken, each with a single EDEADLK, and every host must list them.
 func TestDeadlocks(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("python3"); err != nil {
@@ -147,8 +147,8 @@ func mustAllSucceed(t *testing.T, participants []participant) {
 	}
 }
 
-// waitForListedDeadlocks waits until a host lists the given number of deadlocks, and the last of
-// them has the given number of waits.
+// waitForListedDeadlocks waits until a host lists the given number of deadlocks, and the last
+// deadlock in the list involves the given number of waiting requests.
 func waitForListedDeadlocks(t *testing.T, d *harness.Daemon, deadlocks, waits int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, fmt.Sprintf("%d deadlocks, the last one with %d waits", deadlocks, waits), func() (string, bool) {

@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// hostWithRole returns the index of a follower if role is "follower", and otherwise of the leader.
+// hostWithRole returns the index of a host that has the given role. Any role other than "follower"
+// selects the leader.
 func hostWithRole(c *harness.Cluster, role string) int {
 	leader := c.Leader()
 	if role == "follower" {
@@ -67,9 +68,9 @@ func TestLinkDown(t *testing.T) {
 	}
 }
 
-// TestPausedHost pauses the daemon of a host that holds locks for longer than its session TTL. Its
-// processes' requests block in the meantime. When the daemon resumes, they must fail because the
-// lock is lost.
+// TestPausedHost pauses a host's daemon for longer than the session TTL, while processes on that
+// host hold locks. Their requests block in the meantime, and must fail when the daemon resumes,
+// because the locks are lost.
 func TestPausedHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
@@ -111,9 +112,9 @@ func TestPausedHost(t *testing.T) {
 	}
 }
 
-// TestJeopardy pauses two of three hosts until the third has gone half of its lease without a
-// renewal. The third host reports jeopardy and grants no cached locks until the other two resume.
-// No lock is lost.
+// TestJeopardy pauses two of three hosts until half of the third host's lease has passed without a
+// renewal. The third host must report jeopardy and stop granting its cached locks until the other
+// two resume. No lock may be lost.
 func TestJeopardy(t *testing.T) {
 	t.Parallel()
 	// The long TTL leaves the paused hosts about 15 s to resume before the lease expires.
@@ -173,9 +174,9 @@ func TestHostWithoutEntriesLosesItsLease(t *testing.T) {
 	}
 }
 
-// TestNamesChangeWhileHostIsPartitioned changes names in a directory while a host with cached locks
-// in it is partitioned. No operation hangs; at worst, it fails with EBUSY. All of them succeed once
-// that host's session has expired.
+// TestNamesChangeWhileHostIsPartitioned changes names in a directory while a partitioned host still
+// has cached locks on files in it. An operation may fail with EBUSY, but must not hang. All
+// operations must succeed once that host's session has expired.
 func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})

@@ -35,9 +35,9 @@ func TestCloneDoesNotCloseTheOriginalsSession(t *testing.T) {
 	other.MustRunScript(t, "! flock -n $M/job true")
 }
 
-// TestCloneOfAVoterCompletesNoQuorum boots a clone of a voter that can reach only one other voter.
-// The two cannot tell a partition from a failure of the remaining hosts, so they must not form a
-// quorum until the operator passes --moved.
+// TestCloneOfAVoterCompletesNoQuorum boots a clone of a voter, and lets the clone reach only one
+// other voter. Those two cannot tell whether the remaining hosts have failed or are merely
+// partitioned, so they must not form a quorum until the operator passes --moved.
 func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
 	t.Parallel()
 	const originalUUID, cloneUUID = "00000000-0000-4000-8000-00000000000a", "00000000-0000-4000-8000-00000000000B"
@@ -71,8 +71,9 @@ func TestCloneOfAVoterCompletesNoQuorum(t *testing.T) {
 	clone.WaitReady(limit)
 }
 
-// TestRestoredClusterRetiresTheOldOne runs the old cluster's daemons alongside a host restored from
-// a snapshot, and restarts them as a timer would. They retire only if the restore used --replaces.
+// TestRestoredClusterRetiresTheOldOne restores one host from a snapshot while the old cluster's
+// other daemons keep running or are restarted. Those daemons must exit and refuse to start again if
+// the restore used --replaces, and must keep working if it did not.
 func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestExclusion locks a file on one host and requests it on another, through each locking
-// interface: descriptors, values, byte ranges, dlmfs and slots.
+// TestExclusion checks that a lock on one host excludes conflicting requests on another, through
+// each locking interface: descriptors, values, byte ranges, dlmfs and slots.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix", "dlmfs"}})
@@ -178,8 +178,8 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// TestSequencerIsValidImmediately checks a sequencer on another host right after the grant, as a
-// server would on receiving it from a client.
+// TestSequencerIsValidImmediately checks that another host confirms a lock's sequencer right after
+// the lock is granted. A server relies on this when it verifies a sequencer that a client has sent.
 func TestSequencerIsValidImmediately(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})

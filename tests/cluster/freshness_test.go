@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRemoteNameChangesAreVisible changes names on one host and immediately uses them on another,
-// with each operation that guarantees up-to-date state. Host c runs with --linearizable, which must
-// survive a reload.
+// TestRemoteNameChangesAreVisible checks that a name changed on one host is immediately visible on
+// another, through each operation that guarantees up-to-date state. Host c runs with
+// --linearizable, which must remain in effect after a reload.
 func TestRemoteNameChangesAreVisible(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {
@@ -36,9 +36,11 @@ func TestRemoteNameChangesAreVisible(t *testing.T) {
 	}
 }
 
-// freshnessCases each receive three paths to one directory: there on the first host, here on the
-// second host, and beside in another mount of the second host. The directory contains a file named
-// old with the value "old". The second host has cached that file, and a negative entry for new.
+// freshnessCases lists the scenarios in which a name changed on one host must be visible on a
+// second host. Each receives three paths to the same directory: "there" is on the first host,
+// "here" is on the second, and "beside" is in another mount of the second. The directory contains a
+// file named old, whose value is "old". The second host has cached that file, and has also cached
+// that no file named new exists.
 var freshnessCases = map[string]func(there, here, beside string) error{
 	"mkdir": func(there, here, beside string) error {
 		made := make(chan error)
@@ -147,9 +149,9 @@ func namesAfterProgram(args []string) int {
 	})
 }
 
-// TestLinearizableReadsWriteNothing checks that linearizable reads add no log entries, on the
-// leader, on followers and on a relayed host that has been reloaded. The few entries that it
-// tolerates come from renewals and cached locks.
+// TestLinearizableReadsWriteNothing checks that linearizable reads add no log entries, whether they
+// are made on the leader, on a follower, or on a host that follows a relay and has been reloaded.
+// The test tolerates a few entries, which come from renewals and cached locks.
 func TestLinearizableReadsWriteNothing(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 4, Voters: 3, Args: func(int, string) []string {

@@ -59,7 +59,7 @@ func leadUntilLost(ctx context.Context, path, address string) error {
 	return l.Err()
 }
 
-// lockBoth takes the first lock, and the second one when the test calls Stop.
+// lockBoth takes the first lock, waits until the test calls Stop, and then takes the second lock.
 func lockBoth(ctx context.Context, first, second string) error {
 	if _, err := client.Lock(ctx, first, client.EX); err != nil {
 		return err

@@ -209,8 +209,9 @@ func followFileProgram(args []string) int {
 	})
 }
 
-// watchReplacedProgram THERE HERE takes the paths of one file on two hosts. It looks up the file at
-// HERE, replaces it at THERE, adds a watch to the replaced file, and waits for IN_DELETE_SELF.
+// watchReplacedProgram THERE HERE checks that a watch on a replaced file reports IN_DELETE_SELF.
+// Its arguments are the paths of the same file on two hosts. It looks up the file at HERE, replaces
+// it at THERE, and only then adds the watch to the old file.
 func watchReplacedProgram(args []string) int {
 	there, here := args[0], args[1]
 	return clientproc.Run(func() error {
@@ -256,7 +257,8 @@ func addLateWatch(watch int, there, here string) error {
 	return err
 }
 
-// replaceFile renames a new file to the path there, and waits until the path here resolves to it.
+// replaceFile replaces a file by renaming a new one over it on one host, and waits until another
+// host sees the new file. The arguments are the file's paths on those two hosts.
 func replaceFile(there, here string) error {
 	var made, seen unix.Stat_t
 	err := errors.Join(unix.Mknod(there+".new", unix.S_IFREG|0o644, 0), unix.Rename(there+".new", there), unix.Stat(there, &made))

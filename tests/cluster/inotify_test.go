@@ -52,8 +52,8 @@ func makeDirOnAllHosts(t *testing.T, c *harness.Cluster, name string) {
 	}
 }
 
-// testEventKinds makes each kind of change, and waits for its events on another host and in another
-// mount of the same daemon.
+// testEventKinds checks that each kind of change produces its inotify events, both on another host
+// and in another mount of the same daemon.
 func testEventKinds(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "events")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -95,8 +95,8 @@ func testEventKinds(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// diskScript changes the directory $d without a pause. Each file is written once, so no events can
-// be merged.
+// diskScript makes a series of changes in the directory $d, without pausing between them. It writes
+// each file only once, so that the kernel cannot merge any events.
 const diskScript = `echo 1 > $d/a; echo 2 > $d/new; mv $d/new $d/a; mkdir $d/sub; mv $d/a $d/sub/a; mv $d/sub/a $d/b
 	mv $d/sub $d/dir; rmdir $d/dir; echo 3 > $d/lock; rm $d/lock $d/b; mkdir $d/end`
 
@@ -126,7 +126,8 @@ func testEventsAsOnDisk(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testEventsOfWatchedFile watches a file itself, as systemd's PathChanged= does.
+// testEventsOfWatchedFile checks that a watch on a file, rather than on its directory, reports each
+// change to the file. systemd's PathChanged= uses such watches.
 func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "self")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -155,8 +156,9 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testEmptyMarkers opens and closes empty files. The daemon delays the event for a repeated close,
-// but must still deliver it before the file is renamed, and before a reload.
+// testEmptyMarkers checks that closing an empty file after opening it for writing produces a
+// CLOSE_WRITE event on another host. The daemon delays the event for a repeated close, but must
+// still deliver it before the file is renamed, and before a reload.
 func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "markers")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -183,8 +185,8 @@ func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testWatchedDirectoryAndLink watches a directory that is moved, and a symbolic link that is
-// replaced.
+// testWatchedDirectoryAndLink checks that a watched directory reports MOVE_SELF when another host
+// moves it, and that a watched symbolic link reports DELETE_SELF when another host replaces it.
 func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "moving")
@@ -204,9 +206,9 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	link.waitForEvents(t, "DELETE_SELF ")
 }
 
-// testOvertakenEvents renames watched files and directories, which are then removed or looked up
-// before their events are emitted. A burst of events in another directory keeps the daemon busy
-// until then.
+// testOvertakenEvents checks that watched files and directories still report being renamed, even if
+// they are removed or looked up before the daemon emits the event. A burst of changes in another
+// directory keeps the daemon busy for that long.
 func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "overtaken")
@@ -226,8 +228,9 @@ func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	found.waitForEvents(t, "MOVE_SELF ")
 }
 
-// testEventsOfLaggingHost makes changes while the watcher's daemon is paused. By the time the
-// daemon emits each event, the names have changed again, including those of parent directories.
+// testEventsOfLaggingHost checks that a watcher gets the events for changes that were made while
+// its daemon was paused. By the time the daemon emits each event, the names have changed again,
+// including those of parent directories.
 func testEventsOfLaggingHost(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "lagging")
@@ -319,8 +322,8 @@ func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	below.waitForEvents(t, "CREATE last")
 }
 
-// testLockNoticesAsAttrib checks that a blocking notice appears as ATTRIB on the host that holds
-// the lock, and a deadlock on every host.
+// testLockNoticesAsAttrib checks that lock notices produce inotify ATTRIB events. A blocking notice
+// does so on the host that holds the lock, and a deadlock notice does so on every host.
 func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "attrib")
 	a, b, third := c.Hosts[0], c.Hosts[1], c.Hosts[2]
@@ -433,9 +436,9 @@ const inotifywaitLoop = `until [ -e $0/a-end ] && [ -e $0/b-end ] && [ -e $0/c-e
 	case $? in 0) echo event;; 2) ;; *) echo "inotifywait failed: $?"; exit;; esac
 done; echo done`
 
-// testEventsUnderLoad changes names and values from all hosts, a hundred times a second, with both
-// long-lived and short-lived watchers. Nothing may hang, and replaying a long-lived watcher's
-// events must yield the files that exist at the end.
+// testEventsUnderLoad changes names and values from all hosts, a hundred times a second, while both
+// long-lived and short-lived watchers are running. Nothing may hang, and replaying a long-lived
+// watcher's events must yield the files that exist at the end.
 func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "load")
 	changes := 160

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// TestJoinByName passes --join a host name that resolves to several addresses. One of them is the
-// joining host's own, and only one belongs to another host.
+// TestJoinByName checks that a host can join through a DNS name that resolves to several addresses.
+// One address is the joining host's own, and only one belongs to a member of the cluster.
 func TestJoinByName(t *testing.T) {
 	t.Parallel()
 	net := loopaddr.ReserveNet()

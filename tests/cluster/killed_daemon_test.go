@@ -92,8 +92,8 @@ func TestDaemonRestarts(t *testing.T) {
 		waitForResult(t, waiter, "ok", "open f rdwr,nonblock moment")
 		waiter.MustReturn("ok", "close f")
 	})
-	// After a reboot, the old session must be left to expire: a clone would look the same, and its
-	// original might still be running.
+	// After a reboot, the daemon must let the old session expire instead of closing it. It cannot
+	// tell a reboot from being a clone of a machine that is still running.
 	t.Run("rebooted", func(t *testing.T) {
 		holder := actor.Start(t, d.LockMount)
 		holder.MustReturn("ok", "open f rdwr,creat booted")
@@ -105,8 +105,9 @@ func TestDaemonRestarts(t *testing.T) {
 	})
 }
 
-// TestWhyNamesADeadHostWithACachedLock runs `lockfs why` before gossip has noticed that a host has
-// failed, and again once the host is back with a new session.
+// TestWhyNamesADeadHostWithACachedLock checks that `lockfs why` names a failed host that still has
+// the lock cached, instead of reporting the lock as free. It asks before gossip has noticed the
+// failure, and again once the host is back with a new session.
 func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})

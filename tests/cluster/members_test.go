@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// countRoles returns the number of hosts in each role, as listed by daemon d.
+// countRoles returns the number of hosts in each role, as listed by the given daemon.
 func countRoles(t *testing.T, d *harness.Daemon) map[string]int {
 	t.Helper()
 	roles := map[string]int{}
@@ -33,8 +33,9 @@ func waitForRoles(t *testing.T, d *harness.Daemon, voters, nonvoters int) {
 	})
 }
 
-// TestMembers uses `lockfs init` to create a cluster from identically configured hosts. Then one
-// host leaves, a dead one is removed and replaced, and one restarts with a different address.
+// TestMembers checks that a cluster adapts to membership changes. It creates the cluster from
+// identically configured hosts with `lockfs init`. Then one host leaves, a dead one is removed and
+// replaced, and one restarts with a different address.
 func TestMembers(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 5, Voters: 3, TTL: ttl, AwaitInit: true})
@@ -178,8 +179,8 @@ func TestMembers(t *testing.T) {
 	})
 }
 
-// TestHostOfAnotherClusterIsRefused starts a host that belongs to one cluster with --join for
-// another one. It does not join, and its log says why.
+// TestHostOfAnotherClusterIsRefused starts a member of one cluster with a --join address in a
+// different cluster. The host must not join, and its log must say why.
 func TestHostOfAnotherClusterIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})

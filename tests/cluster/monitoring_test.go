@@ -37,9 +37,9 @@ func httpGet(address, path string) (code int, text string) {
 	return answer.StatusCode, string(body)
 }
 
-// TestMonitoring observes two hosts from an uninvolved third one. It reads their locks and waiters,
-// the host list and a deadlock, through .lockfs, `lockfs ls` and HTTP. When the other two are
-// killed, the third host reports that it is alive but not ready.
+// TestMonitoring checks that a host shows the locks, waiters and deadlock of two other hosts, as
+// well as the host list, through .lockfs, `lockfs ls` and HTTP. When the other two are killed, it
+// must report that it is alive but not ready.
 func TestMonitoring(t *testing.T) {
 	t.Parallel()
 	c, addresses := startClusterWithHTTP(t, "lock", "posix")

@@ -69,8 +69,8 @@ type noticeWatcher struct {
 	nextLine int // index of the first line that waitForNotices has not consumed
 }
 
-// startWatchers starts a notice watcher on each running host. The first host's uses a blocking
-// read, the second's poll, and the third's epoll.
+// startWatchers starts a notice watcher on each running host. The first watcher waits with a
+// blocking read, the second with poll, and the third with epoll.
 func startWatchers(t *testing.T, c *harness.Cluster, path string) (list []*noticeWatcher) {
 	t.Helper()
 	for i, wait := range []string{"block", "poll", "epoll"} {
@@ -209,7 +209,8 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	holder := actor.Start(t, c.Hosts[0].LockMount)
 	holder.MustReturn("ok", "open f rdwr,creat crowd")
 	list := startWatchers(t, c, "crowd@events")
-	// This goes through the log, so afterwards the holder's host knows about all the watchers.
+	// This call goes through the log, so once it returns, the holder's host knows about all the
+	// watchers.
 	holder.MustReturn("ok", "mknod after")
 	order := filepath.Join(t.TempDir(), "order")
 	var waiting []*harness.Pending
@@ -282,8 +283,8 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkCrowdNotices checks the notices of one host: each process was blocked and then granted the
-// lock, never two at the same time.
+// checkCrowdNotices checks the notices that one host delivered. They must show that each process
+// was first blocked and then granted the lock, and that no two processes held it at the same time.
 func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[string][]string) {
 	t.Helper()
 	blocked, granted, holder := map[string]int{}, map[string][]string{}, "the first"

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPoll checks that poll, select and epoll all wake a lock's holder when it blocks a request
-// from another host.
+// TestPoll checks that poll, select and epoll all wake a lock's holder when the lock blocks a
+// request from another host.
 func TestPoll(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "dlmfs"}})

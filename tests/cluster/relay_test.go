@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// relayFlags make every nonvoter receive the log through a relay, and keep the relay tree deep.
+// relayFlags are daemon flags that make every nonvoter receive the log through a relay. The low
+// fanout makes the relay tree deep.
 var relayFlags = []string{"--spares", "0", "--relay-fanout", "2"}
 
 // findInnerRelay returns the indexes of a relay that is itself fed by a relay, and of one of its
@@ -34,9 +35,9 @@ func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 	return relay, follower
 }
 
-// TestLeaderKilledAndRelaysFail kills the leader and kills, pauses and reloads relays, while a
-// client on each host increments a counter under EX locks. No acknowledged increment is lost or
-// duplicated, and only a killed host's client gets an error.
+// TestLeaderKilledAndRelaysFail has a client on each host increment a counter under EX locks.
+// Meanwhile the leader is killed, and relays are killed, paused and reloaded. No acknowledged
+// increment may be lost or duplicated, and only the clients of killed hosts may get an error.
 func TestLeaderKilledAndRelaysFail(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 10, Voters: 3, Args: func(int, string) []string { return relayFlags }})

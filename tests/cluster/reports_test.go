@@ -28,9 +28,9 @@ func readMetric(t *testing.T, address, name string) float64 {
 	return 0
 }
 
-// TestReports takes 200 locks on one host and waits until another host has a report for each. It
-// then releases them and waits until the reports are gone. Set LOCKFS_REPORTS to another number of
-// locks, such as 10000, to have `go test -v` show what the reports cost.
+// TestReports checks that another host receives a report for each of 200 locks that one host holds,
+// and that the reports disappear when the locks are released. To see what reports cost, set
+// LOCKFS_REPORTS to another number of locks, such as 10000, and run `go test -v`.
 func TestReports(t *testing.T) {
 	t.Parallel()
 	locks, measured := 200, false

@@ -61,8 +61,8 @@ func sequencersProgram(args []string) int {
 
 	var former string
 	for i := range int(parseNumber(args[0])) {
-		// Twice on each host: the second time the host has the lock cached and grants it without
-		// the cluster.
+		// Lock twice on each host. The second time, the host has the lock cached and grants it
+		// without asking the cluster.
 		mount, first := args[1+i/2%len(hosts)], i%len(hosts)
 		fd, sequencer, err := lock(mount)
 		if err != nil {

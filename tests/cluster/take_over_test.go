@@ -11,7 +11,8 @@ import (
 // increment one counter. No increment fails or is lost.
 func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
 	t.Parallel()
-	// Use the default, long session TTL, because a reload may take only a quarter of it.
+	// Use the default session TTL, which is long, because a reload must finish within a quarter of
+	// it.
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	var clients []*clientproc.Process
 	for _, d := range c.Hosts {

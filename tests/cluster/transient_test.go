@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// workers creates transient hosts that join an existing cluster.
+// workers is a factory for transient hosts, called workers here, that join an existing cluster.
 type workers struct {
 	join    string // gossip address of a voter
 	network string // address prefix of the workers
@@ -35,10 +35,11 @@ func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
 	}})
 }
 
-// TestWorkersComeAndGo has a series of transient hosts reuse each name. In the long run (make
-// test-workers), LOCKFS_TEST_WORKER_NAMES sets the number of names, and ten hosts use each one.
-// That run also limits the time from startup to the first lock, and waits until the last workers
-// have been removed from the cluster.
+// TestWorkersComeAndGo checks that a series of transient hosts can join under the same name, each
+// replacing the previous one in the host list. In the long version (make test-workers),
+// LOCKFS_TEST_WORKER_NAMES sets the number of names, and ten hosts use each name. That version also
+// checks that each host gets its first lock soon after startup, and that the last hosts are
+// eventually removed from the cluster.
 func TestWorkersComeAndGo(t *testing.T) {
 	names, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_WORKER_NAMES")) // 0: the short run
 	isLong, generations := names > 0, 10

@@ -18,7 +18,7 @@ import (
 // manyNames returns how many names the tests in this file create.
 func manyNames() int { return harness.Rounds(200) }
 
-// TestTreeIsVisible creates names on one host and looks for them on another.
+// TestTreeIsVisible checks that names created on one host become visible on another.
 func TestTreeIsVisible(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -26,7 +26,8 @@ func TestTreeIsVisible(t *testing.T) {
 	t.Run("delay", func(t *testing.T) { testVisibilityDelay(t, c) })
 }
 
-// TestTreeConcurrentCreate creates the same names on three hosts concurrently.
+// TestTreeConcurrentCreate creates the same names on three hosts concurrently. Without O_EXCL every
+// host must succeed, and with it exactly one per name.
 func TestTreeConcurrentCreate(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -34,8 +35,8 @@ func TestTreeConcurrentCreate(t *testing.T) {
 	t.Run("exclusive", func(t *testing.T) { testConcurrentExclusiveCreate(t, c, manyNames()) })
 }
 
-// TestTreeRandomChanges changes names at random on three hosts concurrently. Each round removes the
-// previous round's names and starts over.
+// TestTreeRandomChanges checks that three hosts end up with the same tree after they concurrently
+// change names at random. Each round removes the previous round's names and starts over.
 func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -71,8 +72,8 @@ func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	b.MustExit(2, `ls -l $M/many/f1000`)
 }
 
-// testVisibilityDelay measures how long after mknod(2) has returned on one host the file is visible
-// on another.
+// testVisibilityDelay measures how long a new file takes to become visible on another host, counted
+// from when mknod(2) returns.
 func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 	leader := c.Leader()
 	followers := c.OtherHosts(leader)
@@ -85,8 +86,8 @@ func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// visibilityDelayProgram DIR OTHER-DIR N creates N files in DIR. For each it prints how many
-// nanoseconds after mknod(2) has returned the file is visible in OTHER-DIR, which is the same
+// visibilityDelayProgram DIR OTHER-DIR N creates N files in DIR. For each one, it prints the
+// nanoseconds from the return of mknod(2) until the file is visible in OTHER-DIR, which is the same
 // directory on another host.
 func visibilityDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
@@ -252,8 +253,8 @@ func changeNamesProgram(args []string) int {
 	})
 }
 
-// waitForSameState waits until all hosts have applied the same number of entries. Then their
-// digests must be equal.
+// waitForSameState waits until all hosts have applied the same number of entries, and then checks
+// that their state digests are equal.
 func waitForSameState(t *testing.T, hosts []*harness.Daemon) {
 	t.Helper()
 	harness.WaitUntil(t, limit, "all hosts have the same index", func() (string, bool) {

@@ -75,8 +75,8 @@ func TestFirstProcessOfAContainerThatWaitsForItsDeadChildrenIsDead(t *testing.T)
 func TestFrozenHolderIsDead(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)
-	// Linux provides the cgroup v1 freezer unless it was built without it, and allows it to be
-	// mounted any number of times.
+	// Linux provides the cgroup v1 freezer unless the kernel was built without it. The freezer can
+	// be mounted any number of times.
 	root := t.TempDir()
 	fixture.Must(t, unix.Mount("none", root, "cgroup", 0, "freezer"))
 	t.Cleanup(func() { fixture.Must(t, unix.Unmount(root, unix.MNT_DETACH)) })

@@ -2,8 +2,10 @@ package fence
 
 import "testing"
 
-// heirFunctions defines more shell functions, to be loaded after those in functions. The processes
-// that detach and stay start write their PID to $T/NAME, for which started waits.
+// heirFunctions defines the shell functions for the tests of inherited locks. It must be loaded
+// after the package's shared functions. `detach NAME` starts a detached process, and `stay NAME`
+// keeps the current process alive. Both write the PID to $T/NAME, and `started NAME` waits for that
+// file.
 const heirFunctions = `
 export M P T
 detach() { (setsid sh -c 'echo $$ >$T/$0; exec sleep 1000' $1 &); }
@@ -56,8 +58,9 @@ os.execlp("bash", "bash", "-c", "detach heir-$0; stay holder-$0", sys.argv[2])'`
 	sh.MustRun(`await eval 'test $(fact fence-holders) = 0'; alive $(<$T/sibling) && alive $(<$T/parent) && kill $(<$T/sibling) $(<$T/parent)`)
 }
 
-// The guard is stopped, so the holder is still running after the revocation. It passes its
-// descriptor to a child and exits.
+// TestProcessThatLeavesWhileItsHolderIsBeingKilled checks that the guard also kills a child that
+// inherits a lock after the lock was revoked. The test stops the guard, so that the holder has time
+// to fork that child and exit.
 func TestProcessThatLeavesWhileItsHolderIsBeingKilled(t *testing.T) {
 	t.Parallel()
 	_, sh := startHost(t, withArgs())

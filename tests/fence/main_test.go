@@ -33,8 +33,8 @@ hold() {
 	holder=$!; disown; await test -s $T/child; child=$(<$T/child)
 }`
 
-// startHost starts a host with a directory named kill that has a kill fence, and returns the host
-// and a shell on it.
+// startHost starts a host and creates the directory "kill", whose fence kills holders. It returns
+// the host and a shell on it.
 func startHost(t *testing.T, args func(d *harness.Daemon) []string) (*harness.Daemon, *harness.Shell) {
 	t.Helper()
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}})

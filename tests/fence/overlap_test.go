@@ -13,11 +13,12 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// writer is a script that keeps appending its first argument to the file named by its second, for
-// as long as the named pipe $2.fifo exists.
+// writer is a script with the arguments WORD FILE. It keeps appending WORD to FILE for as long as
+// the named pipe FILE.fifo exists.
 const writer = `exec 8<>$2.fifo; while test -p $2.fifo; do echo $1 >>$2; read -t 0.03 -u 8; done`
 
-// holders maps a name to a way of running the command $W under the lock $F.
+// holders lists, by name, the different ways in which a test runs the command $W while holding the
+// lock on $F.
 var holders = map[string]string{
 	"flock":         `flock $F $W`,
 	"no-descriptor": `flock -o $F setsid -w $W`,
@@ -87,7 +88,8 @@ func startWriters(sh *harness.Shell, dir, word string) {
 	}
 }
 
-// awaitWriters waits until every writer has written word at least the given number of times.
+// awaitWriters waits until every writer has written the given word at least the given number of
+// times.
 func awaitWriters(t *testing.T, dir, word string, times int) {
 	t.Helper()
 	harness.WaitUntil(t, time.Minute, "all "+word+" holders write", func() (string, bool) {

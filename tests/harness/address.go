@@ -18,8 +18,8 @@ func (d *Daemon) ChangeAddress(t testing.TB) string {
 	return ip
 }
 
-// TakeAddress makes a daemon of a Cluster use the address of other from its next start. Both
-// daemons must have exited.
+// TakeAddress gives a daemon of a Cluster the address of another daemon, which takes effect at its
+// next start. Both daemons must have exited.
 func (d *Daemon) TakeAddress(t testing.TB, other *Daemon) {
 	t.Helper()
 	ip, _, err := net.SplitHostPort(other.options.Bind)

@@ -234,9 +234,10 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 	return readyTokens
 }
 
-// ExpectFenceGuard makes the harness treat each subsequently started daemon as exited as soon as
-// its own process exits. By default, the harness also waits for every process that shares the
-// daemon's standard error. That would hang with a fence guard, which keeps it open across reloads.
+// ExpectFenceGuard tells the harness that the daemons it starts from now on have a fence guard. The
+// harness then considers a daemon to have exited as soon as its own process exits. By default, it
+// also waits for every process that shares the daemon's standard error. That wait would hang,
+// because the guard keeps standard error open across reloads.
 func (d *Daemon) ExpectFenceGuard() { d.hasFenceGuard = true }
 
 // openLogPipe returns the write end of a pipe whose contents are copied to the daemon's log until

@@ -138,8 +138,8 @@ func (d *Daemon) failHung(name string) {
 	d.t.Fatalf("still running after its time limit: %s\n%s", name, d.log)
 }
 
-// killWithStacks sends SIGQUIT, so that the daemon dumps its goroutine stacks to the log, and kills
-// it after at most wait.
+// killWithStacks sends SIGQUIT, so that the daemon dumps its goroutine stacks to the log. It kills
+// the daemon if it has not exited within the given time.
 func (d *Daemon) killWithStacks(wait time.Duration) {
 	d.Signal(syscall.SIGQUIT)
 	select {

@@ -85,5 +85,6 @@ func (r Process) IsRunning() bool {
 	}
 }
 
-// SwitchTo makes d refer to r, which must be one of its own processes.
+// SwitchTo selects which of the daemon's processes its methods act on, such as the old or the new
+// process of a reload. The process must belong to this daemon.
 func (d *Daemon) SwitchTo(r Process) { d.cmd, d.exited = r.cmd, r.Exited }

@@ -41,8 +41,8 @@ func Main(m *testing.M, programs map[string]Program) {
 		os.Exit(program(os.Args[3:]))
 	}
 
-	// SIGINT is ignored if a script started the tests with &. Installing a handler keeps child
-	// processes from inheriting that.
+	// SIGINT is ignored if a script started the tests with &. Installing a handler restores the
+	// signal's default action in child processes.
 	if signal.Ignored(syscall.SIGINT) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}

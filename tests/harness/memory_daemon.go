@@ -265,9 +265,9 @@ func (s *servedHost) close(logger *slog.Logger) {
 	}
 }
 
-// fakeClusterOptions fills in the mount options that package cluster provides in the real daemon.
-// The host list comes from the sessions, the snapshot is the serialized state, and control commands
-// are echoed back.
+// fakeClusterOptions fills in stand-ins for the mount options that the real daemon gets from
+// package cluster. The host list is derived from the sessions, a snapshot is the serialized state,
+// and control commands are echoed back.
 func fakeClusterOptions(o fs.Options) fs.Options {
 	o.Hosts = func() (hosts []fs.HostStatus) {
 		for s := range o.Host.View().Sessions() {

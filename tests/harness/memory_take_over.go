@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// takeOverTimeout is how long each suspension step of a reload waits for work in progress.
+// takeOverTimeout limits how long a simulated reload waits for work in progress each time it
+// suspends a component.
 var takeOverTimeout = 10 * time.Second * timeScale
 
 // suspendMounts is the first step of a reload. The host keeps applying log entries afterwards.
@@ -107,7 +108,8 @@ func takeOverMount(m *fs.Mounted, o fs.Options) (*fs.Mounted, error) {
 	return fs.Import(fs.MountOptions{Options: fakeClusterOptions(o)}, h, device)
 }
 
-// reencode returns v after a round trip through gob, which is what a new daemon would receive.
+// reencode encodes v with gob and decodes it again. The result is what a new daemon would receive
+// in a handover.
 func reencode[T any](v T) (result T, err error) {
 	var b bytes.Buffer
 	if err := errors.Join(gob.NewEncoder(&b).Encode(v), gob.NewDecoder(&b).Decode(&result)); err != nil {

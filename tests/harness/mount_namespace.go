@@ -73,8 +73,8 @@ func UseOwnSharedMemory(t testing.TB) {
 
 const sharedMemorySize = 1 << 20
 
-// FillSharedMemory calls during while the /dev/shm mounted by UseOwnSharedMemory is full. It holds
-// the existing files open, so that removing them frees no space.
+// FillSharedMemory fills the /dev/shm that UseOwnSharedMemory mounted, and keeps it full while it
+// calls the given function. It holds the existing files open, so that removing them frees no space.
 func FillSharedMemory(t testing.TB, during func()) {
 	const filler = "/dev/shm/filler"
 	defer os.Remove(filler)

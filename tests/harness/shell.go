@@ -97,8 +97,9 @@ func (s *Shell) readOutput(r io.ReadCloser) {
 	}
 }
 
-// shellEnv returns the environment described at Shell. It disables asynchronous preemption in
-// client programs, because the Go runtime's signals would interrupt their system calls.
+// shellEnv returns the environment variables that are listed in the comment on Shell. It also
+// disables asynchronous preemption in client programs, because the Go runtime's signals would
+// interrupt their system calls.
 func (d *Daemon) shellEnv() []string {
 	d.t.Helper()
 	self, err := os.Executable()
@@ -162,8 +163,8 @@ func (s *Shell) MustExit(code int, command string) string {
 	return r.Out
 }
 
-// WaitUntil runs the shell command condition repeatedly until it succeeds. Tests use it to wait
-// until this host sees a change that was made on another host.
+// WaitUntil runs a shell command repeatedly until it succeeds. Tests use it to wait until this host
+// sees a change that was made on another host.
 func (s *Shell) WaitUntil(condition string) {
 	s.t.Helper()
 	s.MustRun("until " + condition + "; do sleep 0.02; done")

@@ -27,8 +27,8 @@ func UseLongSessions() {
 	}
 }
 
-// soonLimit is the time limit of WaitSoon. It is shorter than the session TTL of the tests that use
-// it, so a command that finishes in time cannot have waited for a session to expire.
+// soonLimit is the timeout of WaitSoon. It is shorter than the session TTL in the tests that call
+// WaitSoon, so a command that finishes in time cannot have waited for a session to expire.
 var soonLimit = 20 * time.Second * timeScale
 
 // timeScale is the factor by which the harness's timeouts are multiplied. It is 1 unless
@@ -50,8 +50,9 @@ func Rounds(n int) int {
 	return max(n*max(factor, 1)/divisor, min(n, 10))
 }
 
-// WaitUntil calls try every 50 ms until it returns true. If limit expires first, it fails the test
-// with a message that contains condition and the last state that try returned.
+// WaitUntil calls the try function every 50 ms until it returns true. If the time limit expires
+// first, the test fails with a message that describes the condition and the last state that the
+// function returned.
 func WaitUntil(t testing.TB, limit time.Duration, condition string, try func() (state string, ok bool)) {
 	t.Helper()
 	for end := time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {

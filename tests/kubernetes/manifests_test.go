@@ -11,8 +11,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// newObject maps each API version and kind in the manifests to a function that returns an empty
-// object.
+// newObject maps each API version and kind that the manifests use to a constructor for the Go type
+// into which such an object is decoded.
 var newObject = map[string]func() any{
 	"v1 Namespace":             func() any { return &core.Namespace{} },
 	"v1 Service":               func() any { return &core.Service{} },

@@ -47,8 +47,8 @@ func run(t *testing.T, name string, args ...string) string {
 	return string(out)
 }
 
-// command returns a shell command that runs a test program from dir, with the library in dir and
-// the mount of the shell's host.
+// command returns a shell command that runs one of the test programs in dir. The program loads the
+// library from the same directory, and uses the mount of the shell's host.
 func command(dir, line string) string {
 	return "LOCKFS_MOUNT=$M LD_LIBRARY_PATH=" + dir + " " + dir + "/" + line
 }

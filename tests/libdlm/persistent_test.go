@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// testPersistentLocks runs the program in testdata/volume.c on three hosts, one invocation at a
-// time.
+// testPersistentLocks checks that persistent locks and their values survive a crash or a close, and
+// can then be adopted or purged. It runs the program in testdata/volume.c on three hosts, one
+// invocation at a time.
 func testPersistentLocks(t *testing.T, dir string) {
 	cluster := harness.StartCluster(t, harness.ClusterOptions{})
 	a, b, c := cluster.Hosts[0], cluster.Hosts[1], cluster.Hosts[2]

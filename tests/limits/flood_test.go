@@ -53,8 +53,8 @@ func BenchmarkFloodInACrowd(b *testing.B) {
 	}
 }
 
-// startProgram starts a client program as userA, and checks that it prints line first. It returns a
-// function that kills the program.
+// startProgram starts a client program as userA, and checks that its first line of output is the
+// expected one. It returns a function that kills the program.
 func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (end func()) {
 	shell := d.Shell(b)
 	script := fmt.Sprintf(`exec 9< <(exec $C %s %d %s $M); pid=$!; head -1 <&9`, program, userA, kind)

@@ -29,21 +29,23 @@ func startDaemon(t testing.TB, args ...string) *harness.Daemon {
 	return d
 }
 
-// A taker is a process that has consumed one resource until it was refused, and keeps holding it.
+// A taker is a process that has used up its allowance of a limited resource, such as descriptors or
+// files, and keeps holding what it got.
 type taker struct {
 	count int    // how many units it got
 	errno string // the error that stopped it
 	shell *harness.Shell
 }
 
-// take starts a taker for the named entry of things as user uid, and waits until it is refused.
+// take starts a process that consumes a limited resource as the given user, and waits until the
+// daemon refuses to give it more. The resource is named by its key in the things map.
 func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
 	t.Helper()
 	return takeFrom(t, d, uid, thing, 0)
 }
 
-// takeFrom is like take, but numbers the units starting at first, so that takers can use different
-// files.
+// takeFrom is like take, but numbers the consumed files or other units from the given index instead
+// of from 0, so that several processes can use different files.
 func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
 	t.Helper()
 	x := taker{shell: d.Shell(t)}

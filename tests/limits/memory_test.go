@@ -95,8 +95,8 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	})
 }
 
-// The memory requirements that the manual states: ownMemory for the daemon itself, and limitsMemory
-// more when the test's limits are all reached.
+// The memory requirements that the manual states. ownMemory is what the daemon itself needs, and
+// limitsMemory is the additional memory that it needs when all the test's limits are reached.
 //
 // In addition, a daemon needs 384 bytes per open file with an unread notice, 32 MiB for a user who
 // has run out of client memory, and up to 1.5 KiB per lock of a file whose locks are being listed.

@@ -31,7 +31,8 @@ func becomeUser(args []string) {
 	}
 }
 
-// open opens a file, calls use unless it is nil, and leaves the file open.
+// open opens a file and leaves it open. If the callback is not nil, it is called with the
+// descriptor.
 func open(path string, flags int, use func(fd int) error) error {
 	fd, err := unix.Open(path, flags, 0o644)
 	if err != nil || use == nil {
@@ -68,7 +69,8 @@ const (
 	create   = unix.O_CREAT | unix.O_WRONLY
 )
 
-// things maps the name of each resource to a function that consumes its i-th unit.
+// things maps the name of each limited resource to a function that consumes one more unit of it,
+// such as one descriptor or one file. The argument is the index of that unit.
 var things = map[string]func(i int) error{
 	"descriptors":  func(int) error { return open("job", unix.O_RDONLY, nil) },
 	"aliases":      func(i int) error { return open(fmt.Sprintf("job@pr,wait=%ds", i+1), unix.O_PATH, nil) },
@@ -114,8 +116,9 @@ var records = sync.OnceValue(func() int {
 	return fd
 })
 
-// threadCounts gives the number of concurrent threads for the resources that need more than one.
-// For "threads", every accepted request blocks forever.
+// threadCounts gives the number of threads that consume a resource concurrently, for the resources
+// that need more than one thread. For the resource named "threads", every request that the daemon
+// accepts blocks forever.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
 
 // takeProgram consumes the resource KIND until it is refused. It then prints the count and the
@@ -152,8 +155,8 @@ func takeProgram(args []string) int {
 	return 0
 }
 
-// floods maps the name of each flood to a function that makes one request. thread is the index of
-// the calling thread.
+// floods lists, by name, the kinds of request with which a user can flood the mount. Each function
+// makes one request. Its argument is the index of the calling thread.
 var floods = map[string]func(thread int) error{
 	"lookups":  func(int) error { return unix.Access("job@pr", unix.F_OK) },
 	"locks":    openAndClose("job@pr"),
@@ -165,8 +168,9 @@ var floods = map[string]func(thread int) error{
 	},
 }
 
-// crowdFloods are floods that target the locks of holdCrowd, from a process that holds some of
-// those locks. In the "heir-" floods, the process has inherited them.
+// crowdFloods lists more kinds of flood, whose requests target the files that holdCrowd has locked.
+// The flooding process holds some of those locks itself. In the floods whose names start with
+// "heir-", it has inherited them.
 var crowdFloods = map[string]func(thread int) error{
 	"shared-locks":    openAndClose("crowd/shared@pr"),
 	"tries":           openAndClose("crowd/shared@ex,wait=0"),

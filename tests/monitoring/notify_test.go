@@ -81,8 +81,8 @@ func mustReplace(t *testing.T, text, pattern, with string) string {
 	return re.ReplaceAllLiteralString(text, with)
 }
 
-// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. Each check
-// must produce exactly one request.
+// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. However
+// many hosts run a check of the jobs, it must produce exactly one HTTP request.
 func TestNotifyRecipe(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"curl", "jq"} {
@@ -169,7 +169,8 @@ func TestNotifyRecipe(t *testing.T) {
 		t.Errorf("requests without a quorum = %q, want none", got)
 	}
 
-	// A check that had started before the outage sees only healthy jobs, but they may be out of date.
+	// A check that started before the outage sees only healthy jobs, but that information may be
+	// out of date.
 	first.WaitUntil(`grep -q ^contact-lost= $M/.lockfs/status`)
 	first.MustExit(74, `lockfs jobs --check $M/good`)
 	first.MustRun(`check-jobs $M/good`)

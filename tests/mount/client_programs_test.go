@@ -97,7 +97,8 @@ func writeAroundChildProgram(args []string) int {
 	return 0
 }
 
-// openProgram PATH FLAGS opens and closes; the exit code is the errno.
+// openProgram PATH FLAGS opens a file with the given flags and closes it. Its exit code is the
+// errno.
 func openProgram(args []string) int {
 	flags, err := strconv.ParseInt(args[1], 0, 32)
 	exitOnError(err)
@@ -272,7 +273,8 @@ func checkWholeReadsProgram(args []string) int {
 	}
 }
 
-// truncateProgram PATH ERRNO truncates a file by its path, which must fail with this errno.
+// truncateProgram PATH ERRNO truncates a file by its path, and checks that the call fails with
+// ERRNO.
 func truncateProgram(args []string) int {
 	err := unix.Truncate(args[0], 0)
 	want, parseErr := strconv.Atoi(args[1])

@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// makeKeys creates the ephemeral directory e, in which the tests lock keys.
+// makeKeys is a script that creates the ephemeral directory "e", in which the tests lock keys.
 const makeKeys = "mkdir $M/e; : <$M/e/.lock@nl,ephemeral=1"
 
 func init() {
@@ -55,8 +55,9 @@ func TestKeyExistsWhileItIsLocked(t *testing.T) {
 	other.MustRun("exec 9<$M/e/k@ex,create,wait=0 && exec 9<&- && rmdir $M/e")
 }
 
-// Each holder exclusively creates a file outside the mount, which fails if the key has a second
-// holder.
+// TestContendedKeyNeverFails checks that processes on two hosts can contend for one key without
+// errors, and never hold it at the same time. Each holder exclusively creates a file outside the
+// mount, which would fail if the key had a second holder.
 func TestContendedKeyNeverFails(t *testing.T) {
 	t.Parallel()
 	_, s, other := startKeyHosts(t)
@@ -70,7 +71,9 @@ func TestContendedKeyNeverFails(t *testing.T) {
 	s.WaitUntil("rmdir $M/e 2>/dev/null")
 }
 
-// With O_CREAT, a host would propose the second name only after it has applied the first.
+// TestKeysOfOneDirectoryAreCreatedInParallel checks that a host proposes several new keys in one
+// directory without waiting for each to be applied. With O_CREAT instead of the create option, it
+// would propose the second name only after applying the first.
 func TestKeysOfOneDirectoryAreCreatedInParallel(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)
@@ -107,8 +110,9 @@ func TestRefusedKeyLeavesNoFile(t *testing.T) {
 	s.WaitUntil(`test -z "$(ls $M/e)"`)
 }
 
-// The file does not exist yet on the waiter's host at LOOKUP time, and its value grows while the
-// request waits.
+// TestCreatingAliasFollowsTheFileThatItLocks checks that a write through a create alias appends to
+// the file's latest value. The waiter's host does not know the file yet at LOOKUP time, and learns
+// of the file and its value only while the request waits.
 func TestCreatingAliasFollowsTheFileThatItLocks(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)
@@ -135,7 +139,9 @@ func TestModeOfANewKey(t *testing.T) {
 	}
 }
 
-// Otherwise the directory's users would get EACCES instead of waiting for root's lock.
+// TestKeyOfRootBelongsToTheDirectorysOwner checks that a key file that root creates belongs to the
+// directory's owner, unless the directory is sticky. Otherwise the directory's users would get
+// EACCES instead of waiting for root's lock.
 func TestKeyOfRootBelongsToTheDirectorysOwner(t *testing.T) {
 	t.Parallel()
 	_, s, _ := startKeyHosts(t)

@@ -43,8 +43,8 @@ func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	}
 }
 
-// TestCrossedLocks deadlocks two shells on one host by locking two files in opposite order. The
-// shells hold the locks, while their child processes do the waiting.
+// TestCrossedLocks checks that a deadlock is broken when two shells on one host lock two files in
+// opposite order. The shells hold the locks, while their child processes do the waiting.
 func TestCrossedLocks(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -53,7 +53,8 @@ func TestCrossedLocks(t *testing.T) {
 	testCrossedLocks(t, one, two)
 }
 
-// TestCrossedLocksOfTwoHosts makes the same deadlock with shells of two hosts. Both hosts list it.
+// TestCrossedLocksOfTwoHosts is like TestCrossedLocks, but the shells run on different hosts. Both
+// hosts must list the deadlock.
 func TestCrossedLocksOfTwoHosts(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -107,10 +108,10 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 	other.WaitUntil("test -e $M/done")
 }
 
-// TestDetachedHeirOvertakesDirectoryWaiter has a detached heir of one file's lock request a second
-// file in the same directory, while an unrelated process waits for the directory. The heir must be
-// granted the lock, even when it makes more try-locks than the per-user rate limit on descriptor
-// comparisons allows for.
+// TestDetachedHeirOvertakesDirectoryWaiter checks that a detached heir of one file's lock can lock
+// a second file in the same directory, ahead of an unrelated process that waits for the directory.
+// The daemon recognizes such an heir by comparing descriptors, which is rate-limited per user. The
+// heir must get the lock even when its try-locks exceed that limit.
 func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	t.Parallel()
 	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]

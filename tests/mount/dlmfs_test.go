@@ -64,8 +64,8 @@ func TestDlmfsContract(t *testing.T) {
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
-// TestDlmfsKeepsNoNameOutsideDomains creates a file in a subdirectory of a domain; only another
-// view can create such a subdirectory. The dlmfs view must not keep an NL lock on that file.
+// TestDlmfsKeepsNoNameOutsideDomains checks that the dlmfs view keeps no NL lock on a file that it
+// creates in a subdirectory of a domain. Only another view can create such a subdirectory.
 func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)

@@ -59,8 +59,9 @@ func TestLongListingNeedsFewRequests(t *testing.T) {
 
 func init() { programs["reread"] = rereadProgram }
 
-// TestLockedReadIsFresh commits values while another process reads the file through a descriptor
-// that it opened before. Under a shared flock the reader must get the new value.
+// TestLockedReadIsFresh commits new values while another process reads the file through a
+// descriptor that it opened earlier. When the reader holds a shared flock, it must get the new
+// value.
 func TestLockedReadIsFresh(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOpenWaitsForLock opens a file that another shell holds. The open waits until the first shell
-// closes it.
+// TestOpenWaitsForLock checks that opening a file that another shell has locked blocks until that
+// shell closes the file.
 func TestOpenWaitsForLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -24,8 +24,8 @@ func TestOpenWaitsForLock(t *testing.T) {
 	}
 }
 
-// TestFlockCommand runs flock(1) on a file that another shell has locked. It fails immediately with
-// -n, and after the timeout with -w.
+// TestFlockCommand runs flock(1) on a file that another shell has locked. The command must fail
+// immediately with -n, and after the timeout with -w.
 func TestFlockCommand(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -143,8 +143,8 @@ func TestInterruptedOpenIsGone(t *testing.T) {
 	c.MustRun("exec 9<>$M/a@pr")
 }
 
-// TestLockModeCompatibility try-locks a file in each mode while another shell holds it in each
-// mode. The results must match the OpenVMS compatibility table.
+// TestLockModeCompatibility tests every pair of modes, by try-locking a file in one mode while
+// another shell holds it in the other. The results must match the OpenVMS compatibility table.
 func TestLockModeCompatibility(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -206,7 +206,8 @@ func TestValueTooBig(t *testing.T) {
 	s.MustRun("dd if=/dev/zero of=$M/a bs=256K count=1 2>/dev/null; test $(stat -c %s $M/a) = 262144")
 }
 
-// TestNullLockCannotRead reads under an NL lock, which fails. After a conversion to PR it succeeds.
+// TestNullLockCannotRead checks that a read fails under an NL lock, and succeeds once the lock has
+// been converted to PR.
 func TestNullLockCannotRead(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -260,8 +261,8 @@ func TestDirectoryLockBlocksFilesBelow(t *testing.T) {
 	}
 }
 
-// TestOwnLocksDoNotBlock locks a directory while holding locks on files in it. A process's own
-// locks do not block its request, but they do block another process's.
+// TestOwnLocksDoNotBlock checks that a process can lock a directory while it holds locks on files
+// in it, although those locks keep other processes from locking the directory.
 func TestOwnLocksDoNotBlock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

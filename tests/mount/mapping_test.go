@@ -19,8 +19,8 @@ func init() {
 	programs["change-mapping"] = changeMappingProgram
 }
 
-// TestSharedMapping changes a value through a shared mapping. Older kernels refuse such mappings,
-// in which case the value must remain unchanged.
+// TestSharedMapping checks that a value can be changed through a shared mapping. Older kernels
+// refuse such mappings, in which case the value must remain unchanged.
 func TestSharedMapping(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")

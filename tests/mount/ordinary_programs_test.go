@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestOrdinaryPrograms uses a mount like any other directory, with cp, tar, sed, find, dd and more.
+// TestOrdinaryPrograms checks that cp, tar, sed, find, dd and other common programs work on a mount
+// as they do in any other directory.
 func TestOrdinaryPrograms(t *testing.T) {
 	t.Parallel()
 	for _, view := range []string{"lock", "posix"} {

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// parentProgram locks the first byte of a file. For each line of input, it forks a child that
-// reopens the file and locks the second byte, as CTDB's helper does, and prints the child's errno.
+// parentProgram is a Python program that locks the first byte of a file. For each line of input, it
+// forks a child and prints the child's errno. The child reopens the file and locks the second byte,
+// as CTDB's helper does.
 const parentProgram = `import fcntl, os, sys
 def lock(start): fcntl.lockf(os.open(sys.argv[1], os.O_RDWR), fcntl.LOCK_EX, 1, start)
 lock(0)
@@ -20,9 +21,9 @@ for _ in sys.stdin:
         except OSError as e: os._exit(e.errno)
     print(os.waitstatus_to_exitcode(os.wait()[1]), flush=True)`
 
-// TestOwnChecksOfALostLockFail disconnects a host from the log. Programs that have lost a lock get
-// errors from the calls with which they would verify it, such as stat. Other programs that use the
-// same files are unaffected.
+// TestOwnChecksOfALostLockFail disconnects a host from the log, so that its programs lose their
+// locks. The calls that such a program uses to verify its lock, such as stat, must then fail. Other
+// programs that use the same files must be unaffected.
 func TestOwnChecksOfALostLockFail(t *testing.T) {
 	t.Parallel()
 	d := harness.StartShort(t, 3*time.Second, "lock", "posix")

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestPosixGit commits to one git repository from four processes concurrently.
+// TestPosixGit checks that four processes can concurrently commit to one git repository in the
+// posix view.
 func TestPosixGit(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -37,7 +38,8 @@ git status --porcelain
 	}
 }
 
-// TestPosixSqlite writes to one SQLite database from two processes concurrently.
+// TestPosixSqlite checks that two processes can concurrently write to one SQLite database in the
+// posix view.
 func TestPosixSqlite(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
@@ -79,8 +81,8 @@ func TestPosixRangeLocks(t *testing.T) {
 	b.MustRun("$C fcntl $P/f w 15 1")
 }
 
-// TestPosixFlockIsAdvisory locks a file with flock(2). It excludes other locks, but not reads and
-// writes.
+// TestPosixFlockIsAdvisory checks that a flock(2) lock in the posix view excludes other locks, but
+// does not block reads or writes.
 func TestPosixFlockIsAdvisory(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix", "lock")

@@ -19,8 +19,9 @@ func init() {
 	programs["list-slowly"] = listSlowlyProgram
 }
 
-// A takeOverScene starts some activity on a daemon's mounts, and returns a function that finishes
-// and checks it. The test reloads the daemon in between.
+// A takeOverScene is a scenario that must survive a reload. It starts some activity on a daemon's
+// mounts, and returns a function that finishes the activity and checks the result. The test reloads
+// the daemon in between.
 type takeOverScene func(t *testing.T, d *harness.Daemon) (end func())
 
 var takeOverScenes = map[string]takeOverScene{
@@ -233,9 +234,10 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver releases a lock that an open is waiting for, while the waiter's mounts
-// are suspended for a reload. The value has grown during the wait, so the new daemon must update
-// the kernel's cached size before it replies, and it needs its own mount to do that.
+// TestGrantDuringATakeOver checks that an open is granted correctly if the lock that it waits for
+// is released while its mounts are suspended for a reload. The value has grown during the wait, so
+// the new daemon must update the kernel's cached size before it replies. It can do that only by
+// accessing its own mount.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

@@ -71,8 +71,9 @@ func tokenProgram(args []string) int {
 	return 0
 }
 
-// TestDisconnectedHostLosesItsLocks disconnects a host that holds EX. The lock is lost there before
-// another host is granted it. Once reconnected, the host recovers on its own.
+// TestDisconnectedHostLosesItsLocks disconnects a host that holds an EX lock. That host must treat
+// the lock as lost before another host is granted it, and must recover on its own once it is
+// reconnected.
 func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, 4*time.Second, "lock", "posix")
@@ -166,8 +167,8 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	}
 }
 
-// TestNamesFollowTheLog creates and removes files on one host. Once another host has taken a lock
-// afterwards, its lookups and listings must reflect the change.
+// TestNamesFollowTheLog creates and removes files on one host. As soon as a second host has taken a
+// lock through the log, its lookups and listings must reflect those changes.
 func TestNamesFollowTheLog(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -295,7 +296,8 @@ func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 }
 
 // TestDirectoryLockIsGrantedUnderLoad has three hosts continuously take and release CW locks below
-// a directory, while a fourth requests EX on the directory. It must be granted every time.
+// a directory, while a fourth requests EX on the directory. The EX request must be granted every
+// time.
 func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 4, neverExpires, "lock")

@@ -70,8 +70,8 @@ echo new > $M/b; mv $M/b $M/a; read -r x <&8; echo $?; cat <&7`, 0)
 	}
 }
 
-// TestReadersSeeWholeValues reads a value whose size and contents change, either continuously or at
-// intervals of more than a second. No read may be torn.
+// TestReadersSeeWholeValues checks that a read never returns a mix of two values. A writer changes
+// the value's size and contents, either continuously or at intervals of more than a second.
 func TestReadersSeeWholeValues(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -109,8 +109,8 @@ func TestReadersSeeWholeValues(t *testing.T) {
 	}
 }
 
-// TestViewsAgreeImmediately changes values and names in one view and immediately reads them in the
-// other.
+// TestViewsAgreeImmediately checks that values and names changed in one mount view are immediately
+// visible in the other.
 func TestViewsAgreeImmediately(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -125,7 +125,7 @@ func TestViewsAgreeImmediately(t *testing.T) {
 	s.MustRun(fmt.Sprintf("$C close-then-try $M/a $P/a %d && $C close-then-try $M/a $M/a@nl %[1]d", harness.Rounds(3000)))
 }
 
-// TestReadWithSync reads a value with O_SYNC, which makes the read linearizable.
+// TestReadWithSync checks that a value can be read with O_SYNC, which makes the read linearizable.
 func TestReadWithSync(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -150,7 +150,8 @@ func TestFsyncOfOverwrittenValueFails(t *testing.T) {
 	}
 }
 
-// TestLargeDirectory creates 2000 files in a directory, lists them and removes them.
+// TestLargeDirectory checks that a directory with 2000 files is listed completely and can be
+// removed.
 func TestLargeDirectory(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

@@ -150,8 +150,8 @@ func tableProgram(args []string) (code int) {
 	return code
 }
 
-// An attempt is the setting in which an operation is tried: a role, a mount and a scratch
-// directory.
+// An attempt is the environment in which one operation is tried: the user's role, the mount under
+// test and a scratch directory.
 type attempt struct {
 	mount
 	role

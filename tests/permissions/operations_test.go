@@ -23,8 +23,8 @@ type step func(*attempt) error
 // response omitted something.
 var errRefused = errors.New("refused")
 
-// open returns a step that opens name and applies calls to the descriptor, stopping at the first
-// error.
+// open returns a step that opens the named file and passes its descriptor to each of the given
+// functions in turn, stopping at the first error.
 func open(name string, flags int, calls ...func(fd int) error) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), flags)
@@ -148,7 +148,8 @@ func symlink(name string) step {
 
 func readLink(a *attempt) error { return errorOf(os.Readlink(a.path("soft"))) }
 
-// dropsSetID wraps a step with a check that the file has neither set-ID bit afterwards.
+// dropsSetID returns a step that runs the given step, and then checks that the file's set-user-ID
+// and set-group-ID bits are both clear.
 func dropsSetID(change step) step {
 	return func(a *attempt) error {
 		if err := change(a); err != nil {
@@ -163,8 +164,8 @@ func dropsSetID(change step) step {
 	}
 }
 
-// findsNoAlias returns a step that succeeds if name opens the user's real file, instead of being
-// treated as an alias.
+// findsNoAlias returns a step that succeeds if opening the given name reaches the user's real file
+// of that name, instead of being treated as an alias.
 func findsNoAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -302,8 +303,8 @@ func (a *attempt) lockOnce(alias string) {
 	must(unix.Close(fd))
 }
 
-// leaveOrphanLock creates an orphan PR lock on name, and waits until heldDir, its directory under
-// .lockfs/held, lists it as an orphan.
+// leaveOrphanLock creates an orphan PR lock on the named file, and waits until the lock is listed
+// as an orphan. heldDir is the directory under .lockfs/held that lists the file's locks.
 func (a *attempt) leaveOrphanLock(name, heldDir string) {
 	a.lockOnce(name + "@pr,persistent")
 	for {

@@ -21,7 +21,8 @@ var concurrentTasks = map[string]func(m concurrentTask) error{
 	"directory": (concurrentTask).directory,
 }
 
-// concurrentTask holds a task's arguments.
+// concurrentTask holds the arguments with which one process runs a task from concurrentTasks. The
+// tasks are its methods.
 type concurrentTask struct {
 	rounds int
 	dir    string // the shared directory

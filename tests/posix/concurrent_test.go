@@ -9,8 +9,8 @@ import (
 )
 
 // TestConcurrentNameChanges runs two processes on each of three hosts, all changing the same names
-// concurrently. Their calls may return only results that are possible on a local disk. The test
-// runs them on one first, to validate its own expectations.
+// concurrently. Their calls may return only results that are possible on a local disk. To validate
+// its own expectations, the test first runs the same processes on a local disk.
 func TestConcurrentNameChanges(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)

@@ -29,8 +29,8 @@ func TestFilesNamedDotLock(t *testing.T) {
 	b.MustRun(`rm -r $M/f $M/e && test ! -e $P/f && test ! -e $P/e`)
 }
 
-// TestDirectoryLocksInViewPosix locks directories in the posix view, both with lockfs commands and
-// through .lockfs/tree.
+// TestDirectoryLocksInViewPosix checks that directories can be locked in the posix view, both with
+// lockfs commands and through .lockfs/tree.
 func TestDirectoryLocksInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -58,8 +58,8 @@ sub"`)
 	nobody.MustExit(66, `$BIN run $P/secret -- true`)
 }
 
-// TestLocksBelowDirectoryNamedDotLock checks that locks on files that the lock view hides can be
-// listed and revoked through both views.
+// TestLocksBelowDirectoryNamedDotLock locks files below a directory named .lock, which the lock
+// view hides. Those locks must still be listed, and be revocable, through both views.
 func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 	t.Parallel()
 	d := startHosts(t)[0]

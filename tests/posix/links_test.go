@@ -68,8 +68,9 @@ func TestLinks(t *testing.T) {
 	b.MustRun(catchUp + `test $(stat -c %h two) = 127 && cd / && rm -r $M/d`)
 }
 
-// TestWritesSurviveLink links a file with uncommitted writes to a name that previously had a higher
-// generation. That raises the file's generation, but the commit must still succeed.
+// TestWritesSurviveLink creates a hard link to a file that has uncommitted writes. The link's name
+// previously belonged to a file with a higher generation, so linking raises this file's generation.
+// The commit must still succeed.
 func TestWritesSurviveLink(t *testing.T) {
 	t.Parallel()
 	out := harness.Start(t, "lock", "posix").Shell(t).MustRun(`cd $M; for i in 1 2 3; do echo $i >b; done; rm b; echo old >a

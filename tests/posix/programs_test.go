@@ -36,14 +36,15 @@ func mustRun(t *testing.T, d *harness.Daemon, script string) string {
 	return r.Out
 }
 
-// TestGit commits to one repository from several processes concurrently.
+// TestGit checks that several processes can commit to one git repository concurrently.
 func TestGit(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "git")
 	mustRun(t, d, "bash $S/git.sh")
 }
 
-// TestSqlite writes to one database from two processes, with each kind of rollback journal.
+// TestSqlite checks that two processes can write to one SQLite database, with each kind of rollback
+// journal.
 func TestSqlite(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")

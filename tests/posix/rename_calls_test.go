@@ -15,9 +15,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// When several hosts rename the same file, only one succeeds (see TestOnlyOneHostClaimsAJob),
-// provided that the daemon can tell that a LOOKUP is part of a rename. This test blocks the LOOKUP
-// by pausing the daemon, and calls process.IsInRename itself, as the daemon would.
+// TestEveryKindOfRenameIsRecognized checks that the daemon can tell when a LOOKUP is part of a
+// rename, whichever call made the rename. The daemon needs to know this so that only one host
+// succeeds when several rename the same file (see TestOnlyOneHostClaimsAJob). The test blocks the
+// LOOKUP by pausing the daemon, and calls process.IsInRename itself, as the daemon would.
 func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)

@@ -8,7 +8,8 @@ import (
 )
 
 // TestWALIsForOneHost opens a SQLite database in WAL mode on one host. Hosts do not share memory,
-// so a second host gets an error until the first has closed the database. It then sees every row.
+// so a second host must get an error until the first has closed the database. After that, the
+// second host must see every row.
 func TestWALIsForOneHost(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("sqlite3"); err != nil {

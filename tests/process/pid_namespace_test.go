@@ -113,9 +113,9 @@ func TestRestartWithHolderInAnotherPIDNamespace(t *testing.T) {
 	holder.MustRun(`exec 9>&-`)
 }
 
-// TestHoldersInAnotherPIDNamespaceAreDistinguished has two shells that the daemon cannot see share
-// a lock, while a third waits for it. Listings give each holder a pseudo-PID, and use the same one
-// when they name it as a blocker.
+// TestHoldersInAnotherPIDNamespaceAreDistinguished checks that listings give a different pseudo-PID
+// to each holder that the daemon cannot see, and use the same pseudo-PID when they name that holder
+// as a blocker. Two such shells share a lock, while a third waits for it.
 func TestHoldersInAnotherPIDNamespaceAreDistinguished(t *testing.T) {
 	t.Parallel()
 	_, shell := startInNamespaces(t, []string{"lock"})

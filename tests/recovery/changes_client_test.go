@@ -173,7 +173,8 @@ func (c *changer) createFile(name string, n int) error {
 type changeHistory struct {
 	acknowledged map[string]int // by "KIND FILE": the highest N
 	begun        map[string]int // the same, including unacknowledged changes
-	// exists is keyed by file name. It omits files whose last change was not acknowledged.
+	// exists records, by file name, whether each file should exist. It omits files whose last
+	// change was not acknowledged.
 	exists map[string]bool
 	tokens map[string]uint64 // the highest token of each file
 	counts map[int]bool      // every acknowledged N of countChange

@@ -27,8 +27,8 @@ func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Process) {
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
-// mustEnd sends SIGTERM to an idle daemon process, which must exit with 0. If it has only just
-// become idle, it may be killed by the signal instead.
+// mustEnd sends SIGTERM to an idle daemon process, and checks that it exits with code 0. A process
+// that has only just become idle is also allowed to die from the signal.
 func mustEnd(t *testing.T, r harness.Process) {
 	t.Helper()
 	r.Terminate()
@@ -96,7 +96,7 @@ func TestKilledContainerIsReplaced(t *testing.T) {
 }
 
 // TestContainersStartConcurrently starts two daemons for one host at the same time. One of them
-// mounts, and then hands over to the other.
+// must mount the file system, and then hand it over to the other.
 func TestContainersStartConcurrently(t *testing.T) {
 	d := prepareApart(t)
 	d.Launch(containerArgs("a")...)

@@ -54,7 +54,7 @@ func firstMatch(t *testing.T, parts ...string) string {
 	return list[0]
 }
 
-// editFile replaces a file's contents with the result of applying change to them.
+// editFile reads a file, passes its contents to the given function, and writes back the result.
 func editFile(t *testing.T, path string, change func([]byte) []byte) {
 	t.Helper()
 	b, err := os.ReadFile(path)

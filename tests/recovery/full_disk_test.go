@@ -28,8 +28,8 @@ func mountSmallDisk(t *testing.T, size string) string {
 	return dir
 }
 
-// fillDisk creates a file that fills the file system, except for leave bytes. It returns the file's
-// path.
+// fillDisk creates a file that fills the file system until only the given number of bytes are free.
+// It returns the file's path.
 func fillDisk(t *testing.T, dir, name string, leave int64) string {
 	t.Helper()
 	var st unix.Statfs_t

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestJobThatFillsTheDiskRecordsItsFailure also checks that the job's next run adds the failure to
-// the history, which had no space for it at the time.
+// TestJobThatFillsTheDiskRecordsItsFailure checks that a job is listed as failed even if it has
+// filled the daemon's disk. There is no space to add the failure to the job's history at that time,
+// so the job's next run must add it.
 func TestJobThatFillsTheDiskRecordsItsFailure(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t, "40m")

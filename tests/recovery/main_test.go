@@ -18,8 +18,8 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// ttl is the session TTL for tests that may wait for a session to expire. It is longer than a
-	// busy disk delays a renewal.
+	// ttl is the session TTL for tests that may wait for a session to expire. It is long enough
+	// that a renewal delayed by a busy disk still arrives in time.
 	ttl    = 5 * time.Second
 	hour   = "1h"            // a session TTL or drain that no test may wait out
 	margin = 3 * time.Minute // timeout for any single wait

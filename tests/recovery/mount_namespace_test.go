@@ -36,8 +36,8 @@ func prepareApart(t *testing.T) *harness.Daemon {
 	return d
 }
 
-// TestTakeOverInAnotherMountNamespace reloads a daemon twice, each time into another mount
-// namespace, while one process holds a lock and another waits for it.
+// TestTakeOverInAnotherMountNamespace checks that a held lock and a waiting request both survive
+// two reloads, each of which starts the new daemon in a different mount namespace.
 func TestTakeOverInAnotherMountNamespace(t *testing.T) {
 	d := prepareApart(t)
 	d.Start()

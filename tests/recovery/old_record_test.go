@@ -10,9 +10,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRolledBackRecordEndsNoNewerSession restores the data directory to a state from before the
-// daemon's last restart, without a reboot. Nobody uses the mount recorded there, but a process is
-// still working under the newer session, so the daemon must not close that session.
+// TestRolledBackRecordEndsNoNewerSession rolls the data directory back to before the daemon's last
+// restart, without a reboot. The restored directory lists only an old mount that nobody uses. A
+// process still holds a lock under the newer session, however, so the daemon must not close that
+// session.
 func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: time.Hour})

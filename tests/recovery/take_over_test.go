@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestTakeOver reloads the daemon twice while programs hold locks, wait for locks, write values and
-// read notices.
+// TestTakeOver checks that held locks, waiting requests, uncommitted writes and notice streams all
+// survive two reloads of the daemon.
 func TestTakeOver(t *testing.T) {
 	d := harness.Start(t, "lock", "posix")
 	holder, writer, feeder, waiter, watcher := d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t), d.Shell(t)
@@ -169,10 +169,11 @@ func TestTakenOverUnderLoad(t *testing.T) {
 }
 
 // TestClusterIsReloaded reloads the daemons of three hosts in turn, while one host holds a lock and
-// the other two wait for it.
+// the other two wait for it. The holder must keep the lock, and both waiters must get it
+// afterwards.
 func TestClusterIsReloaded(t *testing.T) {
 	t.Parallel()
-	// Use a long session TTL, because a reload may take only a quarter of it.
+	// Use a long session TTL, because a reload must finish within a quarter of it.
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
 	holder, second, third := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2].Shell(t)
 	holder.MustRun(`exec 9<>$M/a; $BIN value 9 --set 0`)

@@ -23,7 +23,7 @@ type Version struct {
 	commit string
 }
 
-// The releases.
+// The past releases of lockfs.
 var (
 	V01 = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
 	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
@@ -43,9 +43,9 @@ func (v Version) BuildProgram(t testing.TB) string {
 	return buildOnce(v.Name, func() string { return build(t, v.sources(t), "./cmd/lockfs") })
 }
 
-// BuildMain builds files, a main package from the current tree, against the release's packages. The
-// edits are applied to the release's sources first. It returns the path of the binary, which is
-// removed at the end of the test.
+// BuildMain builds a main package from the given files of the current tree, but against the
+// release's packages. The edits are applied to the release's sources first. BuildMain returns the
+// path of the binary, which is removed at the end of the test.
 func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 	t.Helper()
 	dir := v.sources(t)
@@ -96,9 +96,10 @@ func BuildFaulty(t testing.TB) string {
 	return buildOnce("faulty", func() string { return buildFaulty(t) })
 }
 
-// buildOnce calls build, or reuses its result from another test if LOCKFS_TEST_PROGRAMS names a
-// directory for sharing binaries. The go command caches compiled packages, but would relink the
-// binary for every test.
+// buildOnce builds a binary with the given function and returns its path. If LOCKFS_TEST_PROGRAMS
+// names a directory for sharing binaries, it reuses one that another test has already built there.
+// This saves time because the go command caches compiled packages, but would relink the binary for
+// every test.
 func buildOnce(name string, build func() string) string {
 	dir := os.Getenv("LOCKFS_TEST_PROGRAMS")
 	if dir == "" {

@@ -6,8 +6,9 @@ import (
 	"testing"
 )
 
-// TestProgramsBuild also warms the build cache. make test runs it first, so that the compiler does
-// not compete for CPU with the timing-sensitive tests that use these binaries.
+// TestProgramsBuild checks that the tested releases and the deliberately faulty binary build and
+// run. It also warms the build cache: make test runs it first, so that the compiler does not
+// compete for CPU with the timing-sensitive tests that use these binaries.
 func TestProgramsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
 	for _, v := range Tested {

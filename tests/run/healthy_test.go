@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHealthyJobSurvives stops the processes that supervise a job for longer than the session TTL,
-// while the leader fails and the job's daemon is reloaded. A second job keeps running throughout.
-// Neither may be terminated.
+// TestHealthyJobSurvives stops a job's supervising processes for longer than the session TTL.
+// Meanwhile the leader fails and the job's daemon is reloaded. Neither that job nor a second one,
+// which keeps running throughout, may be terminated.
 func TestHealthyJobSurvives(t *testing.T) {
 	t.Parallel()
 	const ttl = 8 * time.Second
@@ -92,9 +92,9 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 	}
 }
 
-// TestSignalAtAPersistentGrant sends SIGTERM to `lockfs run --persistent` while it is waiting, and
-// again after the grant but before the command starts. It must leave no orphan lock unless the
-// command ran.
+// TestSignalAtAPersistentGrant checks that `lockfs run --persistent` leaves no orphan lock if it is
+// terminated before its command runs. It sends SIGTERM in two cases: while run is waiting, and
+// between the grant and the start of the command.
 func TestSignalAtAPersistentGrant(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))

@@ -82,8 +82,8 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 		return at
 	}
 
-	// A later hold expires only when the state's clock advances, which also starts the first hold's
-	// countdown.
+	// step waits until the state's clock advances, by waiting for a short hold to expire. That
+	// advance also starts the countdown of any earlier hold.
 	const step = "$BIN hold $M/step --for 1ms && $BIN run $M/step true"
 	sh.MustRun("$BIN hold $M/freeze --for 1h && " + step)
 	before := end()
@@ -99,7 +99,9 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 	}
 }
 
-// The command ignores SIGTERM, so only a forced revocation frees its lock.
+// TestRevokeSucceedsOnlyOnceTheLockIsGone checks that `lockfs revoke` fails, instead of reporting
+// success, if its daemon stops while the lock is still held. The holder ignores SIGTERM, so only a
+// forced revocation frees the lock.
 func TestRevokeSucceedsOnlyOnceTheLockIsGone(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

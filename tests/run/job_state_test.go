@@ -48,8 +48,8 @@ type jobAttempt struct {
 	isPaused    bool // a hold is put on the job afterward
 }
 
-// hardCases are included in every round, because each uses a different code path to record its
-// outcome in the job's value.
+// hardCases lists the job attempts that every round includes, because each of them records its
+// outcome in the job's value through a different code path.
 var hardCases = []jobAttempt{
 	{fault: "kill -KILL $run", flags: "--max-outage 1s"},
 	{fault: "[ ! -e long-outage ] || await has_ended $run", flags: "--max-outage 1s"},
@@ -157,7 +157,8 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	}
 }
 
-// checkAttempt returns what is wrong with a job's state and history after an attempt, or "".
+// checkAttempt checks a job's state and history after an attempt. It returns a description of the
+// problem, or "" if there is none.
 func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) string {
 	read := func(suffix string) (string, bool) {
 		text, err := os.ReadFile(filepath.Join(s.dir, a.name+suffix))
@@ -192,8 +193,9 @@ func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) strin
 	return ""
 }
 
-// TestWaitingRetryFailsIfItsPeriodNeverSucceeded stops a waiting --retry-failed invocation until a
-// host whose clock is ahead has started the next period's run.
+// TestWaitingRetryFailsIfItsPeriodNeverSucceeded checks that a waiting --retry-failed invocation
+// fails, without running the job, if its period has ended with no successful run. The test pauses
+// the invocation until a host whose clock is ahead has started the next period's run.
 func TestWaitingRetryFailsIfItsPeriodNeverSucceeded(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(startSingleHost(t, "lock"))

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// The tests in this file would wait for an hour if a keyed lock were left behind.
+// The tests in this file use keyed locks that last for an hour, so a test hangs if such a lock is
+// left behind.
 
 func startSingleHost(t *testing.T, views ...string) *harness.Daemon {
 	d := harness.Prepare(t, harness.Options{Views: views, Args: []string{"--drain", "0s"}})
@@ -19,7 +20,7 @@ func TestKeyedLockNeedsNoReaderOfStandardError(t *testing.T) {
 	t.Parallel()
 	d := startSingleHost(t, "lock")
 	sh := newSite(t).shell(d)
-	// Descriptor 5 is a pipe without a reader, and 6 a full one.
+	// Descriptor 5 is a pipe without a reader, and descriptor 6 is a full pipe.
 	sh.MustRun(outagePrelude + `mkfifo closed full; exec 4<>closed 5>closed 4<&- 6<>full
 		dd if=/dev/zero of=full oflag=nonblock 2>/dev/null; declare -A pid
 		for n in survivor:5 closed-reader:5 stalled-reader:6; do

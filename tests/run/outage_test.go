@@ -32,7 +32,8 @@ func stopDaemon(d *harness.Daemon) {
 }
 
 // TestCommandSurvivesAnOutage checks that commands with --max-outage survive each kind of outage.
-// Each outage lasts until a canary command without that flag has been terminated.
+// To be sure that an outage is long enough, the test keeps it up until a command without that flag
+// has been terminated.
 func TestCommandSurvivesAnOutage(t *testing.T) {
 	t.Parallel()
 	type step func(c *harness.Cluster, host int)
@@ -121,7 +122,9 @@ func TestLongOutageTerminatesTheCommandFirst(t *testing.T) {
 	}
 }
 
-// TestKeyedLockEndsWithItsCommand would wait for an hour if a lock were left behind.
+// TestKeyedLockEndsWithItsCommand checks that a keyed lock is released however its command ends,
+// and only once the command has stopped writing. A lock that was left behind would block the test
+// for an hour.
 func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -151,8 +154,8 @@ func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 		await test -e batch; $BIN run -q $M/batch true`)
 }
 
-// TestOnlyForceTakesAKeptLock checks that an orphaned keyed lock withstands everything that
-// releases other orphan locks, except `revoke --force`.
+// TestOnlyForceTakesAKeptLock checks that `revoke --force` releases an orphaned keyed lock, and
+// that the other ways of releasing orphan locks do not.
 func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)
@@ -188,9 +191,9 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	other.MustRun("$BIN leave --force --mount $M " + harness.HostName(first) + " && is pool kept")
 }
 
-// TestOutageBeforeTheStartLeavesNoLock has the cluster commit a keyed lock's key after `lockfs run`
-// has already lost the lock. The paused followers find that entry in their socket buffers when they
-// resume.
+// TestOutageBeforeTheStartLeavesNoLock checks that no keyed lock is left behind if the cluster
+// commits the lock's key after `lockfs run` has already lost the lock. To delay the commit, the
+// test pauses the followers, which find the entry in their socket buffers when they resume.
 func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

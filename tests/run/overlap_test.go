@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// holders lists commands that write to the file $n while holding the lock $M/$n. The optional harm
-// script is applied to the command's process, $job, before the host fails.
+// holders lists commands that write to the file $n while holding the lock $M/$n. An entry may also
+// have a harm script, which runs before the host fails and interferes with the command's process,
+// $job.
 var holders = map[string]struct{ command, harm string }{
 	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
 	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},
@@ -24,8 +25,8 @@ var holders = map[string]struct{ command, harm string }{
 	"go-context":     {command: `$C holder context $M/$n $n`},
 }
 
-// TestOldHolderIsDeadBeforeTheNextStarts tests each kind of holder against each kind of host
-// failure.
+// TestOldHolderIsDeadBeforeTheNextStarts checks that a holder on a failed host stops writing before
+// the next holder starts, for each kind of holder and each kind of failure.
 func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 	t.Parallel()
 	for name, fault := range map[string]func(t *testing.T, c *harness.Cluster, host int){
@@ -140,9 +141,9 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	}
 }
 
-// TestProcessOfAnotherUser checks a descendant that `lockfs run` has no permission to signal. If
-// run can create cgroups, it kills the process that way; otherwise its error message names the
-// process.
+// TestProcessOfAnotherUser runs a command with a descendant that `lockfs run` has no permission to
+// signal. If run can create cgroups, it must kill the process through its cgroup. Otherwise, its
+// error message must name the process.
 func TestProcessOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))

@@ -8,9 +8,10 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// Version 0.6 supports neither the create nor the ttl= option. After a downgrade, it must keep the
-// locks that were taken with them, and fail the opens that are still waiting instead of granting
-// them with different semantics.
+// TestDowngradeFailsWaitingOpensWithNewOptions downgrades to version 0.6, which supports neither
+// the create nor the ttl= option. That version must keep the locks that were taken with these
+// options. It must fail any such opens that are still waiting, instead of granting them with
+// different semantics.
 func TestDowngradeFailsWaitingOpensWithNewOptions(t *testing.T) {
 	t.Parallel()
 	old := released.V06.BuildProgram(t)

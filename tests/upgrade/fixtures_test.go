@@ -47,7 +47,7 @@ mkdir gone; rmdir gone; mv dir/below/'a name with blanks' dir/moved
 ln -s ../text dir/symbolic; ln bytes linked
 setfattr -n user.lockfs.readerlocks -v 1 dir`
 
-// makeHolds adds the holds and job records of format level 5.
+// makeHolds is a script that creates holds and job records, which require format level 5.
 const makeHolds = `set -e
 cd $M
 $BIN hold timed --for 100d --note 'release freeze'
@@ -64,8 +64,9 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
-// addAndRemoveTransientHosts puts both kinds of host removal in the first host's log: that of an
-// absent host whose name another host claims, and one by `lockfs leave`.
+// addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal. One
+// transient host is removed because another claims its name while it is down, and that second host
+// is then removed with `lockfs leave`.
 func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
 	t.Helper()
 	for _, worker := range c.Hosts[1:] {

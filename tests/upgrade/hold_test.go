@@ -8,7 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// Release 0.6 has holds and keyed locks, but no owners.
+// TestHoldsAndKeyedLocksOnAHostOf06 checks that holds and keyed locks work in a cluster in which
+// one host runs release 0.6. That release does not support hold owners, so commands that specify an
+// owner must fail on that host.
 func TestHoldsAndKeyedLocksOnAHostOf06(t *testing.T) {
 	t.Parallel()
 	c := harness.PrepareCluster(t, harness.ClusterOptions{Hosts: 2})

@@ -11,8 +11,8 @@ import (
 )
 
 // TestVersionsTakeOverFromEachOther reloads three hosts from a release to the current version, back
-// to the release, and forward again. Throughout, one process holds a lock and has a removed file
-// open, and another waits for the lock.
+// to the release, and forward again. A held lock, a waiting request and an open descriptor of a
+// removed file must survive every reload.
 func TestVersionsTakeOverFromEachOther(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.Tested {

@@ -39,8 +39,9 @@ func stop(t *testing.T, d *harness.Daemon) {
 	}
 }
 
-// TestHostsChangeVersionOneByOne starts with three hosts that run a released version, and upgrades
-// each in turn while another host holds a lock.
+// TestHostsChangeVersionOneByOne checks that a cluster keeps working during a rolling upgrade. It
+// starts three hosts on a released version, and upgrades each in turn while another host holds a
+// lock.
 func TestHostsChangeVersionOneByOne(t *testing.T) {
 	t.Parallel()
 	for _, v := range released.Tested {
@@ -66,8 +67,8 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 
 	a.MustRunScript(t, "touch $M/x $M/y; echo 0 >$M/count")
 	count := 0
-	// works checks that host d is excluded by another host's lock on the file named locked, and
-	// that d can read and increment the latest counter value.
+	// works checks that the given host cannot take the named lock, which another host holds, and
+	// that it can read and increment the latest counter value.
 	works := func(d *harness.Daemon, locked string) {
 		t.Helper()
 		got := d.MustRunScript(t, "flock -n $M/"+locked+" true && echo not excluded; flock $M/count cat $M/count; echo $(($(cat $M/count) + 1)) >$M/count")

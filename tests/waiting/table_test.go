@@ -17,8 +17,9 @@ const (
 	noQuorum    = 74
 )
 
-// A way is one way to take a lock. In its scripts, $F is the path and $W is the timeout flag. The
-// script in $GATE blocks until the request is due, and $OUTAGE is the condition's isOutage.
+// A way is one method of taking a lock, described by shell scripts. In these scripts, $F is the
+// lock's path and $W is the timeout flag. $GATE is a script that blocks until it is time to make
+// the request, and $OUTAGE says whether the condition under test is an outage.
 type way struct {
 	name    string
 	command string
@@ -50,12 +51,14 @@ type condition struct {
 
 	// isOutage is set if the condition also blocks requests for free locks and new files.
 	isOutage bool
-	// exceptions lists the exit codes that differ from the rule in want.
+	// exceptions lists the expected exit codes that differ from the general rule, which the want
+	// method describes.
 	exceptions map[exception]int
 }
 
-// An exception selects requests by a prefix of their way's name, by whether they are made before or
-// during the condition, and by their timeout flag. The longest matching prefix wins.
+// An exception identifies requests whose expected exit code differs from the general rule. It
+// selects them by a prefix of their locking method's name, by whether they are made before or
+// during the condition, and by their timeout flag. If several prefixes match, the longest wins.
 type exception struct{ way, when, limit string }
 
 var conditions = []condition{
@@ -114,7 +117,7 @@ func (c condition) want(way, when, limit string) int {
 	return refused
 }
 
-// A request is a running command from the ways table, with its expected exit code.
+// A request is a running command that tries to take a lock, together with its expected exit code.
 type request struct {
 	name    string
 	want    int
@@ -137,7 +140,9 @@ func TestEveryWayWaitsAlike(t *testing.T) {
 	}
 }
 
-// test queues requests for busy locks before the condition starts, and makes more while it lasts.
+// test checks that every locking method exits with the expected code under this condition. It
+// queues requests for busy locks before the condition starts, and makes more requests while it
+// lasts.
 func (c condition) test(t *testing.T) {
 	options := harness.ClusterOptions{Hosts: c.hosts}
 	if c.hosts > 1 {
@@ -252,9 +257,9 @@ func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	d.Shell(t).MustExit(unavailable, "$BIN run $M/a "+dead.LockMount+"/program")
 }
 
-// TestSlowTryBlamesNoHealthyHost checks that a try-lock that uses up its whole timeout does not
-// blame a healthy host. That can happen when it loses a race for a persistent slot; here, its own
-// daemon is paused instead.
+// TestSlowTryBlamesNoHealthyHost checks that the error of a try-lock that times out does not blame
+// a healthy host. A try-lock can time out when it loses a race for a persistent slot, but this test
+// causes the timeout by pausing the local daemon.
 func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})

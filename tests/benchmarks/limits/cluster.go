@@ -26,12 +26,13 @@ const (
 	worker
 )
 
-// gcSetting makes the daemons collect garbage at every heap size as often as they normally do with
-// a large heap. By default a small heap gets more headroom, so only the full-size load would pay
-// for garbage collection, which would distort the comparison.
+// gcSetting makes the daemons collect garbage as often with a small heap as they normally do with a
+// large one. By default a small heap gets more headroom, so only the full-size load would pay for
+// garbage collection, and that would distort the comparison.
 const gcSetting = "GOGC=50"
 
-// phaseLimit is the timeout for a wait within a phase, which could otherwise take hours.
+// phaseLimit is the timeout for each wait during a measured phase. Without it, a slow phase could
+// take hours.
 const phaseLimit = 30 * time.Minute
 
 // cluster is a pair of daemons and the processes that hold locks on them. Errors are sticky: after
@@ -63,7 +64,7 @@ func (c *cluster) start() {
 	}
 }
 
-// path joins names to the mount point of a host.
+// path returns the path that consists of the host's mount point followed by the given names.
 func (c *cluster) path(host int, names ...string) string {
 	return filepath.Join(c.dir, fmt.Sprint("mount", host), filepath.Join(names...))
 }
@@ -121,8 +122,8 @@ func (c *cluster) killHolders() {
 	c.holders = nil
 }
 
-// killHost kills a host's daemon and then all holders. In that order, the holders cannot release
-// their locks.
+// killHost kills a host's daemon and then all holder processes. The daemon is killed first so that
+// the holders cannot release their locks as they exit.
 func (c *cluster) killHost(host int) {
 	if cmd := c.daemons[host]; cmd != nil && cmd.Process != nil {
 		c.ended += cpuTime(cmd)
@@ -133,9 +134,10 @@ func (c *cluster) killHost(host int) {
 	_ = unix.Unmount(c.path(host), unix.MNT_DETACH) // the daemon may not have mounted it
 }
 
-// measureSessionEnd kills the worker and measures the work until all locks of its expired session
-// are released. Waiting for an idle log is not enough, because a batch of the teardown may be late.
-// Locks are released in inode order, so it waits for a lock on the newest file, which goes last.
+// measureSessionEnd kills the worker host and measures the cost of releasing all locks of its
+// expired session. Locks are released in inode order, so the measurement ends when the leader can
+// lock the newest file. Waiting for the log to become idle would not be enough, because the locks
+// are released in batches and a batch may be delayed.
 func (c *cluster) measureSessionEnd() {
 	c.try(func() error { return os.WriteFile(c.path(worker, "newest"), nil, 0o644) })
 	c.hold(sameFile, c.path(worker, "newest"), "@pr", 1)

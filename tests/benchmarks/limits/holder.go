@@ -42,9 +42,10 @@ func treeFile(top string, i int) string {
 	return filepath.Join(top, fmt.Sprint("d", i/filesPerDir), fmt.Sprint("f", i%filesPerDir))
 }
 
-// hold starts holder processes that together take count locks at path, appending the alias suffix
-// to each file name. The holders work concurrently on equal shares, and hold waits until all are
-// ready. It returns a function that maps a file's index to the PID of its holder.
+// hold starts holder processes that together take count locks at path, and waits until they have
+// all of them. The holders run concurrently and each takes an equal share of the locks. suffix is
+// an alias suffix, such as "@pr", to append to each file name. The returned function maps a file's
+// index to the PID of its holder.
 func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
 	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {
@@ -132,8 +133,8 @@ func wrapPath(path string, err error) error {
 	return nil
 }
 
-// inParallel calls f for each i in [0, count), using calls goroutines. Each goroutine stops at its
-// first error, and inParallel returns one of those errors.
+// inParallel calls f for each i in [0, count), with the number of concurrent goroutines given by
+// calls. Each goroutine stops at its first error, and inParallel returns one of those errors.
 func inParallel(calls, count int, f func(i int) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup

@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hosts is the load for the host limit: size more hosts join, and each takes a shared lock on the
-// same file. Only the CPU time of the leader and the worker is counted, because in production each
-// host has its own CPUs.
+// hosts is the workload that tests the limit on the number of hosts. It adds the given number of
+// hosts to the cluster, and each takes a shared lock on the same file. Only the CPU time of the
+// leader and the worker is counted, because in production each host has its own CPUs.
 func hosts(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }

@@ -34,7 +34,8 @@ var loads = []load{
 	{"hosts", 60, hosts},
 }
 
-// waitersForFile queues size requests on the worker for a file that the leader has locked.
+// waitersForFile is the workload in which many requests on the worker host wait for one file that
+// the leader has locked. size is the number of requests.
 func waitersForFile(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }
@@ -71,8 +72,8 @@ func waitersForFile(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// waitersBelowDirectory queues requests for size different files below a directory that the leader
-// has locked.
+// waitersBelowDirectory is the workload in which requests wait for many different files below a
+// directory that the leader has locked. size is the number of files.
 func waitersBelowDirectory(c *cluster, size int) {
 	c.makeTree("tree", size)
 	build := func() {
@@ -93,7 +94,8 @@ func waitersBelowDirectory(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// waitersForCrowd queues size requests for a file on which the same host holds size shared locks.
+// waitersForCrowd is the workload in which many requests wait for a file that has many shared locks
+// on the same host. size is both the number of requests and the number of locks.
 func waitersForCrowd(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := treeFile(c.path(worker, "tree"), 0)
@@ -101,16 +103,16 @@ func waitersForCrowd(c *cluster, size int) {
 	waitBehindHolders(c, file, size)
 }
 
-// waitersAboveCrowd queues size requests for a directory below which the same host holds size
-// locks.
+// waitersAboveCrowd is the workload in which many requests wait for a directory that contains many
+// files locked on the same host. size is both the number of requests and the number of locks.
 func waitersAboveCrowd(c *cluster, size int) {
 	c.makeTree("tree", size)
 	c.hold(treeFiles, c.path(worker, "tree"), "@pr", size)
 	waitBehindHolders(c, c.path(worker, "tree/.lock"), size)
 }
 
-// waitBehindHolders measures queuing size exclusive requests for path behind the current holders,
-// and then withdrawing them.
+// waitBehindHolders queues the given number of exclusive requests for path behind its current
+// holders, and then withdraws them. It measures both steps.
 func waitBehindHolders(c *cluster, path string, size int) {
 	blockers := c.holders
 	c.holders = nil
@@ -122,8 +124,8 @@ func waitBehindHolders(c *cluster, path string, size int) {
 	c.holders = append(c.holders, blockers...)
 }
 
-// exitWaiters kills the waiting processes, and only then the first holder, which blocks them. That
-// way none of the requests is granted.
+// exitWaiters kills the waiting processes, and then the first holder process, whose lock blocks
+// them. Killing them in this order ensures that none of their requests is granted.
 func (c *cluster) exitWaiters() {
 	blocker := c.holders[:1]
 	c.holders = c.holders[1:]
@@ -133,7 +135,7 @@ func (c *cluster) exitWaiters() {
 	c.killHolders()
 }
 
-// locksOfTree is the load that locks every file of a tree in the given mode, EX or PR.
+// locksOfTree is the workload that locks every file of a tree in the given mode, EX or PR.
 func locksOfTree(c *cluster, top, mode string, size int) {
 	c.makeTree(top, size)
 	var pidOf func(int) int
@@ -141,7 +143,8 @@ func locksOfTree(c *cluster, top, mode string, size int) {
 	holdAndTearDown(c, size, build, func() { c.revokeTree(top, mode, size, pidOf) })
 }
 
-// ranges is the load that locks size single-byte ranges, filling each file to its limit.
+// ranges is the workload that locks the given number of single-byte ranges. It puts as many ranges
+// in each file as the per-file limit allows.
 func ranges(c *cluster, size int) {
 	top, files := c.path(worker, "tree"), (size+rangesPerFile-1)/rangesPerFile
 	c.makeTree("tree", files)
@@ -152,8 +155,9 @@ func ranges(c *cluster, size int) {
 	})
 }
 
-// holdAndTearDown measures taking and listing size locks, and then the three ways to lose them: the
-// holders exit, the locks are revoked, and the session expires.
+// holdAndTearDown measures the cost of taking and listing the given number of locks. It then
+// measures the three ways to lose them: the holders exit, the locks are revoked, or the session
+// expires.
 func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
@@ -172,7 +176,7 @@ func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measureSessionEnd()
 }
 
-// persistentLocks is the load that creates an orphan lock on every file of a tree.
+// persistentLocks is the workload that creates an orphan lock on every file of a tree.
 func persistentLocks(c *cluster, size int) {
 	c.makeTree("tree", size)
 	var pidOf func(int) int
@@ -197,7 +201,8 @@ func (c *cluster) revokeTree(top, mode string, size int, pidOf func(file int) in
 	})
 }
 
-// files is the load for the file limit: it creates, lists, moves and removes size files.
+// files is the workload that tests the limit on the number of files. It creates, lists, moves and
+// removes the given number of files.
 func files(c *cluster, size int) {
 	top := c.path(worker, "tree")
 	c.measure("build", func() { c.makeTree("tree", size) })
@@ -212,8 +217,8 @@ func files(c *cluster, size int) {
 	})
 }
 
-// watchers is the load that opens the @events alias of every file in a tree, and triggers one event
-// for each.
+// watchers is the workload that opens the @events alias of every file in a tree, and triggers one
+// event for each file.
 func watchers(c *cluster, size int) {
 	c.makeTree("tree", size)
 	top := c.path(worker, "tree")
@@ -228,7 +233,7 @@ func watchers(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// makeTree creates a tree of size files through the worker's mount.
+// makeTree creates a tree with the given number of files, through the worker's mount.
 func (c *cluster) makeTree(name string, size int) {
 	top := c.path(worker, name)
 	for i := 0; i < size; i += filesPerDir {

@@ -12,8 +12,9 @@ import (
 
 const (
 	maxGrowth = 15
-	// noise is the minimum cost assumed for a phase at a tenth of the limit. The daemons spend
-	// about this much on renewals and garbage collection anyway.
+	// noise is a lower bound on the CPU time that the comparison assumes for a phase of the small
+	// run, at a tenth of the limit. The daemons spend about this much on renewals and garbage
+	// collection even without a load.
 	noise = 30 * time.Millisecond
 	// A run that takes less than longRun of CPU time in total is repeated until there are shortRuns
 	// results, because a single garbage collection can change a short phase considerably.
@@ -23,7 +24,8 @@ const (
 
 var isVerbose = flag.Bool("v", false, "print each phase when it ends")
 
-// phase is the measured CPU time of one step of a load.
+// phase records the name and the measured CPU time of one part of a workload, such as taking or
+// listing its locks.
 type phase struct {
 	name string
 	cpu  time.Duration
@@ -60,8 +62,9 @@ func main() {
 	}
 }
 
-// compare runs a load at size/10 and at size, and prints the CPU time of each phase. It returns an
-// error if a phase grows by more than maxGrowth.
+// compare runs a workload at a tenth of the given size and at the full size, and prints the CPU
+// time of each phase. It returns an error if the time of any phase grows by more than a factor of
+// maxGrowth.
 func compare(program string, l load, size int) error {
 	crowd := (size + filesPerHolder - 1) / filesPerHolder
 	tenth, err := measure(program, l, size/10, crowd)
@@ -79,8 +82,8 @@ func compare(program string, l load, size int) error {
 	return err
 }
 
-// measure returns the median CPU time of each phase over several runs of a load, or the times of a
-// single run if that run is long. On error, it returns the phases that completed.
+// measure runs a workload several times and returns the median CPU time of each phase. If the first
+// run is long, it returns that run's times instead. On error, it returns the phases that completed.
 func measure(program string, l load, size, crowd int) ([]phase, error) {
 	var runs [][]phase
 	for len(runs) < shortRuns {

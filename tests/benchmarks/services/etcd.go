@@ -202,7 +202,7 @@ type etcdClient struct {
 	impatient bool // calls time out after etcdTimeout; see the constant impatient
 }
 
-// etcdTimeout is the call timeout for clients whose address is marked as impatient.
+// etcdTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
 const etcdTimeout = 300 * time.Millisecond
 
 // context returns the context for one call. It has a timeout only if c.impatient is set.
@@ -219,7 +219,8 @@ func (c *etcdClient) Value(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, []clientv3.OpOption{clientv3.WithSerializable()}}, nil
 }
 
-// LinearizableValue returns a value that uses linearizable reads, which are etcd's default.
+// LinearizableValue returns a handle that reads the named value with linearizable reads, which are
+// etcd's default.
 func (c *etcdClient) LinearizableValue(name string) (load.Value, error) {
 	return etcdValue{c, "/value/" + name, nil}, nil
 }

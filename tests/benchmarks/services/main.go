@@ -83,13 +83,14 @@ func main() {
 	}
 }
 
-// missingPackage is the error for a service that is not installed. name is its Debian package.
+// missingPackage is the error for a service that is not installed. It names the Debian package to
+// install.
 type missingPackage struct{ name string }
 
 func (m *missingPackage) Error() string { return m.name + " is not installed" }
 
-// findProgram looks up program in PATH. If it is not found, the error names the Debian package that
-// provides it, which the second argument gives.
+// findProgram looks up a program in PATH. The second argument is the Debian package that provides
+// the program, which the error names if the program is missing.
 func findProgram(program, of string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
@@ -155,8 +156,8 @@ func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 	})
 }
 
-// withServices starts the services in list that are selected by -only and installed, calls use with
-// them, and then stops them.
+// withServices starts each listed service that is installed and selected by the -only flag. It
+// passes the running services to the callback, and stops them when the callback returns.
 func (o options) withServices(ctx context.Context, list []*service, use func([]*service) error) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "peers.")
 	if err != nil {
@@ -198,7 +199,7 @@ func (o options) withServices(ctx context.Context, list []*service, use func([]*
 }
 
 // measureAll measures every workload on every service. Each round visits all services in turn, and
-// starts with a different one so that the order favors none.
+// starts with a different one so that no service benefits from the order.
 func (o options) measureAll(ctx context.Context, r *results, all []*service) error {
 	began := time.Now()
 	for _, name := range strings.Split(o.workloads, ",") {

@@ -11,8 +11,8 @@ import (
 // This file draws ratios.svg. The plot has one line per entry in plotLines, and one dot per service
 // that shows how lockfs compares with it. The scale is logarithmic; above 1, lockfs is better.
 
-// plotLine is one line of the plot. It shows the first row of the results table with the given
-// workload and number of clients.
+// plotLine selects the results that one line of the plot shows: those in the first row of the
+// results table that has this workload and number of clients.
 type plotLine struct {
 	workload string
 	clients  int
@@ -55,8 +55,8 @@ type dot struct {
 	ratio   float64
 }
 
-// dots returns the ratio of lockfs to each other service for one row of the table, omitting the
-// local baselines.
+// dots returns the plot's dots for one row of the results table. Each dot shows how many times
+// better lockfs is than one other service. The local baselines get no dot.
 func (r *results) dots(w row) (dots []dot) {
 	us, ok := 0.0, false
 	for _, s := range r.Services {

@@ -211,7 +211,8 @@ func (l redisLock) Try() (bool, error) {
 	return false, err
 }
 
-// release is a script that deletes a lock's key only if the calling client owns it.
+// release is a Redis script that deletes a lock's key, but only if the calling client owns the
+// lock.
 var release = redis.NewScript(`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end`)
 
 func (l redisLock) Release() error {

@@ -21,7 +21,8 @@ type measurement struct {
 	StolenShare float64 `json:"stolen_share"`
 }
 
-// cell holds the rounds of one workload, with one number of clients, on one service.
+// cell is one cell of the results table. It holds the measurements from all rounds of one workload,
+// for one service and one number of clients.
 type cell struct {
 	Workload       string        `json:"workload"`
 	Clients        int           `json:"clients"`

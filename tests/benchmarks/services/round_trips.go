@@ -50,8 +50,8 @@ func (o options) measureRoundTrips(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(o.out, "round-trips.md"), []byte(text), 0o644)
 }
 
-// chooseHosts returns the addresses of the hosts to measure, in the column order of tripCounts, and
-// the address of a second follower that acts as the other host.
+// chooseHosts returns the addresses of the hosts to measure, in the column order of tripCounts. It
+// also returns the address of a second follower, for the operations that involve two hosts.
 func (s *service) chooseHosts(t topology) (here []string, other string, err error) {
 	_, others, err := s.findLeader(s)
 	if err != nil {

@@ -31,9 +31,10 @@ const (
 	callLimit  = 10 * time.Second // for a short command or call
 )
 
-// startServer starts a server and sends its output to NAME.log in dir. The server receives the
-// signal end when the benchmark exits. That signal is tied to the thread that starts the server, so
-// startServer must be called on the main goroutine, which is locked to the main thread.
+// startServer starts a server and sends its output to NAME.log in dir. When the benchmark exits,
+// the kernel sends the server the given signal. The kernel ties that signal to the thread that
+// started the server, so startServer must be called on the main goroutine, which is locked to the
+// main thread.
 func startServer(dir, name string, end syscall.Signal, args ...string) (*server, error) {
 	s := &server{name: name, args: args, logPath: filepath.Join(dir, name+".log")}
 	return s, s.start(end)
@@ -105,8 +106,8 @@ func (s *server) residentBytes() (int64, error) {
 	return 0, fmt.Errorf("%s: no VmRSS", s.name)
 }
 
-// waitForAnswer polls the health check answers until it succeeds. It returns an error if the server
-// exits or startLimit passes first.
+// waitForAnswer calls the given health check repeatedly until it succeeds. It returns an error if
+// the server exits first, or is still unhealthy after startLimit.
 func waitForAnswer(s *server, answers func() error) error {
 	var err error
 	for began := time.Now(); time.Since(began) < startLimit; time.Sleep(50 * time.Millisecond) {

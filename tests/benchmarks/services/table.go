@@ -16,8 +16,8 @@ type row struct {
 	goals         []goal
 }
 
-// goal is a performance target: lockfs must be at least factor times as good as the best of the
-// services that includes selects.
+// goal is a performance target relative to other services. The includes function selects those
+// services, and lockfs must outperform the best of them by the given factor.
 type goal struct {
 	reference string // how the table describes the best of those services
 	includes  func(*service) bool
@@ -84,8 +84,8 @@ var rows = []row{
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
 }
 
-// ownGoal is a target that compares lockfs with itself: workload must reach the given share of the
-// throughput of reference, with the same number of clients.
+// ownGoal is a target that compares two workloads on lockfs itself. One workload must reach the
+// given share of the reference workload's throughput, with the same number of clients.
 type ownGoal struct {
 	workload, reference string
 	clients             int
@@ -94,8 +94,8 @@ type ownGoal struct {
 
 var ownGoals = []ownGoal{{"W9", "W6", 1, 0.8}, {"W9", "W6", 64, 0.7}}
 
-// comparedWith maps each workload that only lockfs supports to the closest workload of the other
-// services.
+// comparedWith maps each workload that only lockfs supports to the most similar workload that the
+// other services can run, so that their results can be compared.
 var comparedWith = map[string]string{"kept": "W7"}
 
 // hasFigures reports whether any service has a value for the row.
@@ -135,7 +135,8 @@ func (w row) ratio(a, b float64) float64 {
 	return a / b
 }
 
-// bestOf returns the best service for row w among those that goal g compares against.
+// bestOf returns the name and result of the service that does best in the given row, among the
+// services that the goal compares lockfs with.
 func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	for _, s := range r.Services {
 		if !g.includes(s) || g.fairOnly && !r.isFair(s) {
@@ -148,8 +149,8 @@ func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	return name, value, ok
 }
 
-// isFair reports whether the service granted a contended lock fairly: in W3, no client waited
-// longer than fairWait turns.
+// isFair reports whether the service granted a contended lock fairly. It did so if no client in
+// workload W3 waited more than fairWait times as long as it would in a perfect round-robin.
 func (r *results) isFair(s *service) bool {
 	m, ok := r.findCell("W3", 16, s.Name).median()
 	return ok && m.HandOff != nil && m.HandOff.WaitToFair <= fairWait
@@ -259,7 +260,8 @@ func verdict(ok bool) string {
 	return "**missed**"
 }
 
-// formatRatio formats a ratio with up to two decimals, or none if it is large.
+// formatRatio formats a ratio with up to two decimals. A ratio of 10 or more is rounded to an
+// integer.
 func formatRatio(v float64) string {
 	if v >= 10 {
 		return fmt.Sprintf("%.0f", v)

@@ -17,8 +17,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// classpath is where Debian installs ZooKeeper's JAR file, which refers to the other JARs that it
-// needs.
+// classpath is the path of the ZooKeeper JAR file in Debian's package. That file refers to all the
+// other JARs that ZooKeeper needs.
 const classpath = "/usr/share/java/zookeeper.jar"
 
 // zkConfig is the template for a ZooKeeper node's configuration. It omits forceSync, which syncs
@@ -218,7 +218,8 @@ type zkLock struct {
 	l    *zk.Lock
 }
 
-// newRecipe resets the lock to use the client's current session.
+// newRecipe replaces the ZooKeeper library's lock object (its lock recipe) with a new one that uses
+// the client's current session.
 func (l *zkLock) newRecipe() { l.l = zk.NewLock(l.z.c, l.path, zk.WorldACL(zk.PermAll)) }
 
 func (l *zkLock) Acquire() error {
@@ -236,13 +237,14 @@ func (l *zkLock) Release() error {
 	return err
 }
 
-// zkTimeout is the call timeout for clients whose address is marked as impatient.
+// zkTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
 const zkTimeout = time.Second
 
-// callWithTimeout runs call and returns its error as failed. If the client is impatient and the
-// call fails or times out, the client starts a new session, and err reports whether that worked.
-// The new session is needed because, when a leader dies, the lock recipe can leave a znode in the
-// queue and then wait behind it for as long as its own session lasts.
+// callWithTimeout runs a call and returns the call's error as its first result. If the client is
+// marked as impatient and the call fails or times out, the client also starts a new session, and
+// the second result is the error from reconnecting. The new session is needed because, when a
+// leader dies, the lock recipe can leave a znode in the queue and then wait behind it for as long
+// as its own session lasts.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil

@@ -54,11 +54,11 @@ var Operations = []Operation{
 	{Name: "lock, read, write, release, after another host", Goal: 2, before: changeValue, run: changeValue},
 }
 
-// settleTrips is the number of round trips after which a call's effect has reached every host.
+// settleTrips is how many round trips it takes for the effect of a call to reach every host.
 const settleTrips = 4
 
-// Count runs the operation rounds times and returns its median duration in round trips. Each round
-// uses a new name that starts with prefix.
+// Count runs the operation for the given number of rounds and returns its median duration, in round
+// trips. Each round uses a new name that starts with prefix.
 func (o Operation) Count(s Setting, prefix string, rounds int) (float64, error) {
 	times := make([]time.Duration, rounds)
 	for i := range times {
@@ -91,8 +91,8 @@ func (o Operation) measure(s Setting, name string) (time.Duration, error) {
 	return time.Since(began), err
 }
 
-// measureHandOff returns the time from when the other host starts to release a lock until a waiter
-// on the measured host is granted it.
+// measureHandOff measures how long a lock takes to pass between hosts: from when the other host
+// starts to release it until a waiter on the measured host gets it.
 func measureHandOff(s Setting, name string) (time.Duration, error) {
 	held, err := s.Other.Lock(name)
 	if err != nil {

@@ -65,7 +65,8 @@ const (
 // linearCost is a cost that grows linearly with the number of hosts.
 type linearCost struct{ constant, perHost float64 }
 
-// fitLine fits a linearCost through two samples, for the quantity that of extracts.
+// fitLine returns the linearCost that passes through two samples. The function argument selects
+// which of a sample's quantities to fit.
 func fitLine(a, b sample, of func(sample) float64) linearCost {
 	host := max(0, (of(b)-of(a))/(b.hosts-a.hosts))
 	return linearCost{constant: max(0, of(b)-host*b.hosts), perHost: host}
@@ -86,8 +87,8 @@ type costs struct {
 	renewalCPU float64 // with relays: CPU time per session in a round of renewals
 }
 
-// sessionCosts is the CPU time that each session adds to a round of renewals (renewal) and to every
-// other log entry (entry).
+// sessionCosts holds the CPU time that each additional session costs the leader, both per round of
+// renewals and per ordinary log entry.
 type sessionCosts struct{ renewal, entry float64 }
 
 // fitRelayCosts derives the costs of a cluster with relays from the mean of two samples.

@@ -37,8 +37,8 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
-// TestRelayCostsGrowWithSessionsOnly checks that, with relays, noise between two samples is not
-// extrapolated as a cost per host.
+// TestRelayCostsGrowWithSessionsOnly checks that the model of a cluster with relays does not
+// mistake noise between two samples for a cost that grows with the number of hosts.
 func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	c := fitRelayCosts(
 		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
