@@ -20,8 +20,8 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 	h.observers.mu.Unlock()
 	clear(from)
 
-	// The observers were called first, so that they see a change before the caller that made it is
-	// woken below.
+	// The OnChange callbacks have already run, so they see a change before the code below wakes the
+	// caller that made it.
 	h.mu.Lock()
 	if h.phase == phaseNew || h.phase == phaseClosed {
 		h.proposer.noteHandled(index)

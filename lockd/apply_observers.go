@@ -29,8 +29,8 @@ func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)
 }
 
 // AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
-// returned so far. If it has to block, it calls wait first, because a snapshot can take a long
-// time.
+// returned so far. If it has to block, it first calls the wait function, because the callbacks can
+// take a long time to handle a snapshot.
 func (h *Host) AwaitObservers(wait func()) {
 	if !h.observers.mu.TryLock() {
 		wait()
@@ -61,8 +61,8 @@ func (h *Host) originsOf(changes []state.Change) []any {
 	return o.origins
 }
 
-// appendOrigins extends from to the length of changes. It appends origin for each tree change made
-// by the session, and nil for any other change.
+// appendOrigins extends the from slice until it has one element per change. The new element is
+// origin if the given session made that change to the tree, and nil otherwise.
 func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {

@@ -129,8 +129,9 @@ func TestSnapshotDeliversSkippedGrant(t *testing.T) {
 	})
 }
 
-// TestSnapshotDeliversSkippedRecall checks recalls in skipped entries: a cached lock is released,
-// and the holder of a lock in use is notified.
+// TestSnapshotDeliversSkippedRecall checks that a host acts on the recalls in entries that it
+// skipped: it releases a lock that is only cached, and notifies the holder of a lock that is in
+// use.
 func TestSnapshotDeliversSkippedRecall(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -15,7 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// strangers fakes processes that have no open files other than the requesting descriptor.
+// strangers is a fake lockd.Processes whose processes have no open files other than the descriptor
+// that makes the request.
 type strangers struct{ *processes }
 
 func (s strangers) Owner(tid uint32, _ process.File) lockd.Owner {

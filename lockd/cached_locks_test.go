@@ -46,8 +46,9 @@ func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	}
 }
 
-// A host writes once below a directory and later fails. Holding or repeatedly taking weaker locks
-// in the meantime must not keep the stronger modes cached.
+// A host must not keep a strong mode cached just because it still holds, or keeps taking, weaker
+// locks. Otherwise a host that wrote once below a directory would block other hosts if it failed
+// later.
 func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		read, written := r.make("/d/read"), r.make("/d/written")

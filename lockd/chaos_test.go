@@ -27,8 +27,8 @@ func seedOf(t *testing.T, round int) uint64 {
 	return seed
 }
 
-// chaos increments counters stored in values under EX locks, from several hosts whose connections
-// to the log fail in both directions.
+// chaos is a test workload in which several hosts increment counters, stored as values, under EX
+// locks. Meanwhile, their connections to the log fail in both directions.
 type chaos struct {
 	*rig
 	hosts   []*lockd.Host

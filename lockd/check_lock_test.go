@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCheckLockNoticesLossDuringTheCall marks a lock as lost just as CheckLock reads the clock.
+// TestCheckLockNoticesLossDuringTheCall checks that CheckLock returns ErrLost even if the lock is
+// lost at the moment when CheckLock reads the clock.
 func TestCheckLockNoticesLossDuringTheCall(t *testing.T) {
 	var l Lock
 	l.mode.Store(uint32(queue.EX))

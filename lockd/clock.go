@@ -49,8 +49,8 @@ const maxReadingGap = 50 * time.Microsecond
 // rereads CLOCK_BOOTTIME. A shorter suspension goes unnoticed.
 const clockDrift = int64(time.Millisecond)
 
-// clockOffset holds the offsets of the wall clock and of CLOCK_BOOTTIME, in nanoseconds, from the
-// monotonic time since clockStart.
+// clockOffset caches how far the wall clock and CLOCK_BOOTTIME are ahead of the monotonic time
+// since clockStart, in nanoseconds. It lets bootTime avoid a system call.
 type clockOffset struct{ wall, boot int64 }
 
 var (

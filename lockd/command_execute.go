@@ -22,11 +22,11 @@ type Result = pending.Result
 type waitLimits struct {
 	timeout time.Duration   // fail with ErrNoQuorum after this long; 0 means no timeout
 	cancel  <-chan struct{} // fail with ErrInterrupted when this channel is closed
-	// If the caller gives up, its lock keeps excluding others until the command can no longer be
-	// applied.
+	// If holdsLockUntilApplied is set and the caller gives up, the caller's lock keeps excluding
+	// others until the command can no longer be applied.
 	holdsLockUntilApplied bool
-	// Fail with ErrInterrupted if the caller has been killed, because it cannot exit until we
-	// reply.
+	// abortsIfCallerDies makes the wait fail with ErrInterrupted if the calling process is killed,
+	// because that process cannot exit until we reply.
 	abortsIfCallerDies bool
 	staysQueued        bool // do not withdraw the command if the caller gives up
 }
@@ -123,8 +123,8 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	return Result{}, err
 }
 
-// awaitAdmission blocks until the user's window has capacity for the command. It returns false on
-// timeout.
+// awaitAdmission blocks until the user has few enough bytes in flight for the command to be
+// admitted (see userWindows). It returns false on timeout.
 func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
 	select {
 	case <-t.admitted:
@@ -189,7 +189,7 @@ func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
 	limits := waitLimits{timeout: h.cfg.OpTimeout}
 	switch cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier:
-		// These can precede a lock request.
+		// These commands can precede a lock request.
 		limits.abortsIfCallerDies = true
 	}
 
@@ -226,8 +226,8 @@ func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait wai
 	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 }
 
-// countCommit adjusts the number of in-flight commands under l by +1 or -1. When the last one
-// finishes, it revokes the lock if its TTL expired in the meantime.
+// countCommit adds by, which is +1 or -1, to the number of commands in flight under lock l. When
+// the last command finishes, countCommit revokes the lock if its TTL expired in the meantime.
 func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -133,8 +133,8 @@ func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error)
 	p.unlock()
 }
 
-// queueCommand appends a command to the current session's queue. Without a session, it saves the
-// command for the next one, unless the command is internal.
+// queueCommand appends a command to the current session's queue. If there is no session, it saves
+// the command for the next session, unless the command is internal (see queueInternal).
 func (p *proposer) queueCommand(x *pendingCommand) {
 	if p.queue == nil {
 		if !x.Internal {
@@ -273,8 +273,8 @@ func (p *proposer) queueNotices(cmd *statepb.Command) (seq uint64) {
 // hasSession reports whether there is a session in which commands can be queued.
 func (p *proposer) hasSession() bool { return p.queue != nil }
 
-// hasResult reports whether the current session's command seq has completed. It returns true for
-// seq 0.
+// hasResult reports whether the current session's command with the given sequence number has
+// completed. It returns true if seq is 0.
 func (p *proposer) hasResult(seq uint64) bool { return p.queue.HasResult(seq) }
 
 // lastSeq returns the sequence number of the last command queued in the current session, or 0.
@@ -298,9 +298,9 @@ func (p *proposer) pendingCount() int {
 	return n
 }
 
-// addProcessNames fills in the process names in a command that shows them to other hosts. names
-// caches lookups across the commands of one entry. It reads /proc, so the caller must not hold the
-// mutex unless the host is suspended.
+// addProcessNames fills in the process names in a command, so that other hosts can show them. The
+// names map caches lookups across the commands of one entry. addProcessNames reads /proc, so the
+// caller must not hold the mutex unless the host is suspended.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]

@@ -25,8 +25,9 @@ func appendTo(ino uint64, text string) *statepb.Command {
 
 func (r *rig) value(ino uint64) string { return string(r.h.View().Node(ino).Value) }
 
-// TestFailedProposalsAreAppliedOnce fails proposals at random under many concurrent callers. Each
-// command must be applied exactly once, and each caller's commands in order.
+// TestFailedProposalsAreAppliedOnce makes proposals fail at random while many callers execute
+// commands. Each command must be applied exactly once, and each caller's commands must be applied
+// in order.
 func TestFailedProposalsAreAppliedOnce(t *testing.T) {
 	seed := seedOf(t, 0)
 	bubble(t, func(r *rig) {
@@ -210,7 +211,8 @@ func TestCommit(t *testing.T) {
 	})
 }
 
-// TestCommitUnderLostLock commits before, during and after the loss of the session.
+// TestCommitUnderLostLock checks that a commit fails with ErrLost and stores nothing, whether the
+// session is lost before the commit or while it is in flight.
 func TestCommitUnderLostLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, other := r.make("/a"), r.make("/b")

@@ -83,8 +83,9 @@ func (p *proposer) originOf(session, seq uint64) any {
 	return nil
 }
 
-// committingLock returns the local lock whose commit caused change c, or nil if there is none. rest
-// holds the entry's later changes, in which the session's next CommandDone identifies the commit.
+// committingLock returns the local lock under which the commit behind change c was made, or nil if
+// there is none. rest is the remainder of the entry's changes; the session's next CommandDone in it
+// identifies the commit.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

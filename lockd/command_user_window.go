@@ -7,10 +7,11 @@ package lockd
 import "sync"
 
 const (
-	// windowBytes is how many bytes one user may have in flight. A larger command is admitted
-	// alone.
+	// windowBytes is how many bytes of commands one user may have in flight. A larger command is
+	// admitted only when the user has nothing else in flight.
 	windowBytes = 256 << 10
-	// minCommandBytes is the minimum charge per command, which caps the number in flight.
+	// minCommandBytes is the size that a smaller command is counted as. This caps the number of
+	// commands that one user can have in flight.
 	minCommandBytes = windowBytes / 64
 )
 
@@ -26,7 +27,8 @@ type userWindow struct {
 	waiting []*windowTicket
 }
 
-// windowTicket tracks one command in its user's window, from enter until leave.
+// windowTicket represents one command's claim on its user's allowance of in-flight bytes. It is
+// returned by userWindows.enter and must be passed to leave.
 type windowTicket struct {
 	uid      uint32
 	bytes    int

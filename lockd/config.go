@@ -50,14 +50,14 @@ type Config struct {
 	Version string // the lockfs version, shown in listings
 	BootID  string // the machine's boot ID; default: /proc/sys/kernel/random/boot_id
 
-	// UID and GID identify the user who mounts. They become the owner of the root directory if this
-	// host opens the cluster's first session.
+	// UID and GID identify the user who mounts the file system. That user becomes the owner of the
+	// root directory if this host opens the cluster's first session.
 	UID, GID uint32
 
-	// UnusedInstances lists earlier daemon instances, by Host.InstanceID, whose mounts no process
-	// uses, so nothing can still be working under their sessions. Start closes these sessions
-	// immediately unless they have fenced locks. Sessions from an earlier boot are closed only if
-	// the cluster has no other host.
+	// UnusedInstances lists the IDs (see Host.InstanceID) of earlier daemon instances whose mounts
+	// are no longer used by any process. Nothing can still be working under their sessions, so
+	// Start closes those sessions immediately, unless they have fenced locks. Sessions from an
+	// earlier boot are closed only if the cluster has no other host.
 	UnusedInstances []uint32
 
 	// DaemonName identifies this daemon on the machine. It must be stable across restarts, and two
@@ -80,13 +80,15 @@ type Config struct {
 	// and the maximum is one hour.
 	SessionTTL time.Duration
 	OpTimeout  time.Duration // timeout for namespace operations and commits; default 5 s
-	// DeadlockWait is how long a wait cycle must persist to count as a deadlock if a process might
-	// still break it. The default is 10 s, and a negative value means forever.
+	// DeadlockWait applies to a wait cycle that one of its processes might still break. It is how
+	// long such a cycle must persist to count as a deadlock. The default is 10 s, and a negative
+	// value means forever.
 	DeadlockWait time.Duration
 	// OtherNamespaceWait is how long a process in another PID namespace may be blocked by another
 	// such process before it gets ErrDeadlock. Zero means forever. See other_pid_namespace.go.
 	OtherNamespaceWait time.Duration
-	// How long a try-lock waits for cached locks to be recalled; default 1 s.
+	// TryLockTimeout is how long a try-lock waits for cached locks to be recalled. The default is 1
+	// s.
 	TryLockTimeout time.Duration
 
 	Limits Limits

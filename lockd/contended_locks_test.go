@@ -224,8 +224,9 @@ func TestOneOfSeveralHostsMakesANewName(t *testing.T) {
 	})
 }
 
-// TestWithoutQuorum checks that without a quorum, operations that need the log block or time out as
-// requested, while cached locks are still granted until jeopardy.
+// TestWithoutQuorum checks that without a quorum, operations that need the log either block or time
+// out, whichever the caller asked for. Cached locks must still be granted until the host enters
+// jeopardy.
 func TestWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		warm, cold := r.make("/warm"), r.make("/cold")

@@ -34,8 +34,9 @@ import (
 // updating them never waits for a disk.
 const writeCountsPrefix = "/dev/shm/lockfs-writes-"
 
-// maxLowered limits how many host locks of a former session are lowered, because the releases must
-// fit in the entry that closes the session. The values under any further locks are invalidated.
+// maxLowered limits how many of a crashed daemon's host locks lowerFormerLocks lowers, because the
+// releases must fit in the entry that closes the session. Any locks beyond the limit have their
+// values invalidated.
 const maxLowered = 10_000
 
 const writeCountsSize = int(unsafe.Sizeof(table.WriteCounts{}))
@@ -46,8 +47,9 @@ func writeCountsPath(run string) string { return writeCountsPrefix + run }
 // until a reload has finished.
 func nextWriteCountsPath(run string) string { return writeCountsPrefix + run + "-next" }
 
-// openWriteCounts returns the write counts left by the previous daemon process, or nil if there are
-// none, along with new shared counts for this process and the file that backs them.
+// openWriteCounts returns the write counts that the previous daemon process left behind, or nil if
+// there are none. It also creates this process's own counts in shared memory, and returns them
+// along with the file that backs them.
 func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File, err error) {
 	path := writeCountsPath(run)
 	former = readWriteCounts(path)
@@ -57,8 +59,8 @@ func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File,
 }
 
 // openWriteCountsForReload creates the write counts for the new daemon in a reload. It first
-// removes the previous daemon's file, which describes the same session and would be wrong after our
-// first grant, even if we fail to create our own.
+// removes the previous daemon's file, even if creating the new one then fails, because the old file
+// describes the same session and would be wrong after our first grant.
 func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(writeCountsPath(run)); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -135,8 +137,9 @@ func readWriteCounts(path string) *table.WriteCounts {
 	return w
 }
 
-// lowerFormerLocks proposes lowering to PR each PW or EX host lock of a former session that no
-// process was using when its daemon died. The caller must close that session next.
+// lowerFormerLocks keeps a crashed daemon's cached write locks from invalidating their values. It
+// proposes a downgrade to PR for each of the former session's PW and EX host locks that no process
+// was using at the time of the crash. The caller must close that session next.
 func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWriteCounts == nil || s.formerWriteCounts.Session != former.ID {
 		return

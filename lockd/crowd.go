@@ -15,8 +15,9 @@ import (
 // CrowdSize is the minimum number of locks that counts as a crowd.
 const CrowdSize = 1024
 
-// IsCrowded reports whether a resource has at least CrowdSize local locks, or that many reports,
-// persistent locks, byte ranges or byte-range waits across the cluster.
+// IsCrowded reports whether a resource has at least CrowdSize local locks, or at least CrowdSize of
+// any of the following across the cluster: reports, persistent locks, byte ranges or byte-range
+// waits.
 func (h *Host) IsCrowded(ino uint64) bool {
 	h.mu.Lock()
 	count := h.table.LockCount(ino)
@@ -37,9 +38,9 @@ func hasMany[T any](locks iter.Seq[T]) bool {
 	return false
 }
 
-// visitInBatches calls begin with the number of locks, and then calls visit for each lock under the
-// mutex. It releases the mutex after every CrowdSize locks, and skips locks that were released in
-// the meantime. begin may be called with or without the mutex.
+// visitInBatches first passes the number of locks to the begin callback, which may run with or
+// without the mutex. It then calls visit for each lock, with the mutex held. It releases the mutex
+// after every CrowdSize locks, and skips locks that were released in the meantime.
 func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -87,8 +88,9 @@ type inspectLimits struct {
 	uid          uint32 // user whose rate limit is charged for a full scan
 }
 
-// inspectRequester reads a process's open files and decides whether any crowded ones will be
-// scanned in full. The caller must not hold the mutex.
+// inspectRequester reads a process's open files. If any of them has a crowd of locks, it also
+// decides whether the process will be compared with every lock in the crowd. The caller must not
+// hold the mutex.
 func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
@@ -147,8 +149,8 @@ func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	}
 }
 
-// reportedLocksOf yields, once each, the reported locks that any of the given processes requested
-// or opened.
+// reportedLocksOf yields the reported locks that were requested or opened by any of the given
+// processes. No lock is yielded twice.
 func (rp *reporter) reportedLocksOf(pids []uint32) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, pid := range pids {
@@ -184,8 +186,9 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 // OwnerOf returns an Owner that tests which descriptors belong to the given thread's process.
 func (h *Host) OwnerOf(thread uint32) Owner { return h.processes().Owner(thread, process.File{}) }
 
-// LikelyListeners returns the listeners of the locks on ino that a process is likely to hold: those
-// of the process and its ancestors, and those too new to have been reported.
+// LikelyListeners returns the listeners of the locks on ino that a process is likely to hold. These
+// are the locks that belong to the process or its ancestors, and the locks that are too new to have
+// been reported.
 func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]struct{} {
 	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()

@@ -20,9 +20,10 @@ const (
 )
 
 // chargeForFullScan reports whether a process should be compared with every lock on its crowded
-// files, and if so charges its user's rate limit. A scan is needed only if the locks of the process
-// and its ancestors do not account for its descriptors. In that case by.crowdSize is raised to
-// limits.freeScanSize, so that smaller crowds are scanned for free.
+// files, and if so charges the cost to its user's rate limit. Such a scan is needed only if the
+// process has more descriptors than its own and its ancestors' locks account for. When a scan is
+// needed, by.crowdSize is raised to limits.freeScanSize, so that smaller crowds are scanned for
+// free.
 func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
 	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
@@ -85,9 +86,9 @@ func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
-// reserveComparisons reports whether a wait was earlier denied a full scan that its user's rate
-// limit would now allow. If so, it adds the cost to promised, which tracks per user what other
-// waits are about to spend.
+// reserveComparisons reports whether a wait that was denied a full scan of a crowd could now afford
+// one under its user's rate limit. If so, it adds the scan's cost to the promised map, which
+// records for each user how much other waits are about to spend.
 func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
 	rp.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {

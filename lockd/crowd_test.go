@@ -71,7 +71,8 @@ func TestSlowListenersSkipToTheNewestValue(t *testing.T) {
 	})
 }
 
-// The cluster has too many locks to scan them all, but few of them are below the directory.
+// A listing must name the holder that blocks a request for a directory, even if the cluster has so
+// many locks elsewhere that they cannot all be scanned.
 func TestWaitForDirectoryNamesHolderAmongManyOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
@@ -169,7 +170,8 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	})
 }
 
-// littleMemory limits each user to enough memory for one list of 200 own locks.
+// littleMemory is a configuration in which each user has only enough memory for one request to list
+// 200 locks as belonging to its own process.
 var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
 
 func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {

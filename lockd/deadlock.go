@@ -23,8 +23,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The processes in a suspected cycle are rechecked every suspicionTick. The interval grows by one
-// more tick for every fewSuspicions cycles that the host is checking.
+// The processes in a suspected cycle are rechecked every suspicionTick. To limit the load, the
+// interval grows by another suspicionTick each time the number of cycles being checked grows by
+// fewSuspicions.
 const (
 	suspicionTick = 250 * time.Millisecond
 	fewSuspicions = 64
@@ -127,9 +128,10 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// evaluateCycle inspects the local processes in a cycle that this host first saw at time begin. It
-// returns the reply to send, or nil to send none yet. If mayDeny is false, it does not deny the
-// cycle merely because a process can still make progress.
+// evaluateCycle inspects the local processes in a suspected cycle, and returns the reply to send,
+// or nil if the host should not reply yet. begin is the time at which this host first saw the
+// cycle. If mayDeny is false, a process that can still make progress delays the reply instead of
+// causing a denial.
 func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
@@ -214,8 +216,8 @@ type localCyclePart struct {
 	reports     []*state.Report // reports of the local locks in the cycle
 	uid         uint32          // user of one of the local waits
 	// ancestorDescriptors is the subset of descriptors held by an ancestor of a waiting process
-	// rather than by the process itself. These must be stuck even after Config.DeadlockWait has
-	// passed.
+	// rather than by the process itself. Even after Config.DeadlockWait has passed, the cycle is
+	// confirmed only if the holders of these descriptors are stuck.
 	ancestorDescriptors []process.Descriptor
 	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
 	hasTimeLimit        bool // a local wait has a timeout, or a local lock has a TTL
@@ -393,8 +395,8 @@ func (d *deadlockDetector) restore(v *state.View) {
 		}
 	}
 
-	// The state keeps only the most recent deadlocks, so we may have missed one. Report any wait
-	// that the state has dropped again, so that it rediscovers the cycle.
+	// The state keeps only the most recent deadlocks, so we may have missed one. If the state has
+	// dropped the report of a wait, send it again, so that the state rediscovers the cycle.
 	for id, t := range d.reporter.waitsByID {
 		t.isOutdated = t.isOutdated || v.Report(state.ReportKey{Ino: t.ino(), Session: d.session.id(), ID: id}) == nil
 	}

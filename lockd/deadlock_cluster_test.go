@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// many is a rig with several hosts, each with its own fake processes. A process counts as stuck
-// only while it waits in a request or for a child.
+// many is a test cluster of several hosts, each with its own fake processes. A process counts as
+// stuck only while it is waiting for a request or for a child.
 type many struct {
 	*rig
 	hosts   []*lockd.Host
@@ -114,7 +114,7 @@ func (m *many) stands(all ...*pendingCall) {
 	}
 }
 
-// verdicts returns the number of deadlocks, which must be the same on all hosts.
+// verdicts returns the number of deadlocks found so far, and checks that all hosts agree on it.
 func (m *many) verdicts() int {
 	m.Helper()
 	synctest.Wait()
@@ -128,6 +128,7 @@ func (m *many) verdicts() int {
 }
 
 // TestTwoHostsDeadlock simulates `flock a; flock b` on one host and `flock b; flock a` on another.
+// The younger request must fail, and every lock in the cycle must get a deadlock notice.
 func TestTwoHostsDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -179,7 +180,8 @@ func TestThreadDeadlock(t *testing.T) {
 	})
 }
 
-// TestOneHostDeadlock checks a deadlock between two processes on the same host.
+// TestOneHostDeadlock checks that a deadlock between two processes on the same host is broken by
+// failing the younger request.
 func TestOneHostDeadlock(t *testing.T) {
 	hosts(t, 1, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -204,8 +206,8 @@ func TestOneHostDeadlock(t *testing.T) {
 	})
 }
 
-// TestRingDeadlock checks a cycle across three hosts. After the victim releases its lock, the other
-// two requests are granted in turn.
+// TestRingDeadlock checks that a cycle across three hosts has one victim. After the victim releases
+// its lock, the other two requests are granted in turn.
 func TestRingDeadlock(t *testing.T) {
 	hosts(t, 3, func(m *many) {
 		var inos []uint64
@@ -235,7 +237,8 @@ func TestRingDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockOfTwoHosts checks the deadlock of two hosts that both convert PR to EX.
+// TestConversionDeadlockOfTwoHosts checks that when two hosts both convert a lock from PR to EX,
+// the younger conversion fails and its lock stays in PR.
 func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")
@@ -252,8 +255,8 @@ func TestConversionDeadlockOfTwoHosts(t *testing.T) {
 	})
 }
 
-// TestDirectoryDeadlock checks a cycle in which a request for a directory waits for a lock below
-// it.
+// TestDirectoryDeadlock checks that a deadlock is found when one of its requests is for a directory
+// and is blocked by a lock below that directory.
 func TestDirectoryDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		dir, x, y := m.make("/d/"), m.make("/d/x"), m.make("/y")
@@ -269,8 +272,8 @@ func TestDirectoryDeadlock(t *testing.T) {
 	})
 }
 
-// TestBelowDirectoryDeadlock checks a cycle in which a request for a file waits for a lock on its
-// directory.
+// TestBelowDirectoryDeadlock checks that a deadlock is found when one of its requests is for a file
+// and is blocked by a lock on the file's directory.
 func TestBelowDirectoryDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		dir, x, y := m.make("/d/"), m.make("/d/x"), m.make("/y")
@@ -286,7 +289,8 @@ func TestBelowDirectoryDeadlock(t *testing.T) {
 	})
 }
 
-// TestRangeAgainstLock checks a cycle between a byte range and a lock, with each as the victim.
+// TestRangeAgainstLock checks that a deadlock between a byte-range lock and an ordinary lock is
+// broken by failing the younger request, whichever kind it is.
 func TestRangeAgainstLock(t *testing.T) {
 	for _, rangeFirst := range []bool{true, false} {
 		t.Run(fmt.Sprint(rangeFirst), func(t *testing.T) {
@@ -323,8 +327,8 @@ func TestRangeAgainstLock(t *testing.T) {
 	}
 }
 
-// TestNestedDeadlock simulates nested flock(1) commands, in which the parent holds one lock and
-// waits for a child that requests the other.
+// TestNestedDeadlock checks that a deadlock between nested flock(1) commands is found. On each
+// host, a parent holds one lock and waits for a child that requests the other.
 func TestNestedDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -345,8 +349,9 @@ func TestNestedDeadlock(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequesterHasEnded checks a cycle through a lock whose requester has exited, as
-// flock(1) does after locking a shell's descriptor. The shell and its child still hold the lock.
+// TestDeadlockAfterRequesterHasEnded checks that a deadlock is found even if the process that
+// requested one of its locks has exited, as flock(1) does after locking a shell's descriptor. The
+// shell and its child still hold the lock.
 func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -368,8 +373,8 @@ func TestDeadlockAfterRequesterHasEnded(t *testing.T) {
 	})
 }
 
-// TestDeadlockAfterRequestingThreadHasEnded checks a cycle through locks whose requesting threads
-// exited before the locks were reported.
+// TestDeadlockAfterRequestingThreadHasEnded checks that a deadlock is found even if the threads
+// that requested its locks exited before those locks were reported.
 func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		inos := [2]uint64{m.make("/a"), m.make("/b")}
@@ -389,9 +394,9 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 }
 
 // TestReaderOvertakesToBreakACycle checks that a cycle is broken without a victim by letting a
-// reader overtake. Process 3's PR request is compatible with process 1's lock, but is queued behind
-// process 2's EX request. The case in which only processes 1 and 2 share a host is omitted, because
-// that host would soon let the other one have PR anyway.
+// reader overtake a waiting writer. Process 3's PR request is compatible with process 1's lock, but
+// is queued behind process 2's EX request. The test omits the case in which only processes 1 and 2
+// share a host, because their host would soon let process 3's host have PR anyway.
 func TestReaderOvertakesToBreakACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
@@ -422,8 +427,9 @@ func TestReaderOvertakesToBreakACycle(t *testing.T) {
 	}
 }
 
-// TestCycleOfHostsMustLastIfAThreadCanRelease checks that if another thread could release a lock,
-// the cycle must persist for Config.DeadlockWait. If that thread does release it, no request fails.
+// TestCycleOfHostsMustLastIfAThreadCanRelease checks that if another thread could release one of a
+// cycle's locks, the cycle counts as a deadlock only after Config.DeadlockWait. If that thread does
+// release the lock, no request fails.
 func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	for _, lets := range []bool{false, true} {
 		t.Run(fmt.Sprint(lets), func(t *testing.T) {
@@ -455,8 +461,8 @@ func TestCycleOfHostsMustLastIfAThreadCanRelease(t *testing.T) {
 	}
 }
 
-// TestBreakableCycleHidesNoDeadlock checks that a cycle that a process could break does not hide
-// one that no process can break.
+// TestBreakableCycleHidesNoDeadlock checks that a real deadlock is still found when there is also a
+// wait cycle that a running process could break.
 func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")
@@ -627,8 +633,8 @@ func TestLocksAreListedRemotelyWithin200ms(t *testing.T) {
 	})
 }
 
-// The state keeps only the most recent deadlocks, so a host that restores a snapshot may miss one
-// in which it has the victim.
+// The state keeps only the most recent deadlocks, so a host that restores a snapshot may never
+// learn that one of its requests was chosen as a victim. The deadlock must then be found again.
 func TestDeadlockMissingFromSnapshotIsFoundAgain(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a, b := m.make("/a"), m.make("/b")

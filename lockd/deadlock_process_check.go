@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxScanAge is how old a cached scan of descriptors may be for the first check in isStuck to reuse
-// it.
+// maxScanAge is the maximum age of a cached scan of open descriptors. The first of isStuck's two
+// checks may reuse a scan that is no older than this.
 const maxScanAge = suspicionTick / 2
 
 // isStuck reports whether no process can release any of the descriptors, treating the waits in
@@ -59,8 +59,8 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 
 // findReleasableLinks returns a bit mask of the cycle's links whose local locks can still be
 // released (see state.SuspicionReply.ReleasableLinks). The remaining locks may still be part of
-// another deadlock. Heirs are considered only if no lock can be released by the process that opened
-// it.
+// another deadlock. It first checks only the processes that opened the descriptors, and considers
+// their heirs only if that finds no releasable lock.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
@@ -75,7 +75,8 @@ func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyc
 	return free
 }
 
-// cycleWaits implements process.Waits for the check of one cycle.
+// cycleWaits implements process.Waits. While the processes of one cycle are being inspected, it
+// tells the inspection what each thread is waiting for.
 type cycleWaits struct {
 	*threadRegistry
 	deadlocks *deadlockDetector
@@ -86,10 +87,10 @@ type cycleWaits struct {
 // maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
 const maxWaitBlockers = 4
 
-// WaitOf describes the request that a thread is waiting in. The wait is stuck if it is part of the
+// WaitOf describes the request in which a thread is blocked. The wait is stuck if it is part of the
 // cycle or is blocked by one of the cycle's locks, because the hosts of those locks confirm that
-// they won't be released. Otherwise WaitOf lists the blockers that it knows, which are only the
-// local ones.
+// they won't be released. Otherwise WaitOf lists the local locks that block the wait; it does not
+// know about remote ones.
 func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -63,7 +63,7 @@ type person struct {
 	past  []*stay
 }
 
-// stay records one lock or wait, and when it started and ended.
+// stay is the model's record of one lock or wait, including when it started and ended.
 type stay struct {
 	n          int
 	ino        uint64
@@ -246,7 +246,7 @@ func (c *crowd) letGo(p *person, i int) {
 }
 
 // look checks that no deadlock in the model has lasted longer than a second, and that every
-// deadlock that the cluster found was real.
+// deadlock found by the cluster was real.
 func (c *crowd) look() {
 	synctest.Wait()
 	c.mu.Lock()
@@ -283,8 +283,8 @@ func (c *crowd) look() {
 	}
 }
 
-// above reports whether the request of p is still blocked at the directory, possibly by a process
-// that is not waiting.
+// above reports whether p's request for a file is still waiting at the file's directory. The
+// process that blocks it there may not be waiting itself.
 func (c *crowd) above(p *person) bool {
 	for r := range c.hosts[0].View().Reports(p.waits.ino) {
 		if r.IsWait() && r.Tgid == p.pid && r.WaitsAt != r.Ino {
@@ -412,8 +412,10 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	return found
 }
 
-// TestRandomDeadlocks runs random workloads that can deadlock, and ordered ones that cannot.
-// LOCKFS_DEADLOCK_RUNS sets the number of each, and LOCKFS_DEADLOCK_FROM the first seed.
+// TestRandomDeadlocks runs random workloads, and checks that the cluster finds every deadlock and
+// no false ones. Some workloads take their locks in a fixed order, and so cannot deadlock.
+// LOCKFS_DEADLOCK_RUNS sets the number of runs of each kind, and LOCKFS_DEADLOCK_FROM sets the
+// first seed.
 func TestRandomDeadlocks(t *testing.T) {
 	runs, first := uint64(12), uint64(1)
 	if n, err := strconv.ParseUint(os.Getenv("LOCKFS_DEADLOCK_RUNS"), 10, 64); err == nil {

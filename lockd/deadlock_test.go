@@ -15,7 +15,7 @@ func (r *rig) converting(l *lockd.Lock, pid uint32, mode queue.Mode, flags queue
 	})
 }
 
-// twoShared gives two processes PR on one file.
+// twoShared takes a PR lock on the same file for each of two processes.
 func (r *rig) twoShared() (first, second *lockd.Lock) {
 	ino := r.make("/a")
 	first = &lockd.Lock{Listener: &recorder{}}
@@ -28,8 +28,8 @@ func (r *rig) twoShared() (first, second *lockd.Lock) {
 	return first, second
 }
 
-// TestConversionDeadlock checks that the younger conversion fails immediately, and that the older
-// one is granted when the victim releases its lock.
+// TestConversionDeadlock checks that when two conversions wait for each other, the younger one
+// fails immediately, and the older one is granted when the victim releases its lock.
 func TestConversionDeadlock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -57,8 +57,8 @@ func TestConversionDeadlock(t *testing.T) {
 	})
 }
 
-// TestConversionDeadlockThreads checks that a cycle must persist for Config.DeadlockWait if another
-// thread could release a lock.
+// TestConversionDeadlockThreads checks that if another thread could release one of the locks, two
+// conversions that wait for each other count as a deadlock only after Config.DeadlockWait.
 func TestConversionDeadlockThreads(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, second := r.twoShared()
@@ -163,8 +163,9 @@ func TestEachCycleOfThreeConversionsHasOneVictim(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlock simulates `exec 9<>/locks/a; echo x > /locks/a`: the request is blocked by
-// another descriptor of the same process, which nobody else can release.
+// TestSelfDeadlock simulates `exec 9<>/locks/a; echo x > /locks/a`. The second request must fail
+// with ErrDeadlock, because it is blocked by a lock of its own process that nobody else can
+// release.
 func TestSelfDeadlock(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -283,8 +284,9 @@ func TestWaitingThreadsShareOneProcessCheck(t *testing.T) {
 	})
 }
 
-// TestSelfDeadlockWithHeir checks a process that waits for its own lock while a background child
-// also has the descriptor. The child might release the lock, so Config.DeadlockWait applies.
+// TestSelfDeadlockWithHeir has a process wait for its own lock while a background child also has
+// the descriptor. The child might release the lock, so the request must fail only after
+// Config.DeadlockWait.
 func TestSelfDeadlockWithHeir(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -316,9 +318,10 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 	})
 }
 
-// TestCrowdWithThreadsEndsAfterOneDeadlockWait has many multithreaded readers of one user convert
-// to EX in turn. Only the first few cycles may be denied, because each denial costs every host a
-// search.
+// TestCrowdWithThreadsEndsAfterOneDeadlockWait has many multithreaded processes of one user convert
+// a shared lock to EX. All but the oldest conversion must fail after a single Config.DeadlockWait.
+// Until then the host may deny only a few of the suspected cycles, because each denial makes every
+// host search for other cycles.
 func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 	const readers, user = 200, 7
 	bubble(t, func(r *rig) {

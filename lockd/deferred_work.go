@@ -1,12 +1,13 @@
-// This file grants and notifies crowds of locks in batches, releasing the mutex after each batch.
-// Session renewal needs the mutex, and on the leader so do the renewals of all other hosts.
+// This file grants locks and sends notices in batches when there is a crowd, releasing the mutex
+// after each batch. Renewing this host's session needs the mutex, and on the leader so does
+// renewing the sessions of all other hosts.
 
 package lockd
 
 import "time"
 
-// maxQueuedNotices is the backlog of undelivered notices at which the host stops generating
-// deferred ones. This bounds their memory use.
+// maxQueuedNotices bounds the memory used by undelivered notices. While this many are queued, the
+// host postpones generating the next batch of a crowd's notices.
 const maxQueuedNotices = 1024
 
 func (h *Host) hasDeferredWork() bool {

@@ -23,8 +23,9 @@ func (c *noticeCounter) Notice(n notice.Notice) {
 	}
 }
 
-// TestCrowdIsServedInBatchesWithoutTicks checks that more grants or blocking notices than fit in
-// one batch are all delivered. No time passes, so the later batches cannot depend on a tick.
+// TestCrowdIsServedInBatchesWithoutTicks checks that all grants and blocking notices are delivered
+// even if they do not fit in one batch. No time passes in the test, so the later batches cannot
+// depend on the ticker.
 func TestCrowdIsServedInBatchesWithoutTicks(t *testing.T) {
 	const crowd = 1500
 	for _, kind := range []notice.Kind{notice.Granted, notice.Blocking} {

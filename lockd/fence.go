@@ -21,8 +21,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// holderRegistry tracks the holders that terminate when they lose their lock, either because the
-// guard kills them or because they have declared a grace period.
+// holderRegistry tracks the holders that must terminate if they lose their lock: fenced holders,
+// which the guard kills, and holders that have promised to stop within a grace period.
 type holderRegistry struct {
 	hasFenced atomic.Bool // set once any fenced holder has existed; read without the mutex
 	closes    heirCloseTimes
@@ -88,8 +88,8 @@ func (hs *holderRegistry) nextID(now int64) uint64 {
 	return hs.lastID
 }
 
-// callGuard calls ask, which is Guard.Check or Guard.Register. It fails without doing so if the
-// holder is in another PID namespace.
+// callGuard passes a holder to the ask function, which is Guard.Check or Guard.Register. If the
+// holder is in another PID namespace, callGuard returns an error without calling the guard.
 func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	if x.PID == 0 {
 		return errHolderInOtherNamespace
@@ -193,17 +193,18 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 	return asked, callGuard(h.cfg.Guard.Register, *x)
 }
 
-// checkMissedClose tells the guard if an heir may have closed the holder's descriptor since
-// registration started at time asked. NoteClose could not forward such a close, because the holder
-// was not recorded yet.
+// checkMissedClose tells the guard if an heir may have closed the holder's descriptor while the
+// holder was being registered. NoteClose could not forward such a close, because the holder was not
+// recorded yet. asked is the time at which registration started.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
 	}
 }
 
-// undoGrant reverts a grant that the requester has not seen yet, and fails the request with err. A
-// conversion falls back to the part of its old mode that it still has.
+// undoGrant reverts a grant that the requester has not seen yet, and fails the request with err.
+// After a conversion, the lock falls back to the strongest mode that both its old and new modes
+// cover.
 func (h *Host) undoGrant(l *Lock, err error) {
 	held, wasPersistent := l.Mode(), l.wait.isPersistent
 	h.finishWait(l, err)
@@ -237,16 +238,17 @@ func (h *Host) forgetHolder(id uint64) {
 // not the lock is held. It must be called before NoteClose. It takes no mutex.
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
-// heirCloseTimes is a hash table of the last NoteHeirClose time per descriptor, keyed by the time
-// that the descriptor was opened. It avoids adding a field to every Lock. A collision at worst
-// causes an unnecessary search for heirs.
+// heirCloseTimes records when an heir last closed each descriptor (see NoteHeirClose). It is a hash
+// table, keyed by the time at which the descriptor was opened, so that Lock needs no extra field.
+// At worst, a collision causes an unnecessary search for heirs.
 type heirCloseTimes [1021]atomic.Int64
 
 func (c *heirCloseTimes) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
-// mayHaveClosed reports whether an heir may have closed the holder's descriptor at or after since.
+// mayHaveClosed reports whether an heir may have closed the holder's descriptor at or after the
+// given time.
 func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
@@ -255,9 +257,10 @@ func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) boo
 // NoteClose. It takes no mutex.
 func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 
-// NoteClose tells the guard that the caller is closing a descriptor of ino, which carries the lock
-// l and the byte ranges of rangeOwners. It may block on the guard if any of these is fenced. That
-// includes a holder that is being terminated, because it can still fork.
+// NoteClose tells the guard that the caller is closing a descriptor of ino. l is the descriptor's
+// lock, and rangeOwners are the owners of the byte ranges taken through it. NoteClose may block on
+// the guard if the lock or any of the ranges is fenced. It does so even for a holder that is being
+// terminated, because that holder can still fork.
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()

@@ -46,9 +46,9 @@ func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, err
 	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
-// runWhenOutcomeKnown calls f once a command that returned err can no longer be applied. That is
-// immediately, unless err is ErrNoQuorum: then f runs in the background, after a barrier has
-// followed the command through the log.
+// runWhenOutcomeKnown calls f as soon as a command is certain not to be applied later. err is the
+// error that the command returned. Normally f is called immediately. After ErrNoQuorum, it runs in
+// the background once a barrier has followed the command through the log.
 func (h *Host) runWhenOutcomeKnown(err error, f func()) {
 	session := h.Session()
 	if err != ErrNoQuorum || session == 0 {

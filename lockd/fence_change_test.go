@@ -73,8 +73,9 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 	})
 }
 
-// A move below a fence is applied after its caller has timed out. No lock may be granted from the
-// cache in the meantime, because it would not be fenced.
+// A rename that moves a file into a fenced directory can still be applied after its caller has
+// timed out. Until then, the file's cached lock must not be granted, because its holder would not
+// be fenced.
 func TestTimedOutFenceChangeBlocksGrants(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")

@@ -24,8 +24,8 @@ type Guard interface {
 	Check(FencedHolder) error
 
 	// Register returns nil once the guard can guarantee that the holder will be dead when the lease
-	// expires. The grant waits for it, so it must have a timeout. After an error, the lock is
-	// refused and the ID is not used.
+	// expires. The grant waits for Register, so the implementation must have a timeout. After an
+	// error, the lock is refused and the holder's ID is not used.
 	Register(FencedHolder) error
 
 	// ImportHolder announces, during a reload, a holder that the previous daemon registered. The
@@ -91,13 +91,14 @@ type FencedHolder struct {
 	IsOfProcess bool
 
 	// MayBeDetached is set if a process other than the opener may have closed the descriptor before
-	// the grant. That process's children may still have the descriptor, even though they descend
-	// from no process that the guard knows.
+	// the grant. That process's children may still have the descriptor, even though the guard knows
+	// none of their ancestors.
 	MayBeDetached bool
 }
 
-// noGuard is used when Config.Guard is nil, and refuses all fenced locks. Holders can still be
-// inherited through a reload, and noGuard cannot tell when they are dead.
+// noGuard is the Guard used when Config.Guard is nil. It refuses all fenced locks. A reload can
+// still hand over fenced holders from the previous daemon, and noGuard cannot tell when those are
+// dead.
 type noGuard struct{}
 
 var errNoGuard = errors.New("its daemon has no guard")

@@ -40,8 +40,9 @@ type asyncImport struct {
 }
 
 // ImportSession continues the previous daemon's session, and replaces Start in a reload. v is the
-// state in which that daemon was suspended, and Config.IsReload must be set. Until StartProposing,
-// the host grants only what its host locks cover, and queues its commands.
+// state in which that daemon was suspended, and Config.IsReload must be set. Until StartProposing
+// is called, the host grants only requests that its host locks already cover, and queues commands
+// without proposing them.
 func (h *Host) ImportSession(v *state.View, x Handover) error {
 	list, cmds, err := x.pendingCommands()
 	if err != nil {
@@ -180,7 +181,7 @@ func (h *Host) importHeld(l *Lock, x LockHandover) {
 }
 
 // takeHandedOverWait removes and returns the wait that a thread had in the previous daemon, or nil
-// if there is none. want is the requested byte range, or nil for an ordinary lock.
+// if there is none. The want argument is the requested byte range, or nil for an ordinary lock.
 func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitHandover {
 	if h.reload == nil {
 		return nil
@@ -199,8 +200,8 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 }
 
 // HandedOverRange reports whether the thread was waiting for range r in the previous daemon. If so,
-// it returns r with OFD set as in that wait. A LockRange call made before FinishReload resumes the
-// wait.
+// it returns a copy of r whose OFD field is taken from that wait. A LockRange call made before
+// FinishReload resumes the wait.
 func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -237,8 +238,8 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 }
 
 // FinishReload must be called once all of the previous daemon's waiting requests have been
-// replayed. The host then proposes the host locks that those requests need, and withdraws the
-// requests and reports that nothing has claimed.
+// replayed. The host then requests the host locks that they need, and withdraws any handed-over
+// requests and reports that no replayed request has claimed.
 func (h *Host) FinishReload() {
 	h.mu.Lock()
 	defer h.unlock()

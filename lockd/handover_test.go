@@ -24,8 +24,8 @@ func reencode[T any](r *rig, x T) (y T) {
 	return y
 }
 
-// takeOver simulates a reload, replacing r.h with a new host that imports the given locks. again
-// must replay the requests that were waiting.
+// takeOver simulates a reload, replacing r.h with a new host that imports the given locks. The
+// again callback must replay the requests that were waiting.
 func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 	r.Helper()
 	r.takeOverWithTTL(0, locks, again)
@@ -109,8 +109,8 @@ func TestTryLockFindsOwnLocksDuringAReload(t *testing.T) {
 	})
 }
 
-// TestReloadKeepsLocksAndWaits reloads a host that holds locks, has requests waiting for local and
-// remote locks, and competes with another host for one of them.
+// TestReloadKeepsLocksAndWaits checks that held locks keep their modes and tokens across a reload,
+// and that requests waiting for local or remote locks keep their queue positions.
 func TestReloadKeepsLocksAndWaits(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b, dir := r.make("/a"), r.make("/b"), r.make("/d/")
@@ -291,9 +291,9 @@ func TestReloadWaitsForARenewal(t *testing.T) {
 	})
 }
 
-// The cluster expires a session by the TTL that it was opened with, whatever the new daemon's
-// configuration. A longer lease would outlast the session, and a shorter one might expire
-// immediately.
+// After a reload, the lease must follow the TTL that the session was opened with, because the
+// cluster ignores the new daemon's configuration. A longer lease would outlast the session, and a
+// shorter one might expire immediately.
 func TestReloadKeepsSessionTTL(t *testing.T) {
 	for _, ttl := range []time.Duration{500 * time.Millisecond, time.Minute} {
 		bubble(t, func(r *rig) {

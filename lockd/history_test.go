@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestHistory checks which lock events a host records, and how queries filter them by time.
+// TestHistory checks that a host records the expected lock events, and that queries filter them by
+// time.
 func TestHistory(t *testing.T) {
 	log, err := history.Open(t.TempDir())
 	if err != nil {

@@ -1,5 +1,5 @@
-// This file implements holds and keyed locks for descriptors and users. The rules themselves are in
-// lockd/state/hold_options.go.
+// This file implements the host's operations on holds and keyed locks. The rules that govern them
+// are in lockd/state/hold_options.go.
 
 package lockd
 
@@ -15,10 +15,10 @@ import (
 // process to change it.
 const recordPollInterval = 20 * time.Millisecond
 
-// SetHoldOptions turns a held lock into a hold or, if terms has a key, into a keyed lock. The lock
-// keeps its token. It must not be persistent already, unless it is a hold and remains one.
-// SetHoldOptions returns ErrFenced for a key on a fenced lock, and otherwise the same errors as
-// Convert.
+// SetHoldOptions turns a held lock into a hold or, if the options include a key, into a keyed lock.
+// The lock keeps its token. It must not be persistent already, except that an existing hold may be
+// given new options without a key. SetHoldOptions returns ErrFenced for a key on a fenced lock, and
+// otherwise the same errors as Convert.
 func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 	c.ParkOnce()
 	h.lockAndUpdateTime()
@@ -52,8 +52,9 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 }
 
 // CheckKey returns the record of the caller's keyed lock on ino, or ErrNoKey. leaseLeft is the time
-// remaining on the lease if this host has the lock, and 0 otherwise; the lock is guaranteed for its
-// duration beyond that. CheckKey blocks only to confirm that a lock is gone.
+// remaining on the lease if this host has the lock, and 0 otherwise. The lock is guaranteed to last
+// for leaseLeft plus the duration in its hold options. CheckKey blocks only to confirm that a lock
+// is gone.
 func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
 	if h.deniesKeyedLocks.Load() {
 		return nil, 0, ErrNoKey

@@ -55,7 +55,8 @@ func TestKeyServesOnlyItsUser(t *testing.T) {
 	})
 }
 
-// Another host may revoke a lock from a listing that predates the lock's key.
+// Another host may revoke a lock using a listing made before the lock was given a key. The lock
+// must still be treated as keyed: it is marked as revoked, but not taken away.
 func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)
@@ -72,8 +73,8 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	})
 }
 
-// A partitioned host's view shows the lock as held forever, so CheckKey must report that the lease
-// has expired.
+// A partitioned host's view shows a keyed lock as held forever, so CheckKey must report that the
+// host's lease has expired.
 func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -30,8 +30,8 @@ func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
 	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
 }
 
-// limitWait is called when a lock is revoked after its holder has died but while the holder's other
-// processes are still being waited for. It limits that wait to one session TTL.
+// limitWait is called when a lock is revoked while the host is waiting for a dead holder's
+// remaining processes to exit. It limits that wait to one session TTL.
 func (e *holderTermination) limitWait(why string) {
 	select {
 	case e.killReason <- why:
@@ -39,10 +39,10 @@ func (e *holderTermination) limitWait(why string) {
 	}
 }
 
-// SetGrace declares that the holder will stop working and close its descriptor within grace of
-// losing the lock. If the lock is revoked, it is not granted to anyone else until that close, or
-// for at most one session TTL. SetGrace may be called while the request is still waiting. Release,
-// or a grace of 0, clears the setting.
+// SetGrace sets a grace period: the holder promises to stop working and close its descriptor within
+// that time after losing the lock. If the lock is revoked, it is not granted to anyone else until
+// the descriptor is closed or one session TTL has passed. SetGrace may be called while the request
+// is still waiting. Releasing the lock, or passing 0, clears the setting.
 func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -53,8 +53,9 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// termination returns the termination in progress for l's holder, or nil. It is set on the
-// substitute and also on the lost lock itself, because closing the lost lock ends the grace period.
+// termination returns the termination in progress for l's holder, or nil. Both the substitute and
+// the lost lock refer to the termination; the lost lock needs it because closing that lock ends the
+// grace period.
 func (l *Lock) termination() *holderTermination {
 	if l.rare == nil {
 		return nil
@@ -171,9 +172,9 @@ func (h *Host) finishTermination(e *holderTermination) {
 	e.freeLock()
 }
 
-// revokeIfInGracePeriod treats a close as a loss of the fenced lock if the lease is about to
-// expire. A holder with a grace period, such as lockfs run, stops on its own at that point. That
-// must not count as a normal release, because the holder's other processes still have to be killed.
+// revokeIfInGracePeriod treats the close of a fenced lock as a loss if the lease is about to
+// expire. A holder with a grace period, such as lockfs run, stops on its own at that point. Its
+// close must not count as a normal release, because its other processes still have to be killed.
 func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) {
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"

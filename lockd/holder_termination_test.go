@@ -198,8 +198,8 @@ func TestHostDoesNotEndALostSessionBeforeItsHolders(t *testing.T) {
 	})
 }
 
-// The host is closed without Drain. Its successor must let the session expire, even though no
-// process uses the old mount.
+// If a host with fenced locks is closed without Drain, the next daemon must let the old session
+// expire instead of closing it, even though no process uses the old mount.
 func TestSessionWithFencedLocksExpires(t *testing.T) {
 	for name, lock := range map[string]func(r *fenceRig){
 		"lock":      func(r *fenceRig) { r.lock(r.file, queue.PR, 1) },

@@ -87,8 +87,8 @@ func newHoldEvent(action string, uid uint32, label state.HoldLabel) *notice.Hold
 	return &notice.HoldEvent{Action: action, UID: uid, Owner: label.Owner, SudoUser: label.SudoUser}
 }
 
-// holdEvent returns the hold details to record with an event of the given kind, or nil if l was
-// never a hold.
+// holdEvent returns the details of l's hold to include in a history event of the given kind. It
+// returns nil if l was never a hold.
 func (l *Lock) holdEvent(kind notice.Kind) *notice.HoldEvent {
 	if l.rare == nil || l.rare.hold == nil {
 		return nil

@@ -52,7 +52,8 @@ func (c *core) unlock() { c.host.flushAndUnlock() }
 // View returns the state as of the last entry that this host has applied.
 func (c *core) View() *state.View { return c.view.Load() }
 
-// Memory returns the ledger of the memory that the daemon allocates on behalf of clients.
+// Memory returns the ledger that tracks how much memory the daemon has allocated on behalf of
+// clients.
 func (c *core) Memory() *memory.Ledger { return c.memory }
 
 // processes returns Config.Processes. Its methods read /proc, so the caller must not hold mu.
@@ -64,8 +65,8 @@ func (c *core) processes() Processes {
 // wallTime returns the current wall-clock time, without a monotonic reading.
 func (c *core) wallTime() time.Time { return time.Now().Round(0) }
 
-// bootWallTime returns the wall-clock time at which CLOCK_BOOTTIME was 0. Add a CLOCK_BOOTTIME
-// reading to it to convert that reading to wall-clock time.
+// bootWallTime returns the wall-clock time at which CLOCK_BOOTTIME was 0. Adding a CLOCK_BOOTTIME
+// reading to the result converts that reading to wall-clock time.
 func (c *core) bootWallTime() time.Time { return c.wallTime().Add(-time.Duration(c.cfg.Now())) }
 
 // runAfter calls f in a new goroutine after d, unless the host is closed first. The caller must

@@ -37,9 +37,9 @@ type lazyRelease struct {
 	queuedAt  int64
 }
 
-// mayBeLazy returns the file that op releases if the release can be lazy, and nil otherwise. It can
-// be if nobody else could be waiting for it: the file is ephemeral, has no value or byte ranges,
-// and no other host holds or requests a lock on it.
+// mayBeLazy returns the file that op releases if the release can be lazy, and nil otherwise. A
+// release can be lazy if nobody else could be waiting for it: the file is ephemeral, has no value
+// or byte ranges, and no other host holds or requests a lock on it.
 func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 	if op == nil || queue.Mode(op.Keep) != queue.None {
 		return nil
@@ -125,10 +125,10 @@ func (h *Host) IsReleasingLazily(file uint64) bool {
 	return found
 }
 
-// AwaitLazyReleases flushes the lazy release of the file ino, or of the files in the directory ino,
-// and waits until it is applied. Without a quorum, it gives up Config.OpTimeout after the release,
-// leaving it unknown whether the files still exist. It returns false only if the caller is
-// interrupted.
+// AwaitLazyReleases proposes the lazy release of the file ino, or of the files in ino if it is a
+// directory, and waits until the release is applied. Without a quorum, it gives up once the release
+// is older than Config.OpTimeout, and it is then unknown whether the files still exist. It returns
+// false only if the caller is interrupted.
 func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
 	r, found := h.findLazyRelease(ino)
 	if !found {

@@ -127,8 +127,8 @@ func TestTryLockOfANewKeyFailsImmediatelyWithoutALease(t *testing.T) {
 	})
 }
 
-// Processes on three hosts contend for a few keys over a slow log, while one host is occasionally
-// partitioned.
+// Processes on three hosts contend for locks on a few ephemeral files over a slow log, while one
+// host is occasionally partitioned. The locks must stay exclusive, and no file may be left behind.
 func TestEphemeralKeysAreExclusiveAndLeaveNoFiles(t *testing.T) {
 	for seed := range uint64(20) {
 		bubble(t, func(r *rig) {

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// A linearizableRead waits until the host has applied the entry at index, and its own commands up
-// to seq. Its fields are guarded by core.mu.
+// A linearizableRead is a pending read. It completes once the host has applied both the log entry
+// at index and its own commands up to sequence number seq. Its fields are guarded by core.mu.
 type linearizableRead struct {
 	index uint64
 	queue *commandQueue
@@ -17,8 +17,8 @@ type linearizableRead struct {
 	done  chan bool // buffered; receives whether the host has caught up
 }
 
-// readIndexTimeout limits the wait for a read index and for its entry, which a new leader may have
-// discarded.
+// readIndexTimeout limits how long a read waits to obtain a read index and then to apply the entry
+// at that index. The entry may never arrive, because a new leader can discard it.
 const readIndexTimeout = time.Second
 
 // AwaitLinearizable gives the same guarantee as Barrier, but normally uses Log.ReadIndex and so

@@ -56,7 +56,8 @@ func (h *Host) persistentInfo(p *state.PersistentLock) LockInfo {
 	return info
 }
 
-// holderKey identifies the holder of a lock by its process or by its token.
+// holderKey identifies the holder of a lock, by either its process or its token. It is used to
+// match a persistent lock's record to a lock that is already in a listing.
 type holderKey struct {
 	host    string
 	pid     uint32

@@ -70,9 +70,8 @@ func pseudoPIDOfReport(r *state.Report) uint64 {
 	return r.Started
 }
 
-// isReleased reports whether r describes a lock that has been released but whose report has not
-// been withdrawn yet. That is the case if its host lock no longer covers it, or if it has become an
-// orphan.
+// isReleased reports whether r is the leftover report of a lock that has already been released. A
+// lock counts as released if its host lock no longer covers it, or if it has become an orphan.
 func isReleased(v *state.View, r *state.Report) bool {
 	if r.IsWait() {
 		return false
@@ -81,8 +80,8 @@ func isReleased(v *state.View, r *state.Report) bool {
 		r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
-// isOfOtherHost reports whether r describes a current lock or wait of a session other than own. It
-// returns false for byte ranges.
+// isOfOtherHost reports whether r describes a current lock or wait of another session. own is this
+// host's session. The result is always false for byte ranges.
 func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
 	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }

@@ -135,8 +135,8 @@ func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	return h.table.HasLock(l.Ino, l.Mode, l.Token, func(t *table.Lock) bool { return l.isHeldBy(t.User.(*Lock)) }), nil
 }
 
-// isHeldBy reports whether held is the lock that l identifies, and is neither lost nor an unclaimed
-// grant.
+// isHeldBy reports whether the given local lock is the one that l identifies. A lock does not count
+// if it is lost, or if it was granted to an interrupted request that has not been retried.
 func (l LockRef) isHeldBy(held *Lock) bool {
 	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// confirm calls ConfirmLock on the given host, and fails the test unless it returns held and want.
+// confirm calls ConfirmLock on the given host, and fails the test unless it returns the expected
+// result and error.
 func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 	r.Helper()
 	if _, err := on.Barrier(nil); err != nil {

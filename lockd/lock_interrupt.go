@@ -74,9 +74,9 @@ func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 }
 
 // resumeInterrupted deals with any interrupted request on l before a new operation starts. If r
-// repeats that request, it returns the waiter to resume, or claimed if the lock was granted in the
-// meantime. Otherwise, or if r is nil, it cancels the interrupted request. held is the lock's
-// current mode.
+// repeats that request, it returns the waiter to resume or, if the lock was granted in the
+// meantime, sets claimed to true. If r is nil or a different request, it cancels the interrupted
+// one. The held argument is the lock's current mode.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {

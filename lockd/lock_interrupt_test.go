@@ -73,8 +73,8 @@ func TestInterruptedRequestIsWithdrawnUnlessRetried(t *testing.T) {
 	})
 }
 
-// TestGrantAfterInterruptCanBeClaimed checks a grant that arrives after an interrupt, both when the
-// request is retried and when it is not.
+// TestGrantAfterInterruptCanBeClaimed grants a lock after its request was interrupted. A retry must
+// get the lock immediately; without a retry, the lock must pass to the next waiter.
 func TestGrantAfterInterruptCanBeClaimed(t *testing.T) {
 	for _, claim := range []bool{true, false} {
 		bubble(t, func(r *rig) {

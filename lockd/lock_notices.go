@@ -27,10 +27,10 @@ func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
 }
 
-// notifyBlocking sends the notices that l blocks the request in e. Subscriptions get one notice per
-// blocked request. The lock's own listener gets one per requested mode, and can get another for
-// that mode once the earlier requester has stopped waiting, though not necessarily for a request
-// that was already queued by then.
+// notifyBlocking announces that l blocks the request in e. Subscriptions get one notice per blocked
+// request, and the lock's own listener gets one per requested mode. Once the request behind a
+// notice has stopped waiting, the listener can be notified of that mode again, though not
+// necessarily for a request that was already queued.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
@@ -72,8 +72,8 @@ type blockingNotice struct {
 // maxBlockingNotices is the number of sent blocking notices remembered per lock.
 const maxBlockingNotices = 16
 
-// noteBlocked records that l blocks the request in e. newMode reports whether it is the only known
-// request waiting for that mode, and newRequest whether it is being seen for the first time. A
+// noteBlocked records that l blocks the request in e. newMode is true if no other known request is
+// waiting for the same mode, and newRequest is true if this request has not been seen before. A
 // remote request is seen twice: immediately through a recall, and later through its report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
 	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,

@@ -66,8 +66,8 @@ func TestWaitAndRelease(t *testing.T) {
 	})
 }
 
-// TestOnlySlowRequestsPark checks that a request parks if it has to inspect processes, but not if
-// it is granted or refused immediately.
+// TestOnlySlowRequestsPark checks that a request calls Call.Park if it has to inspect processes,
+// but not if it is granted or refused immediately.
 func TestOnlySlowRequestsPark(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -359,8 +359,9 @@ func TestWaiterBelowDirectoryIsNotBlockedByLaterRequest(t *testing.T) {
 	})
 }
 
-// TestReleasedDuringLookup releases first the blocking lock, and then the request itself, while the
-// host is inspecting processes.
+// TestReleasedDuringLookup releases locks while the host is inspecting processes for a request. If
+// the blocking lock is released, the request must be granted. If the request's own Lock is
+// released, it must fail with ErrInterrupted.
 func TestReleasedDuringLookup(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -444,8 +445,8 @@ func TestTTLDuringCommit(t *testing.T) {
 	})
 }
 
-// TestAbandonedCommitPrecedesTheNextHolder checks that if a commit is applied after its caller has
-// timed out, the next holder is granted the lock only after that.
+// TestAbandonedCommitPrecedesTheNextHolder lets a commit be applied after its caller has timed out.
+// The next holder must not be granted the lock until the commit has been applied.
 func TestAbandonedCommitPrecedesTheNextHolder(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -763,7 +764,8 @@ func TestLockBelongsToProcessAfterThreadExits(t *testing.T) {
 	})
 }
 
-// TestPendingLimit checks that commands beyond Limits.Pending bytes in flight are refused.
+// TestPendingLimit checks that a command is refused if it would take the total size of the commands
+// in flight beyond Limits.Pending.
 func TestPendingLimit(t *testing.T) {
 	bubbleWith(t, lockd.Config{Limits: lockd.Limits{Pending: 1000}}, func(r *rig) {
 		ino := r.make("/a")

@@ -18,21 +18,23 @@ type waitingLocks struct {
 	byFile    locksByFile
 	byProcess locksByProcess // keyed by the requesting process
 	byTarget  locksBy[waitTarget]
-	// truncatedLists contains the processes for which a search stopped at maxOwnWaits. The value is
-	// true while searchAgainAfterGrant has a new search scheduled.
+	// truncatedLists contains the processes that have so many waiting requests that a search for
+	// them stopped at maxOwnWaits. The value is true while searchAgainAfterGrant has a new search
+	// scheduled.
 	truncatedLists map[uint32]bool
 }
 
-// waitTarget is an index key that combines a process and the resource that it requests.
+// waitTarget is the key under which waitingLocks finds one process's requests for one resource.
 type waitTarget struct {
 	process uint32
 	ino     uint64
 }
 
-// Each waiting request lists its process's other waiting requests as own locks, which has a
-// quadratic cost. If a process has more than fewWaits of them, a request therefore lists only those
-// that could block it: requests for an ancestor or a descendant of its resource. It lists at most
-// maxOwnWaits of them, plus as many again for each file that the process may have inherited.
+// Each waiting request keeps a list of its process's other waiting requests, so that they do not
+// block it. These lists have a quadratic cost. If a process has more than fewWaits waiting
+// requests, each one therefore lists only those that could block it: requests for an ancestor or a
+// descendant of its resource. A list has at most maxOwnWaits entries, plus another maxOwnWaits for
+// each file that the process may have inherited.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128

@@ -12,8 +12,8 @@ import (
 
 // MakeForLock executes a Make command for a caller that is about to lock the file. Unlike Execute,
 // it waits as a lock request does: until the caller is interrupted (ErrInterrupted) or the timeout
-// expires (ErrTimeout). The timeout may be Forever. A timeout of 0 means Config.OpTimeout and fails
-// with ErrNoQuorum, immediately if the lease has expired.
+// expires (ErrTimeout). The timeout may be Forever. With a timeout of 0, it fails with ErrNoQuorum
+// after Config.OpTimeout, or immediately if the lease has expired.
 //
 // The file may be created even after an error. If the name already existed, or an earlier attempt
 // in this call created it, the error is state.Exists and the result contains the inode number.

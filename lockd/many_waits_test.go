@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestProcessWithManyWaitsDoesNotBlockItself has a process with more than fewWaits waiting requests
-// also request a directory and a file in it, in both orders.
+// TestProcessWithManyWaitsDoesNotBlockItself checks that a process can lock both a directory and a
+// file in it, in either order, even when it already has more than fewWaits waiting requests.
 func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
 	for _, isDirFirst := range []bool{true, false} {
 		bubble(t, func(r *rig) {
@@ -58,8 +58,8 @@ func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 	})
 }
 
-// If the report lacked the process, deadlock detection would treat the wait as unrelated to that
-// process's locks.
+// A wait's report must name its process even if the requesting thread has exited. Otherwise
+// deadlock detection would treat the wait as unrelated to that process's locks.
 func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 	bubble(t, func(r *rig) {
 		const p, thread = 10, 11
@@ -76,7 +76,9 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 	})
 }
 
-// There are too many requests for each to list all the others as own locks.
+// One process waits for a directory and for hundreds of files in it. All of the requests must be
+// granted, even though there are too many for each to list all the others as belonging to its
+// process.
 func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
 	for _, dirPlace := range []int{0, 200, 400} {
 		bubble(t, func(r *rig) {

@@ -33,7 +33,8 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 }
 
 // Unlock panics if the critical section leaves table output, notices or a ticker wakeup unflushed.
-// The last two are allowed while another goroutine is delivering notices, since it will flush them.
+// Notices and wakeups are allowed while another goroutine is delivering notices, because that
+// goroutine will flush them.
 func (m *hostMutex) Unlock() {
 	h := m.host
 	hasOutput := false

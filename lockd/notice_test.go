@@ -190,8 +190,8 @@ func TestSubscriptionWait(t *testing.T) {
 	})
 }
 
-// TestValueNotices checks that the other locks of a resource get a notice of a commit, and the
-// committing lock does not.
+// TestValueNotices checks that a commit is announced to every lock on the resource except the one
+// that made the commit.
 func TestValueNotices(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -210,8 +210,9 @@ func TestValueNotices(t *testing.T) {
 	})
 }
 
-// TestBlockingOncePerMode checks that there is one blocking notice for each newly blocked mode, and
-// another one after the wait that caused it has ended.
+// TestBlockingOncePerMode checks that a holder gets one blocking notice for each mode that it
+// blocks. It gets a second notice for a mode only after the request that caused the first has
+// stopped waiting.
 func TestBlockingOncePerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

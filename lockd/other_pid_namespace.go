@@ -56,8 +56,9 @@ func (h *Host) OtherNamespaceRequests() uint64 {
 	return h.deadlocks.otherNamespace.requests
 }
 
-// blockingGrant identifies a held lock that blocks a request. It sets lock and since for a local
-// lock, and report for a remote one.
+// blockingGrant identifies a held lock that blocks a request, so that a later check can tell
+// whether the same lock still blocks it. A local lock is identified by the lock and since fields,
+// and a remote one by report.
 type blockingGrant struct {
 	lock   *Lock
 	since  int64 // time of the grant
@@ -67,9 +68,9 @@ type blockingGrant struct {
 // maxBlockingGrants is the maximum number of blockers that otherNamespaceBlockers returns.
 const maxBlockingGrants = 16
 
-// limitOtherNamespaceWait arranges for a request from another PID namespace to fail with
-// ErrDeadlock if a single lock, also held from another namespace, blocks it for
-// Config.OtherNamespaceWait.
+// limitOtherNamespaceWait starts a timer for a request from another PID namespace. The request
+// fails with ErrDeadlock if the same lock blocks it for all of Config.OtherNamespaceWait, and that
+// lock's holder is in another PID namespace too.
 func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	d.mu.AssertHeld()
 	if d.cfg.OtherNamespaceWait > 0 && l.entry.PID == 0 && l.wait != nil && !l.wait.hasTimeout && flags&queue.NoDlckWt == 0 {
@@ -77,10 +78,10 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	}
 }
 
-// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if one
-// of the locks in before still blocks it. ended is the current count of failed waits. If another
-// wait is failed in the meantime, that may have broken this request's cycle too, so the timer
-// restarts.
+// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if any
+// of its current blockers, passed as before, still blocks it. The ended argument is the number of
+// waits that have timed out so far. If another wait times out in the meantime, the timer restarts,
+// because that may have broken this request's cycle too.
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()

@@ -91,8 +91,8 @@ func TestOtherNamespaceWaitsWithoutDeadlockContinue(t *testing.T) {
 	})
 }
 
-// TestOtherNamespaceDeadlockAcrossHosts checks a deadlock between processes in other PID namespaces
-// on two hosts.
+// TestOtherNamespaceDeadlockAcrossHosts checks that a deadlock between processes in other PID
+// namespaces is broken even if they are on different hosts.
 func TestOtherNamespaceDeadlockAcrossHosts(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")

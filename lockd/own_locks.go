@@ -17,12 +17,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxLookups limits the rounds of collectOwnLocks, which repeats if new conflicting locks appear
-// while it is reading /proc.
+// maxLookups limits how many times collectOwnLocks searches. It searches again if new conflicting
+// locks appear while it is reading /proc.
 const maxLookups = 3
 
-// ownLockBytes is the client memory charged per element of a process index, and per own lock of a
-// request that has more than fewConflicts of them.
+// ownLockBytes is the client memory that a user is charged for each entry in a process index. The
+// same charge applies to each entry in a request's list of own locks, if the list is longer than
+// fewConflicts.
 const ownLockBytes = 128
 
 // conflictingLock is a lock that may block a request, together with the descriptor that determines
@@ -109,9 +110,9 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 	return own, true
 }
 
-// limitOwnLocks reduces a long list of own locks to a representative sample if possible, and
-// charges the user for the memory of the rest. It fails the request if that exceeds the user's
-// limit.
+// limitOwnLocks bounds the memory used by a long list of locks that belong to the requesting
+// process. It reduces the list to a representative sample if possible, and charges the user for the
+// entries that remain. It fails the request if the charge exceeds the user's limit.
 func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
 	if !h.View().HasChildren(l.entry.Ino) {
@@ -124,8 +125,9 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	return own
 }
 
-// findNewConflicts returns the potential conflicts that could count as own locks of l's request and
-// are not in seen, and adds them to seen.
+// findNewConflicts returns the locks that may block l's request but would not if they belonged to
+// the same process. It skips the locks that are already in the seen set, and adds the returned ones
+// to that set.
 func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
 	for _, t := range h.findPotentialConflicts(l, mode, by) {
 		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
@@ -136,8 +138,8 @@ func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen ma
 	return rivals
 }
 
-// mayBeOwn reports whether rival would count as an own lock of l's request if both turned out to
-// belong to the same process.
+// mayBeOwn reports whether the rival lock would count as one of the requester's own locks, and so
+// would not block l's request, if both turned out to belong to the same process.
 func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !h.areConflictingTasks(l, mode, rival)
 }

@@ -10,12 +10,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// fewConflicts is the largest number of potential conflicts that a request checks one by one.
+// fewConflicts is the largest number of conflicting locks for which a request simply checks each
+// one to see whether it belongs to the requesting process.
 const fewConflicts = 64
 
 // findPotentialConflicts returns the locks that conflict with l's request and might belong to its
-// process. by is nil if the process has not been inspected yet. In a crowd, it scans the process's
-// locks instead of the resource's if there are fewer of them.
+// process. The by argument describes that process, and is nil if it has not been inspected yet. In
+// a crowd, the search covers either the process's locks or the resource's, whichever are fewer.
 func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
 	h.mu.AssertHeld()
 	count := h.table.PotentialConflictCount(&l.entry, mode)
@@ -70,8 +71,9 @@ func (h *Host) unindexedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayInheritMoreThan reports whether the requester's open files carry more than most locks that
-// other processes requested, and that it might therefore have inherited.
+// mayInheritMoreThan reports whether the number of locks that the requester might have inherited
+// exceeds the given limit. It counts the locks that other processes requested on the requester's
+// open files.
 func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	for l := range h.reporter.locksOpenInProcess(by) {
 		if l.tgid == by.process {

@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// countingProcesses counts the host's calls of Owner.Has.
+// countingProcesses is a fake lockd.Processes that counts how often the host calls Owner.Has.
 type countingProcesses struct {
 	*processes
 	count atomic.Int64
@@ -31,9 +31,9 @@ func (o countingOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// TestRequestFindsItsOwnLocksInCrowd requests a directory with many processes' locks below it. The
-// requester holds one of them, either reported or not, and has inherited another. It must find both
-// without checking every descriptor.
+// TestRequestFindsItsOwnLocksInCrowd requests a directory below which many processes hold locks.
+// The requester holds one of those locks, which may or may not have been reported, and has
+// inherited another. The host must find both without checking every descriptor.
 func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	const p, parent = 10, 11
 	for _, age := range []time.Duration{0, time.Second} {
@@ -70,8 +70,9 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 }
 
 // TestManyWaitsSkipUnrelatedInheritedWait has one process request many files below a locked
-// directory. Its first descriptor looks as if it might be inherited. Later requests must not list
-// that one as an own lock, or each would make the table scan all waits.
+// directory. The descriptor of the first request looks as if it might be inherited. Later requests
+// must not list that request among their own locks, or each of them would make the table scan all
+// waits.
 func TestManyWaitsSkipUnrelatedInheritedWait(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {

@@ -46,7 +46,8 @@ func (t *processIndexSet) dropLock(l *Lock) {
 }
 
 // setProcess changes the process that l belongs to. If a held lock changes process, the old process
-// has usually exited, so its index is retired lest a new process with the same PID get it.
+// has usually exited, so its index is retired to keep a new process with the same PID from getting
+// it.
 func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	if l.tgid == process || !l.entry.IsHeld() {
 		l.tgid = process
@@ -74,8 +75,8 @@ func (t *processIndexSet) updateCharge(y *chargedProcessIndex) {
 	t.memory.Set(&y.charge, y.Size()*ownLockBytes)
 }
 
-// ensureProcessIndex returns a process's index, creating one if the process holds more than
-// fewConflicts locks. Otherwise it returns nil.
+// ensureProcessIndex returns a process's index, first creating it if the process holds more than
+// fewConflicts locks. It returns nil for a process with fewer locks and no index.
 func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
 	t := &rp.processIndexes
 	if t.byProcess[process] != nil || process == 0 {
@@ -100,8 +101,8 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 }
 
 // updateProcessIndex adds a process's unindexed locks to its index, and returns the index, or nil
-// if it has none. It stops early unless the user would still have as much free memory as the index
-// uses. The caller must hold the mutex, which is released between batches.
+// if the process has none. It stops adding locks once the index would be larger than the user's
+// remaining free memory. The caller must hold the mutex, which is released between batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()
 	t, y := &h.reporter.processIndexes, h.reporter.ensureProcessIndex(process, uid)

@@ -20,12 +20,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns limits each user to one short and one long search for own locks at a time.
+// searchTurns limits how many searches for a process's own locks can run concurrently: each user
+// may run one short search and one long search at a time.
 type searchTurns struct{ short, long pace.Turns }
 
-// findOwnLocks searches for the own locks of a request that is not in the table yet, waiting for
-// the user's turn if necessary. It may release the mutex. If the result is incomplete, the caller
-// must call startOwnLockSearch once the request is queued.
+// findOwnLocks finds the conflicting locks that belong to the requesting process, before the
+// request is added to the table. It waits for the user's turn to search if necessary, and may
+// release the mutex. If the result is incomplete, the caller must call startOwnLockSearch once the
+// request is queued.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
 	if l.entry.PID == 0 || !h.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
@@ -51,8 +53,9 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 	return own, isComplete
 }
 
-// startOwnLockSearch searches in the background for the own locks of a waiting request, and passes
-// them to the table. If a search is already running, it will be repeated.
+// startOwnLockSearch searches in the background for the conflicting locks that belong to a waiting
+// request's process, and passes them to the table. If a search is already running, it will be
+// repeated.
 func (h *Host) startOwnLockSearch(l *Lock) {
 	w := l.wait
 	if w == nil || h.phase == phaseClosed || l.entry.PID == 0 {
@@ -94,9 +97,10 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	})
 }
 
-// searchAsDetachedHeir repeats the search for a request's own locks, once and more thoroughly,
-// after its report has found inherited locks in a crowd. The first, cheaper search misses inherited
-// descriptors that were moved to another number.
+// searchAsDetachedHeir repeats the search for a request's own locks more thoroughly, at most once
+// per request. It is called when building the request's report has revealed inherited locks in a
+// crowd. The first, cheaper search misses inherited descriptors that were moved to another
+// descriptor number.
 func (h *Host) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
 		w.isDetached = true
@@ -108,9 +112,9 @@ func (h *Host) searchAsDetachedHeir(l *Lock) {
 // share one round of searches.
 const searchAgainAfter = 50 * time.Millisecond
 
-// searchAgainAfterGrant schedules new own-lock searches for a process's waiting requests if their
-// lists were truncated. Otherwise the lock that the process has just been granted could block some
-// of them forever.
+// searchAgainAfterGrant is called after a grant to a process. If that process's waiting requests
+// could not list all of its other requests, it schedules new searches for their own locks.
+// Otherwise the newly granted lock could block some of those requests forever.
 func (h *Host) searchAgainAfterGrant(process uint32) {
 	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
@@ -127,8 +131,8 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 }
 
 // runInTurn releases the mutex, waits for the requesting user's turn, and then calls search with
-// the mutex held again. It skips the search if wait gives up or the request has finished in the
-// meantime.
+// the mutex held again. It skips the search if the wait function gives up, or if the request has
+// finished in the meantime.
 func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
 	h.unlock()
@@ -144,7 +148,7 @@ func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc
 	turn.Leave(h.isPacingAllowed())
 }
 
-// awaitTurnUntil returns a pace.WaitFunc that gives up when end becomes ready.
+// awaitTurnUntil returns a pace.WaitFunc that gives up once it can receive from the end channel.
 func awaitTurnUntil[T any](end <-chan T) pace.WaitFunc {
 	return func(free <-chan struct{}) bool {
 		select {

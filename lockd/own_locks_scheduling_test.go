@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// slowProcesses blocks Owner.Has for one process until gate is closed. Building reports would block
-// too, so that process must have no queued requests in the meantime.
+// slowProcesses is a fake lockd.Processes whose Owner.Has blocks for one process until gate is
+// closed. Building a report for that process would block too, so it must have no queued requests in
+// the meantime.
 type slowProcesses struct {
 	*processes
 	slow uint32
@@ -34,8 +35,9 @@ func (o slowOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// The heir is queued behind another process that waits for the heir's inherited locks. That looks
-// like a deadlock until the heir's search for its own locks gets its turn.
+// An heir's request is queued behind another process, which waits for locks that the heir has
+// inherited. This looks like a deadlock until the host has searched for the heir's own locks. While
+// that search awaits its turn, the request must keep waiting, and must still be able to time out.
 func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
 	procs := &slowProcesses{processes: newProcesses(), slow: slowHeir}
@@ -66,8 +68,8 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	})
 }
 
-// Even a short search can be slow if it must first read thousands of descriptors. Another request
-// of the same user must still time out.
+// Even a short search for a process's own locks can be slow, if it must first read thousands of
+// descriptors. Another request from the same user must still be able to time out in the meantime.
 func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 	const slow, other = 1, 2
 	procs := &slowProcesses{processes: newProcesses(), slow: slow}

@@ -48,8 +48,8 @@ func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
 	})
 }
 
-// The lock is cached, but the host stops applying entries. The request must wait for its record to
-// be applied, even past its timeout.
+// A request for a persistent lock must wait until the lock's record is applied, even if the lock is
+// cached and the request's timeout has passed.
 func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
 		req := persistent(r.make("/a"))
@@ -84,8 +84,9 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 	})
 }
 
-// One lock is closed before the reload, but cannot become an orphan yet because its process still
-// holds the directory.
+// Persistent locks must still become orphans after a reload. That includes a lock that was closed
+// before the reload, but could not become an orphan yet because its process still held the
+// directory.
 func TestPersistentLocksSurviveAReload(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.lock(r.make("/d/"), queue.EX, 1)
@@ -102,8 +103,9 @@ func TestPersistentLocksSurviveAReload(t *testing.T) {
 	})
 }
 
-// A listing finds the blockers of every waiting request, so that must not scan all persistent
-// locks. It must still find the blocking orphan lock, among few others or many.
+// A listing must find the orphan lock that blocks a request for a directory, whether there are few
+// other persistent locks or many. It cannot scan them all, because it looks up the blockers of
+// every waiting request.
 func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		leave := func(pid uint32, path string, mode queue.Mode) {
@@ -134,7 +136,7 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	})
 }
 
-// The host has the file's lock cached, but must not grant it while an update that timed out could
+// A host must not grant a file's cached lock while an Update of that file has timed out but could
 // still be applied.
 func TestTimedOutUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {

@@ -41,11 +41,11 @@ type Owner interface {
 	// CompareWithAll makes Has slower but more thorough, so that it also finds inherited
 	// descriptors that were moved to another number.
 	CompareWithAll()
-	// AddFormerParents adds to Lineage the processes that an earlier CompareWithAll found this one
-	// to have inherited descriptors from.
+	// AddFormerParents extends Lineage with the processes from which this one has inherited
+	// descriptors, as discovered by an earlier CompareWithAll.
 	AddFormerParents()
-	// Files yields at least the files whose descriptors the process may have inherited, each with
-	// its number of descriptors.
+	// Files yields the process's open files, each with its number of descriptors. It may omit files
+	// whose descriptors cannot have been inherited.
 	Files() iter.Seq2[process.File, int]
 	// Process returns the process ID, or 0 if the process has exited.
 	Process() uint32
@@ -94,14 +94,15 @@ func (localProcesses) Ancestors(tid uint32) []uint32 { return process.Ancestors(
 
 func (m localProcesses) IsStuck(q process.StuckQuery) (bool, uint64) { return m.machine.IsStuck(q) }
 
-// mounts holds one function per mount that lists the mount's open descriptors for an inode.
+// mounts lets the host find all descriptors that are open on an inode. It holds one lookup function
+// per mount; see Host.AddMount.
 type mounts struct {
 	mu   sync.Mutex
 	open []func(process.File) []process.Descriptor
 }
 
-// AddMount registers a mount. open must return the mount's open descriptors for an inode, including
-// those that hold no lock.
+// AddMount registers a mount. The open function must return the mount's open descriptors for an
+// inode, including those that hold no lock.
 func (h *Host) AddMount(open func(process.File) []process.Descriptor) {
 	h.mounts.mu.Lock()
 	defer h.mounts.mu.Unlock()

@@ -7,7 +7,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// begun fakes a set of threads with given start times.
+// begun is a fake Processes whose threads have the given start times.
 type begun struct {
 	localProcesses
 	at map[uint32]time.Duration

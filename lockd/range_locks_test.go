@@ -49,7 +49,8 @@ func TestRanges(t *testing.T) {
 	})
 }
 
-// TestRangeInterrupted checks that an interrupted request is withdrawn and blocks no other.
+// TestRangeInterrupted checks that an interrupted byte-range request is withdrawn, and does not
+// block other requests.
 func TestRangeInterrupted(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

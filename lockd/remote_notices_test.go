@@ -278,8 +278,8 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	})
 }
 
-// After converting to a weaker mode, a lock blocks another host's second waiter but not its first.
-// The holder must still be notified.
+// Another host has two waiting requests. After a conversion to a weaker mode, a lock blocks only
+// the second of them. The lock's holder must still get a blocking notice.
 func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 	for _, wanted := range []string{"/d/a", "/d"} {
 		bubble(t, func(r *rig) {
@@ -339,8 +339,8 @@ func TestLockedDirectoryKeepsItsName(t *testing.T) {
 	})
 }
 
-// TestBlockingNoticeForQueuedRemoteRequest checks that a holder is notified of a new requested mode
-// even if that remote request is not first in the queue.
+// TestBlockingNoticeForQueuedRemoteRequest checks that a holder is notified when another host
+// requests a new mode, even if that request is not first in the queue.
 func TestBlockingNoticeForQueuedRemoteRequest(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -58,8 +58,8 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		return Result{}, ErrBusy
 	}
 
-	// Holders of the new parent would become fenced without the guard knowing them, so exclude them
-	// until the rename can no longer be applied.
+	// The move would fence the locks on the new parent without registering their holders with the
+	// guard, so exclude those holders until the rename can no longer be applied.
 	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
 		l, lockErr := h.tryInternalLock(c, op.NewParent, queue.CW)
 		if lockErr != nil {
@@ -99,10 +99,10 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 	return false
 }
 
-// lockForMove prepares for moving ino, with the locks on and below it, into dir. Those locks need
-// intents on dir and its ancestors before the move, so lockForMove holds a CW try-lock on dir until
-// unlock is called. It returns ErrBusy if the try-lock fails. If there are no locks or requests to
-// move, it pins ino instead, so that none can appear.
+// lockForMove prepares to move ino into dir, along with the locks on and below ino. Those locks
+// need intents on dir and its ancestors before the move, so lockForMove holds a CW try-lock on dir
+// until unlock is called. It returns ErrBusy if the try-lock fails. If there are no locks or
+// requests to move, it pins ino instead, so that no new ones can appear.
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -119,8 +119,8 @@ type removalTargets struct {
 	inos []uint64 // resources whose locks on other hosts are recalled
 	pins []uint64 // the subset that must not be locked on this host
 
-	// mayGainFence is set if the nodes are moving below a fence. The pins must then be kept for as
-	// long as the command could still be applied.
+	// mayGainFence is set if the nodes are being moved into a fenced directory. They must then stay
+	// pinned against new locks for as long as the command could still be applied.
 	mayGainFence bool
 }
 
@@ -230,8 +230,9 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// handleRecallResponse wakes the removes and renames that are waiting on the affected resource. c
-// says that another host has lowered its lock, allows the removal, or has refused the recall.
+// handleRecallResponse wakes the removals and renames that are waiting for a recall of c's
+// resource. The change is another host's response: that host has lowered its lock, allowed the
+// removal, or refused the recall.
 func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return

@@ -212,9 +212,9 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 	})
 }
 
-// TestLockIsLostWhenMovedBelowConflictingLock applies a move without first taking intents on the
-// destination, as happens if its caller has given up. Another host's lock on the destination
-// conflicts, so the moved lock is lost.
+// TestLockIsLostWhenMovedBelowConflictingLock moves a locked file without first taking intents on
+// the destination, as happens if the caller of the rename has given up. Another host has a
+// conflicting lock on the destination, so the file's lock must be lost.
 func TestLockIsLostWhenMovedBelowConflictingLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -241,8 +241,8 @@ func TestLockIsLostWhenMovedBelowConflictingLock(t *testing.T) {
 	})
 }
 
-// TestMovedBelowOwnLock has another host move a file into a directory that the file's waiter has
-// locked. The request must not block on its own process's lock.
+// TestMovedBelowOwnLock has a process hold a directory and wait for a file, which another host then
+// moves into that directory. The process's lock on the directory must not block its request.
 func TestMovedBelowOwnLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -296,7 +296,8 @@ func TestRemoveInAnotherSession(t *testing.T) {
 	})
 }
 
-// TestPinnedRequestsQueue checks that a request during a removal waits for its outcome.
+// TestPinnedRequestsQueue checks that a request for a file that is being removed waits for the
+// outcome of the removal.
 func TestPinnedRequestsQueue(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

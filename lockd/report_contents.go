@@ -25,8 +25,8 @@ type unsentReport struct {
 	wait    *waitReport
 	file    process.File // the file that the waiting descriptor is open on
 	delayed delayedLocks
-	// isPostponed is set if the user has used up maxInspectTime, so the wait is left for a later
-	// batch.
+	// isPostponed is set if this batch has already spent maxInspectTime reading /proc for the same
+	// user, so the wait is left for a later batch.
 	isPostponed bool
 }
 
@@ -57,8 +57,8 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}}
 }
 
-// indexOpenFile records the device of a reported lock's descriptor, and indexes the lock by that
-// file if its inode differs from the resource's.
+// indexOpenFile records the device of the file that a reported lock's descriptor is open on. If
+// that file is not the resource itself, as with an alias, it also indexes the lock by that file.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
 	if l.File.Ino != l.entry.Ino {

@@ -17,8 +17,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Limits on the two lists of delayed locks in a wait's report. maxDelayedLocks applies to each
-// list, and delayedLockBudget to all of a host's reports together.
+// A wait's report has two lists of locks whose release the wait delays: inherited locks and
+// ancestors' locks. maxDelayedLocks limits each list, and delayedLockBudget limits the total in all
+// of a host's reports.
 const (
 	fewDelayedLocks   = 16 // this many locks per list are not charged to the budget
 	maxDelayedLocks   = 4096
@@ -26,17 +27,17 @@ const (
 )
 
 // reportCrowdSize is the number of locks at which a file counts as crowded when building a wait's
-// report. Without this limit, every waiting reader would be compared with all the others. Below it,
-// process.Owner checks all openers even without CompareWithAll.
+// report. Without this limit, every waiting reader would be compared with all the others. For a
+// file with fewer locks, process.Owner checks all openers even without CompareWithAll.
 const reportCrowdSize = 9
 
 // maxInspectTime limits the time spent reading /proc for one user's waits in a batch of reports,
 // because all other users' reports are delayed meanwhile. The last wait may overrun it.
 const maxInspectTime = 100 * time.Millisecond
 
-// delayedLocks describes the locks whose release a waiting process delays: the reported locks that
-// it has inherited, sorted by ID, and its ancestors, whose locks are looked up later. The slices
-// are shared between waits.
+// delayedLocks describes the locks whose release a waiting process delays. It lists the reported
+// locks that the process has inherited, sorted by ID. It also lists the process's ancestors, whose
+// locks are looked up later. The slices are shared between waits.
 type delayedLocks struct {
 	inherited         []*statepb.ReportKey
 	ancestors         []uint32
@@ -45,21 +46,23 @@ type delayedLocks struct {
 	isDetached bool
 }
 
-// delayBudget counts, in total and per user, the locks that wait reports list beyond the free
-// fewDelayedLocks. It is guarded by core.mu.
+// delayBudget limits how many delayed locks all of a host's wait reports may list, by counting them
+// in total and per user. The first fewDelayedLocks in each list are not counted. It is guarded by
+// core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
 }
 
-// delayShare is the amount that one wait has charged to a delayBudget.
+// delayShare records how many locks one wait has charged to a delayBudget, so that they can be
+// refunded.
 type delayShare struct {
 	uid   uint32
 	locks int32
 }
 
-// take returns as many of locks as the budget allows, preferring those on ino, and charges them to
-// share. One user can use at most half of the budget that other users leave.
+// take returns as many of the given locks as the budget allows, preferring those on ino, and
+// records the charge in share. One user can use at most half of the budget that other users leave.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -173,8 +176,9 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	return false
 }
 
-// parentLockOn returns the key of the first held lock on ino if it is reported and one of parents
-// requested it, and nil otherwise. ancestorLocks can miss that lock if a parent has very many.
+// parentLockOn returns the report key of the first held lock on ino, provided that the lock has
+// been reported and was requested by one of the given parent processes. Otherwise it returns nil.
+// It is needed because ancestorLocks can miss that lock if a parent holds very many locks.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
 	rp.mu.AssertHeld()
 	for t := range rp.table.HeldLocks(ino) {
@@ -188,8 +192,9 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
-// findDelayedLocks finds the delayed locks for each wait in list, inspecting each process only
-// once. It postpones a user's remaining waits after maxInspectTime.
+// findDelayedLocks finds, for each wait in the list, the locks whose release that wait delays. It
+// inspects each process only once. After spending maxInspectTime on one user, it postpones that
+// user's remaining waits.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	rp.mu.AssertNotHeld()
 	inherited := make(map[processLockQuery]delayedLocks)

@@ -22,8 +22,9 @@ func (r *rig) namedLocks() map[uint32]int {
 	return named
 }
 
-// TestWaitReportsShareDelayedLockBudget checks the budget for delayed locks when many threads of a
-// child wait while its parent holds many locks.
+// TestWaitReportsShareDelayedLockBudget has many threads of a child wait while its parent holds
+// many locks. Their reports may use only about half of the budget for listing those locks, which
+// leaves capacity for another user's report.
 func TestWaitReportsShareDelayedLockBudget(t *testing.T) {
 	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
 	const locks, threads, budget, few = 500, 400, 1 << 17, 16

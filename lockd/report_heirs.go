@@ -1,5 +1,5 @@
-// This file finds the heirs of locks whose process has exited while another process, usually a
-// child, still has the descriptor. Listings must show the heir, because that is the process to kill
+// This file finds the heir of a lock whose process has exited: another process, usually a child,
+// that still has the descriptor. Listings must show the heir, because that is the process to kill
 // to free the lock.
 
 package lockd

@@ -34,8 +34,9 @@ func TestHeirIsNamed(t *testing.T) {
 }
 
 // A shell has locked its descriptor with flock(1), which has exited. One of the shell's children is
-// listed as the heir while another waits. The first child could release the lock, so the deadlock
-// is broken only after Config.DeadlockWait.
+// listed as the lock's heir, while a second child waits in a cycle that includes the lock. The
+// deadlock must still be broken, but only after Config.DeadlockWait, because the first child could
+// release the lock.
 func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 	const shell, flock, heir, waiter, other = 1, 2, 3, 4, 5
 	hosts(t, 2, func(m *many) {

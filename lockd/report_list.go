@@ -29,9 +29,9 @@ func (u *unreportedLocks) drop(l *Lock) {
 	}
 }
 
-// takeOlder removes and returns a batch of locks to report. If the oldest lock was granted after
-// first, it returns nothing. Otherwise it returns up to maxLockReports locks that were granted no
-// later than before.
+// takeOlder removes and returns a batch of up to maxLockReports locks to report. Both arguments are
+// times: a batch is due only if the oldest lock was granted no later than `first`, and it then
+// includes the locks granted no later than `before`.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.First() == nil || u.First().entry.Since > first {
 		return nil
@@ -52,13 +52,13 @@ type waitReport struct {
 	links intrusive.Links[waitReport]
 
 	since int64 // when the wait started
-	// seq is the last command queued when the wait started. The wait is not reported until that
-	// command has completed.
+	// seq is the sequence number of the last command that had been queued when the wait started.
+	// The wait is not reported until that command has completed.
 	seq               uint64
 	id                uint64 // report ID; 0 if not reported yet
 	share             delayShare
 	comparisonDeficit int // cost of a full scan to retry when the rate limit allows
-	// isOutdated is set if the wait has an ID but must be reported again.
+	// isOutdated is set if the wait has already been given a report ID but must be reported again.
 	isOutdated bool
 
 	// The queue position that was last reported.
@@ -85,8 +85,8 @@ func (t *waitReport) uid() uint32 {
 }
 
 // unreportedWaits holds the waits that have not been reported yet, in one list per user. Users are
-// served round-robin, because a report can take milliseconds to build and no deadlock is found
-// without it. It is guarded by core.mu.
+// served round-robin, because a report can take milliseconds to build, and a deadlock cannot be
+// found until its waits are reported. The struct is guarded by core.mu.
 type unreportedWaits struct {
 	lists []*waitReportList // in round-robin order; any user may reuse an empty list
 }
@@ -102,13 +102,13 @@ func (u *unreportedWaits) add(t *waitReport) {
 	u.lists[i].add(t)
 }
 
-// hasOlder reports whether any user's first wait started no later than before.
+// hasOlder reports whether any user's first wait started at or before the given time.
 func (u *unreportedWaits) hasOlder(before int64) bool {
 	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.First() != nil && w.First().since <= before })
 }
 
-// take removes and returns the first wait of the next user whose first wait is due, and moves that
-// user to the back. It returns nil if no wait is due.
+// take finds the next user, in round-robin order, whose first wait is due. It removes and returns
+// that wait, and moves the user to the back of the order. It returns nil if no wait is due.
 func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 	for i, w := range u.lists {
 		if t := w.First(); t != nil && isDue(t) {

@@ -24,13 +24,13 @@ import (
 
 const (
 	reportAfter = 50 * time.Millisecond // age at which a lock or wait is reported
-	// reportTogetherAfter is the age at which a lock joins an older lock's batch, to save log
-	// entries.
+	// reportTogetherAfter is the minimum age at which a lock is reported early, in the same batch
+	// as an older lock that is due. This saves log entries.
 	reportTogetherAfter = 10 * time.Millisecond
 	// recheckTick is how often reported waits are checked for a change in queue position.
 	recheckTick = 100 * time.Millisecond
-	// Beyond fewRechecks reported waits, the interval grows proportionally to keep the cost
-	// constant.
+	// If there are more than fewRechecks reported waits, the interval between checks grows in
+	// proportion, to keep the cost constant.
 	fewRechecks = 1000
 )
 
@@ -42,8 +42,8 @@ const (
 	// maxWithdrawals limits the withdrawals in flight, because a process with a hundred thousand
 	// locks can release them all by exiting.
 	maxWithdrawals = 1024
-	// maxReportCost limits the new reports in flight. A held lock costs lockReportCost, and a wait
-	// costs the number of delayed locks that it may list.
+	// maxReportCost limits the total cost of the new reports in flight. A held lock's report costs
+	// lockReportCost. A wait's report costs one for each delayed lock that it may list.
 	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
@@ -74,8 +74,9 @@ type reporter struct {
 	withdrawalSeq uint64               // sequence number of the last command with withdrawals
 	// reportCost is the cost of the reports queued since command reportSeq.
 	reportCost int
-	// No new reports are sent until command reportSeq is applied, because session renewals queue
-	// behind them.
+	// reportSeq is the sequence number of the last command that brought reportCost up to its limit.
+	// No new reports are sent until that command is applied, because session renewals queue behind
+	// reports.
 	reportSeq uint64
 	delays    delayBudget
 	lastID    uint64
@@ -86,8 +87,8 @@ type reporter struct {
 	// Indexes of the reported locks.
 	byRequester locksByProcess // by the process that requested the lock
 	byOpener    locksByProcess // by the process that opened the descriptor, if different
-	// byOtherFile indexes locks by their open file where that is not the resource itself, as for an
-	// alias or a directory's .lock.
+	// byOtherFile indexes locks by the file that their descriptor is open on, if that file is not
+	// the resource itself. Examples are an alias and a directory's .lock file.
 	byOtherFile locksByFile
 	devices     map[uint64]bool // the devices of their open files
 
@@ -277,8 +278,8 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	return waits
 }
 
-// takeNewWaits assigns report IDs to up to most unreported waits that started no later than before,
-// and returns them.
+// takeNewWaits takes the unreported waits that started at or before the given time, assigns them
+// report IDs, and returns them. The most argument limits how many it takes.
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
 		// While its commands are pending, the request may only be waiting for a slow log, which a

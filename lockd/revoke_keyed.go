@@ -20,11 +20,11 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 
 // revokeKeyedLock marks a keyed lock as revoked, and waits briefly for its holder to release it.
 // The mark is stored in the state, so it reaches the holder even after an outage. A nil result
-// guarantees that the lock is gone, and ErrStillHeld that it is marked.
+// guarantees that the lock is gone, and ErrStillHeld guarantees that it is marked.
 //
-// force removes the key, and with it the lock's duration. If this host failed right after that, the
-// lock would never expire. The holder's host therefore first makes the lock an orphan, and a single
-// entry then removes both the key and the lock.
+// A forced revocation removes the key, and with it the lock's duration. If this host failed right
+// after that, the lock would never expire. The holder's host therefore first makes the lock an
+// orphan, and a single entry then removes both the key and the lock.
 func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
 	c.ParkOnce()
 	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
 
-// The revoking host is partitioned while the holder loses and reclaims its lock, as in a restart.
+// A revocation must still mark a keyed lock that its holder has lost and reclaimed, as in a
+// restart, while the revoking host was partitioned.
 func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 	bubbleWith(t, lockd.Config{}, func(r *rig) {
 		revoker, link := r.start(lockd.Config{Name: "host2", SessionTTL: time.Minute, OpTimeout: time.Minute})
@@ -35,8 +36,8 @@ func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 	})
 }
 
-// The revoking host fails after 0 to 3 log entries. A lock that remains must still have its hold
-// options, or it would never expire.
+// The revoking host fails partway through a forced revocation, after 0 to 3 log entries. If the
+// lock still exists, it must still have its hold options, or it would never expire.
 func TestFailedForcedRevocationLeavesLockExpiring(t *testing.T) {
 	for _, holder := range []string{"held", "orphan", "unreachable"} {
 		for entries := range 4 {

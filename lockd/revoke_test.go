@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// revoke revokes the first held lock that the given host lists for ino, and expects the error want.
+// revoke revokes the first held lock that the given host lists for ino, and fails the test unless
+// it gets the expected error.
 func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Helper()
 	time.Sleep(time.Second) // until the locks are reported
@@ -69,7 +70,8 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
-// Revoking an identical lock instead of the listed one would make the rest of the listing stale.
+// If a process has several identical locks, a remote revocation must pick the one that was listed.
+// Revoking another would make the rest of the listing stale.
 func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -79,7 +79,7 @@ func (r *rig) start(cfg lockd.Config) (*lockd.Host, *lockdtest.Member) {
 }
 
 // make creates a file, or a directory if path ends in a slash, along with any missing parents. It
-// returns the inode, which may have existed already.
+// returns the inode number, and succeeds if the node already exists.
 func (r *rig) make(path string) uint64 {
 	r.Helper()
 	ino := state.Root

@@ -20,9 +20,9 @@ func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
 	}
 }
 
-// findSelfDeadlock returns the lock of the same process that blocks l, or nil. orders holds the
-// waiter.order of l and of that lock (0 if it is not waiting), so that the caller can tell later
-// whether they are still the same waits.
+// findSelfDeadlock returns the lock of the same process that blocks l, or nil. It also returns the
+// arrival numbers (waiter.order) of both locks' waits, with 0 for a lock that is not waiting, so
+// that the caller can tell later whether they are still the same waits.
 func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
@@ -75,8 +75,8 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 		isOldCycle := old && own.entry.IsConverting() && own.entry.WaitsFor(&l.entry) && own.entry.Flags&queue.NoDlckWt == 0 &&
 			own.wait != nil && !own.wait.ignoresDeadlockWait
 		var descs []process.Descriptor
-		// If own's asynchronous conversion waits only for other locks, it will finish, and the
-		// process can then release own.
+		// If the blocking lock's asynchronous conversion waits only for other locks, it will
+		// finish, and the process can then release the blocking lock.
 		if !own.convertsAsync() || !own.entry.WaitsFor(&l.entry) {
 			descs = append(descs, descriptorOf(&own.entry))
 		}
@@ -100,7 +100,7 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 
 		if isOldCycle || looks && d.isStuck(uid, rule, descs, nil) {
 			d.mu.Lock()
-			// Let the other waits that share this check run their own.
+			// Let the other waits that share this check run checks of their own.
 			delete(d.recentChecks, shared)
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.breakSelfDeadlock(l, own)
@@ -136,8 +136,8 @@ func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	}
 }
 
-// youngerWait returns whichever of l and own started waiting later. It returns l if own is not
-// waiting or has NoDlckWt set.
+// youngerWait returns whichever of the two locks started waiting later. It returns l if the other
+// lock is not waiting or has NoDlckWt set.
 func youngerWait(l, own *Lock) *Lock {
 	if own.wait != nil && own.entry.Flags&queue.NoDlckWt == 0 && own.wait.order > l.wait.order {
 		return own

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Divisors of the session TTL. A healthy host always has at least 70% of its TTL left, and keeps
-// its locks through any outage shorter than that.
+// The lease's timings, expressed as divisors of the session TTL. With these values, a healthy host
+// always has at least 70% of its TTL left, and keeps its locks through any outage shorter than
+// that.
 const (
 	renewalsPerTTL     = 5  // renew every TTL/5
 	retriesPerTTL      = 10 // resend a renewal that was not applied after TTL/10
@@ -68,8 +69,9 @@ type lease struct {
 
 	renewalSent int64 // when a renewal was last sent
 	renewalDue  int64 // when to send the next renewal
-	// nextRenewalDue is when to send the renewal after that, to stay aligned with other hosts. If
-	// it is 0, that renewal is due one interval after the next one is applied.
+	// nextRenewalDue is when to send the renewal that follows the one at renewalDue, chosen to stay
+	// aligned with other hosts. If it is 0, the following renewal is due one interval after the
+	// first is applied.
 	nextRenewalDue int64
 }
 
@@ -83,8 +85,8 @@ func (s *session) clear() {
 	s.lease = lease{nextCheck: math.MaxInt64}
 }
 
-// setLease restarts the lease from start, the time at which the applied open or renewal was sent,
-// and tells the guard the new expiry.
+// setLease restarts the lease, and tells the guard its new expiry time. start is the time at which
+// the host sent the renewal, or the command to open the session, that has now been applied.
 func (s *session) setLease(start int64) {
 	ttl := s.lease.ttl
 	s.lease.start = start
@@ -108,8 +110,8 @@ func (l *lease) setNextCheck(now int64) {
 }
 
 // takeRenewal returns the session ID if a renewal should be sent now, and schedules a retry.
-// Otherwise it returns 0. No renewal is sent if alive is false, which means that part of the daemon
-// is stalled.
+// Otherwise it returns 0. No renewal is sent if the alive argument is false, which means that part
+// of the daemon is stalled.
 func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	l := &s.lease
 	if l.session == 0 || !alive || now < l.renewalDue {
@@ -141,9 +143,10 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	return false
 }
 
-// alignWithBatch aligns this host's renewals with a batch, applied at index, that did not include
-// it. It follows only the oldest session with the same TTL. Otherwise two groups of hosts could
-// chase each other's schedules forever, and the leader would delay the renewals of both.
+// alignWithBatch aligns this host's renewal schedule with a batch of other hosts' renewals, which
+// was applied at the given index. The host follows only the oldest session that has the same TTL.
+// Otherwise two groups of hosts could chase each other's schedules forever, and the leader would
+// delay the renewals of both.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)

@@ -23,8 +23,8 @@ type openAttempt struct {
 	// dead, that session may expire but must not be closed.
 	awaitsHolders bool
 
-	// staleNonces holds the nonces of finished attempts. If one of them opens a session later, the
-	// host closes it.
+	// staleNonces holds the nonces of earlier attempts to open a session. If one of those attempts
+	// is applied late, the host closes the session that it opens.
 	staleNonces map[uint64]bool
 	attempts    uint64 // number of abandoned attempts
 }
@@ -33,9 +33,10 @@ type openAttempt struct {
 // nonce is left to expire.
 const maxStaleNonces = 256
 
-// open proposes opening a session. The ticker calls it repeatedly until one is open. The lease
-// starts when a nonce is first sent, so open switches to a new nonce after a quarter of the TTL.
-// Otherwise the lease could start with too little time left.
+// open proposes opening a session. The ticker calls it repeatedly until one is open. Each attempt
+// is identified by a nonce, and the lease is measured from when that nonce was first sent. open
+// therefore starts a new attempt after a quarter of the TTL; otherwise the new lease could have too
+// little time left.
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.openAttempt

@@ -92,7 +92,8 @@ func TestNoticeBacklogDoesNotDelayRenewals(t *testing.T) {
 	})
 }
 
-// TestLease takes a lease through renewal, jeopardy, recovery, jeopardy again, and expiry.
+// TestLease checks how a host treats its locks as its lease is renewed, enters jeopardy, recovers,
+// enters jeopardy again, and finally expires.
 func TestLease(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, cold := r.make("/a"), r.make("/b")
@@ -303,7 +304,8 @@ func TestOnLost(t *testing.T) {
 	})
 }
 
-// TestFormerSessions checks when a restarted daemon closes the session of an earlier instance.
+// TestFormerSessions checks that a restarted daemon closes the session of an earlier instance only
+// if no process can still be using it.
 func TestFormerSessions(t *testing.T) {
 	for _, test := range []struct {
 		name   string
@@ -458,8 +460,8 @@ func TestSessionOpenedTwice(t *testing.T) {
 }
 
 // TestLostSessionOpenedTwice applies a duplicate OpenSession command after the host has lost the
-// session but before the state has ended it. The values that it had locked for writing must still
-// be invalidated.
+// session but before the state has ended it. The values that the session had locked for writing
+// must still be invalidated.
 func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -570,8 +572,8 @@ func TestDrainReturnsAfterLastRelease(t *testing.T) {
 	})
 }
 
-// TestDrainKeepsGrantsThatItCauses checks that a request that is granted because Drain refused its
-// blocker is not then refused too.
+// TestDrainKeepsGrantsThatItCauses checks that if Drain refuses one waiting request and thereby
+// lets another be granted, it does not go on to refuse the granted one.
 func TestDrainKeepsGrantsThatItCauses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		d, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")

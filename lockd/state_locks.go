@@ -42,7 +42,7 @@ func OrphanLock(p *state.PersistentLock) StateLock {
 
 // BlockersOf yields the locks and earlier requests that block a reported request, orphan locks
 // first. A process can appear several times. The search below a directory is bounded, and can miss
-// some: see [state.View.Blockers].
+// some blockers; see [state.View.Blockers].
 func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 	if rangeWait, ok := findRangeWait(v, w); ok {
 		return conflictingRanges(v, w.Ino, rangeWait)

@@ -41,7 +41,7 @@ func (h *Host) UsageByUser() map[uint32]*Usage {
 	return byUser
 }
 
-// HasCapacityForLocks reports whether this host's limits allow a user n more locks.
+// HasCapacityForLocks reports whether this host's limits allow a user to take n more locks.
 func (h *Host) HasCapacityForLocks(uid uint32, n int) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()

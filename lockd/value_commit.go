@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// CheckSpace returns an error if the disk or a quota would not let uid give n a value of the given
-// size. This lets a write fail early, rather than at the commit, whose result many programs ignore.
+// CheckSpace returns an error if a full disk or a quota would prevent the user from storing a value
+// of the given size in node n. This lets a write fail early, rather than at the commit, whose
+// result many programs ignore.
 func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
 	if h.cfg.Log.CheckSpace() != nil {
 		return ErrNoSpace
@@ -35,8 +36,8 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 }
 
 // Update atomically stores the values of several files. l must be an EX lock on their directory. It
-// returns the same errors as Commit. After ErrNoQuorum the values may still be stored, but never
-// once someone else has locked the files.
+// returns the same errors as Commit. After ErrNoQuorum the values may still be stored later, but
+// not after someone else has locked the files.
 func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	if !h.View().HasUpdates() {
 		return ErrFormatLevel

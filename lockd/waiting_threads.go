@@ -21,8 +21,8 @@ type threadRegistry struct {
 	pruneThreshold int
 }
 
-// threadWaits describes the requests that one thread is blocked in. There can be more than one only
-// while the daemon has yet to notice that an earlier one was interrupted.
+// threadWaits describes the requests in which one thread is blocked. A thread normally has only
+// one, but can have more if the daemon has not yet noticed that an earlier request was interrupted.
 type threadWaits struct {
 	count int
 	last  *waitReport
@@ -63,8 +63,8 @@ func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 	return err == nil && info.Started == began
 }
 
-// minSoleReleaserLimit is the size up to which threadRegistry.soleReleasers is never pruned of
-// exited threads.
+// minSoleReleaserLimit is the size that threadRegistry.soleReleasers must exceed before exited
+// threads are removed from it.
 const minSoleReleaserLimit = 64
 
 // SetSoleReleaser declares that, while the calling thread waits, no other thread of its process
