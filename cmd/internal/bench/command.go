@@ -100,8 +100,8 @@ func listSkipped() string {
 	return strings.Join(names[:last], ", ") + " and " + names[last]
 }
 
-// classifyArguments sorts the arguments into workloads and directories. If none is a workload, it
-// selects the default workloads.
+// classifyArguments separates the arguments into workload names and directories. If no argument
+// names a workload, it selects the default workloads.
 func (o *options) classifyArguments(args []string) {
 	for _, arg := range args {
 		if w, ok := load.Find(arg); ok {
@@ -153,7 +153,7 @@ func (o *options) checkFlags() error {
 	return nil
 }
 
-// clientCounts returns the client counts at which to measure a workload.
+// clientCounts returns the numbers of clients to run a workload with. Each is measured separately.
 func (o *options) clientCounts(w load.Workload) []int {
 	if len(o.processes) == 0 || w.FixedClients {
 		return w.Clients

@@ -65,9 +65,9 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 	return 0, fmt.Errorf("the daemon's memory: no collection within %v", heapTimeout)
 }
 
-// causeGarbage makes a daemon allocate memory, to bring its next garbage collection forward. It
-// reads the metrics, which allocate far more than a short lock listing does, and falls back to the
-// listing for users who may not read them.
+// causeGarbage makes a daemon allocate memory, so that its next garbage collection happens sooner.
+// It reads the metrics, because producing them allocates far more than a short lock listing does.
+// If the user may not read the metrics, it reads the listing instead.
 func causeGarbage(m control.Mount) error {
 	_, err := os.ReadFile(m.ControlPath("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {

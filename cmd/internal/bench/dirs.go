@@ -75,7 +75,7 @@ func (p benchDirs) remove() {
 	}
 }
 
-// addresses returns the directories as addresses for package load.
+// addresses returns the directories in the address format that package load expects.
 func (p benchDirs) addresses() (all []string) {
 	for _, dir := range p.dirs {
 		all = append(all, "open:"+dir)

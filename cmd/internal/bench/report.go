@@ -22,8 +22,8 @@ type result struct {
 	Mount     load.Figures   `json:"mount"`
 	Held      *memoryOfLocks `json:"held,omitempty"` // W4
 	Beside    *load.Figures  `json:"beside,omitempty"`
-	// Ratio is the mount's p50 latency divided by the --beside directory's, as the median over all
-	// rounds.
+	// Ratio is the mount's p50 latency divided by the p50 latency in the --beside directory. It is
+	// computed for each round, and the median is reported.
 	Ratio float64 `json:"ratio,omitempty"`
 }
 

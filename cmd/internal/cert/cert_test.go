@@ -290,8 +290,8 @@ func (k *kit) use(use x509.ExtKeyUsage) Pair {
 	return p
 }
 
-// TestExpiryWarningIsLoggedDaily checks that expiry warnings start only warnBefore the expiry, and
-// repeat once a day.
+// TestExpiryWarningIsLoggedDaily checks that warnings start only once the certificate's remaining
+// lifetime has dropped to warnBefore, and then repeat once a day.
 func TestExpiryWarningIsLoggedDaily(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")

@@ -9,7 +9,8 @@ import (
 
 // A Keyring holds the host certificate, trusted CAs and gossip keys derived from a host's secrets.
 type Keyring struct {
-	// GossipKeys has one key per secret. The first is used to encrypt, and all to decrypt.
+	// GossipKeys has one key per secret. Messages are encrypted with the first key, and can be
+	// decrypted with any of them.
 	GossipKeys [][]byte
 
 	cert        *tls.Certificate // nil if the certificate comes from own
@@ -24,8 +25,9 @@ type HostCredentials struct {
 	GossipKey []byte
 }
 
-// NewKeyring derives the keys from secrets and creates a certificate for host, the IP address or
-// DNS name that other hosts connect to. own is needed only if secrets contains OwnCertificates.
+// NewKeyring derives the keys from the secrets and creates a host certificate. The host argument is
+// the IP address or DNS name that other hosts connect to. The own argument is needed only if the
+// secrets include OwnCertificates.
 func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)

@@ -25,9 +25,9 @@ import (
 // never change.
 type Secret [keyBytes]byte
 
-// OwnCertificates is a placeholder in a secret file, written as the line "certificates". It refers
-// to the host's own certificate files and gossip key, and is used while a cluster migrates from
-// those to a secret.
+// OwnCertificates is a placeholder in a secret file, written as the line "certificates". It stands
+// for the host's own certificate files and gossip key, and is used while a cluster migrates from
+// certificate files to a shared secret.
 var OwnCertificates = Secret{}
 
 const ownCertificatesLine = "certificates"

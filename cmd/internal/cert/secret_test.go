@@ -34,8 +34,9 @@ func TestDerivationNeverChanges(t *testing.T) {
 	}
 }
 
-// TestHostsOneRoundApartAcceptEachOther walks through the rounds of a secret rotation, starting
-// both from an old secret and from the hosts' own certificates.
+// TestHostsOneRoundApartAcceptEachOther checks that during a secret rotation, two hosts accept each
+// other if and only if they are at most one round of the rotation apart. It rotates both from an
+// old secret and from the hosts' own certificates.
 func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 	kit := newKit(t)
 	kit.clock = time.Now()

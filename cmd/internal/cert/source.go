@@ -20,8 +20,9 @@ type Files struct {
 	Key  string // private key of Cert
 }
 
-// Expiry warnings start warnBefore the certificate expires, and repeat every warnInterval. The
-// files are checked for changes every checkInterval, and also on every new connection.
+// Expiry warnings start when the certificate's remaining lifetime drops to warnBefore, and repeat
+// every warnInterval. The files are checked for changes every checkInterval, and also on every new
+// connection.
 const (
 	warnBefore    = 30 * 24 * time.Hour
 	warnInterval  = 24 * time.Hour
@@ -56,8 +57,9 @@ type fileStamps [3]struct {
 }
 
 // Load reads and verifies the certificate files. The certificate must be signed by the CA, match
-// the key, allow both client and server authentication, and currently be valid for host, the
-// address that other hosts connect to. The key file must be accessible only to its owner.
+// the key, and allow both client and server authentication. It must also be currently valid for the
+// host argument, which is the address that other hosts connect to. The key file must be accessible
+// only to its owner.
 func Load(f Files, host string, log *slog.Logger) (*Source, error) {
 	return loadAt(f, host, log, time.Now)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// IsAlias reports whether a path in a mount is an alias, such as a@ex. That requires a mount view
-// that supports aliases, and no real file with that name.
+// IsAlias reports whether a path in a mount is an alias, such as a@ex. Such a name is an alias only
+// if the mount view supports aliases and no real file has that name.
 func IsAlias(path string) bool {
 	dir, name := filepath.Split(path)
 	if fs.Resource(name) == name {
@@ -21,8 +21,8 @@ func IsAlias(path string) bool {
 	return err == nil && fs.IsAlias(st.Ino)
 }
 
-// IsLockFile reports whether a path in a mount is a directory's lock file. That is true of
-// DIR/.lock, except in the posix view.
+// IsLockFile reports whether a path in a mount is a directory's lock file. Every path of the form
+// DIR/.lock is one, except in the posix view.
 func IsLockFile(path string) bool {
 	if filepath.Base(path) != ".lock" {
 		return false
@@ -31,8 +31,8 @@ func IsLockFile(path string) bool {
 	return err == nil && fs.IsLockFile(st.Ino)
 }
 
-// resourceOf returns rel, the tree path that corresponds to path, without its alias suffix if it
-// has one.
+// resourceOf returns the tree path rel, with its suffix removed if the file is an alias. The path
+// argument is the same file's path in the mount.
 func resourceOf(path, rel string) string {
 	if !IsAlias(path) {
 		return rel

@@ -88,8 +88,8 @@ func TestParseWords(t *testing.T) {
 	}
 }
 
-// Values that are not valid UTF-8 get an extra field, so that programs can tell them apart. Valid
-// ones do not.
+// In JSON, a value that is not valid UTF-8 must get an extra field with its exact bytes, so that
+// programs can tell such values apart. Valid values must not get this field.
 func TestFieldsNotUTF8(t *testing.T) {
 	out, err := json.Marshal(Fields{{"path", "/a\xff"}, {"to", "/\u202eä"}, {"pid", "7"}})
 	if want := `{"path":"/a\ufffd","path-bytes":"L2H/","to":"/` + "\u202e" + `ä","pid":7}`; err != nil || string(out) != want {

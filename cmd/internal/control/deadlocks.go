@@ -10,8 +10,8 @@ import (
 // Deadlock is one entry of .lockfs/deadlocks.
 type Deadlock struct {
 	Fields Fields `json:"deadlock"`
-	// Waits lists the waits in the cycle, starting with the victim's. Each is blocked by the
-	// process of the next, and the last by the victim.
+	// Waits lists the waits in the cycle, starting with the victim's. Each wait is blocked by the
+	// process of the next one, and the last wait is blocked by the victim.
 	Waits []Fields `json:"waits"`
 }
 

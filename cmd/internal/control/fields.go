@@ -29,7 +29,8 @@ func ParseLines(text string) Fields {
 	return fs
 }
 
-// ParseWords parses a notice: its kind, then key=value pairs, separated by spaces.
+// ParseWords parses a notice, which consists of its kind followed by key=value pairs, all separated
+// by spaces.
 func ParseWords(line string) (kind string, fs Fields) {
 	for key, value := range ioc.Fields(line) {
 		fs = append(fs, Field{key, value})

@@ -17,8 +17,8 @@ func (l Lock) HasKey() bool { return l.Fields.Get("max-outage") != "" }
 // HoldOwner returns the label set by `lockfs hold --owner`, or "".
 func (l Lock) HoldOwner() string { return l.Fields.Get("owner") }
 
-// DescribeUser returns the user's name, followed by who invoked sudo and by the hold's owner, where
-// those apply.
+// DescribeUser returns the user's name. If applicable, it adds the name of the user who invoked
+// sudo, and the hold's owner.
 func (l Lock) DescribeUser() string {
 	text := l.User()
 	if name := l.Fields.Get("sudo-user"); name != "" {

@@ -10,7 +10,7 @@ import (
 )
 
 // Jobs reads .lockfs/jobs and returns the jobs at or below a tree path, sorted by path. omittedUIDs
-// lists the users who own more jobs than the daemon will list.
+// identifies the users who own too many jobs for the daemon to list them all.
 func (m Mount) Jobs(op, path string) (jobs []Fields, omittedUIDs []string, err error) {
 	text, err := os.ReadFile(m.ControlPath("jobs"))
 	if errors.Is(err, os.ErrNotExist) {

@@ -26,8 +26,9 @@ type openListing struct {
 	isDirLock bool   // this is a directory's `.lock`, which lists the locks on the directory itself
 }
 
-// listingDir returns the directory that lists a tree path's locks; list is "held" or "waiting". A
-// final `.lock` component stands for the locks on its parent directory.
+// listingDir returns the directory under .lockfs that lists the locks on a tree path. The list
+// argument is "held" or "waiting". A path that ends in `.lock` refers to the locks on its parent
+// directory.
 func (m Mount) listingDir(list, path string) string {
 	names := strings.Split(filepath.Join("/", path), "/")
 	for i, name := range names[:len(names)-1] {
@@ -86,9 +87,10 @@ func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 	return locks, nil
 }
 
-// readMany fetches the directory's locks in bulk with ioc.ReadEntries, and groups them by the name
-// in this directory that they are at or below. The daemon may omit some names. On an error, such as
-// from an older daemon, readMany returns what it has so far.
+// readMany fetches the directory's locks in bulk with ioc.ReadEntries. The result maps each name in
+// the directory to the locks at or below that name. The daemon may omit some names. If a call
+// fails, for example because the daemon is too old, readMany returns the locks that it has read so
+// far.
 func (d openListing) readMany() map[string][]Lock {
 	known := make(map[string][]Lock)
 	for next := uint32(0); ; {
@@ -166,8 +168,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	return l, true
 }
 
-// copyOrShare returns a string equal to text that does not keep text's memory alive. If text is a
-// prefix of path, the result shares path's memory. Otherwise it is a copy.
+// copyOrShare returns a string equal to text, without keeping the original's memory alive. If the
+// text is a prefix of the given path, the result shares the path's memory. Otherwise it is a copy.
 func copyOrShare(path, text string) string {
 	if strings.HasPrefix(path, text) {
 		return path[:len(text)]

@@ -74,8 +74,8 @@ func (m Mount) HeldAt(path string) ([]Lock, error) { return m.readListing("held"
 // WaitingAt returns the waiting requests at path only, not below it.
 func (m Mount) WaitingAt(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
-// RequestOf returns the first waiting request at path from a process with the given PID, on any
-// host. It reads only that entry.
+// RequestOf returns the first request that is waiting at path and was made by a process with the
+// given PID, on any host. It reads only that request's entry in the listing.
 func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	dir, err := m.openListing("waiting", path)
 	if err != nil {

@@ -16,8 +16,8 @@ type Lock struct {
 	Range         string // for a byte-range lock, such as "0-99" or "100-"; otherwise empty
 	Host          string
 	PID           int
-	// PseudoPID identifies a process in a different PID namespace than the daemon, whose PID is
-	// reported as 0. It is empty for other processes.
+	// PseudoPID identifies a process that is in a different PID namespace than the daemon, because
+	// the PID of such a process is reported as 0. It is empty for other processes.
 	PseudoPID string
 	UID       string    // user ID of the process; empty if unknown
 	Since     time.Time // when the lock was granted or, if it is waiting, requested
@@ -62,8 +62,8 @@ func (l Lock) AllFields() Fields {
 // MarshalJSON writes AllFields as one object.
 func (l Lock) MarshalJSON() ([]byte, error) { return l.AllFields().MarshalJSON() }
 
-// DescribeCycle returns a clause to append to a message that explains why the request may wait
-// forever, or "" if it is not part of a wait cycle.
+// DescribeCycle explains why a request that is part of a wait cycle may wait forever, in a clause
+// that can be appended to a message. It returns "" for all other requests.
 func (l Lock) DescribeCycle() string {
 	return map[string]string{
 		"ancestor": "; its own ancestor holds the lock",

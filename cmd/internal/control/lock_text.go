@@ -39,9 +39,9 @@ func (l Lock) StateText() string {
 	return "orphan"
 }
 
-// Command returns the holder's command line or, if the caller may not see that, its job or program
-// name. Failing that, it returns "in another PID namespace" if that is the reason, and otherwise
-// "-".
+// Command returns the holder's command line or, if the caller may not see it, the holder's job or
+// program name. If none of these is available, it returns "in another PID namespace" for a process
+// in such a namespace, and "-" otherwise.
 func (l Lock) Command() string {
 	for _, key := range []string{"command", "job", "comm"} {
 		if c := l.Fields.Get(key); c != "" {

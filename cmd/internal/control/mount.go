@@ -40,8 +40,8 @@ func Find(op, path string) (Mount, string, error) {
 	return m, rel, err
 }
 
-// Locate is like Find, but also accepts a mount of only part of the tree, as in a container. It is
-// for callers that can do without .lockfs.
+// Locate is like Find, but also accepts a mount that exposes only part of the tree, as in a
+// container. It is for callers that do not need .lockfs.
 func Locate(op, path string) (Mount, string, error) {
 	all, err := lockfile.Mounts()
 	if err != nil {
@@ -117,7 +117,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 }
 
 // notMountedError returns the error for a path that is outside all lockfs mounts. The message
-// allows for a correct path whose daemon is down.
+// points out that the path may be correct and its daemon may not be running.
 func notMountedError(op, path string, mounts []Mount) error {
 	e := &exit.Error{Op: op, Path: path, What: "not in a lockfs mount, because no daemon is running here, or it is not ready yet",
 		Do: "see systemctl status lockfs, or start one with lockfs mount DIR", Code: exit.Unavailable, Err: lockfile.ErrNotMounted}

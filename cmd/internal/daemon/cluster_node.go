@@ -43,7 +43,7 @@ func (d *daemon) openNode(next *cluster.Handover) (err error) {
 }
 
 // clusterError converts an error from package cluster into an exit.Error with the matching exit
-// code. Errors that have no specific code get the code usual.
+// code. The usual argument is the exit code for errors that have no specific one.
 func clusterError(err error, usual int) error {
 	e := &exit.Error{Op: "mount", What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: usual, Err: err}
 	switch {
@@ -63,7 +63,7 @@ func clusterError(err error, usual int) error {
 // waitReportInterval is how often a host logs that it is still waiting for its cluster.
 const waitReportInterval = time.Minute
 
-// awaitMembership waits until this host is a member of the cluster that --join names, and that
+// awaitMembership waits until this host is a member of the cluster specified by --join, and that
 // cluster has a leader. It periodically reports what it is waiting for.
 func (d *daemon) awaitMembership(ctx context.Context) error {
 	if d.node.Identity().Cluster == "" {

@@ -83,8 +83,9 @@ type daemon struct {
 // operation.
 const monitorSlack = time.Millisecond
 
-// serve starts a daemon, runs it until a signal, a failure, `lockfs leave`, umount or a reload ends
-// it, and then shuts it down. launcher is the PID of this process's launcher, or 0.
+// serve starts a daemon, runs it, and shuts it down. The daemon runs until it receives a signal,
+// fails, leaves the cluster, is unmounted or is replaced in a reload. The launcher argument is the
+// PID of this process's launcher (see systemd_launcher.go), or 0 if it has none.
 func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 	closeInheritedFiles()
 	d := &daemon{o: o, launcher: launcher, log: newLogger(o, logTo), out: out, leaveRequests: make(chan *leaveRequest), handoverSource: takeover.NewSource()}

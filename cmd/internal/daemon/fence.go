@@ -52,8 +52,8 @@ func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
 	return ttl
 }
 
-// reportLastReset loads the record of the last possible watchdog reset. On the first start after
-// that reboot, it also logs the record.
+// reportLastReset loads the guard's record of the last time that the machine went down with its
+// watchdog armed. If this is the daemon's first start since then, it also logs the record.
 func (d *daemon) reportLastReset() {
 	r, isNew := guard.LastReset(d.o.DataDir)
 	if r == nil {
@@ -110,8 +110,9 @@ func (d *daemon) fenceCapability() string {
 // as its response.
 type maintenanceRequest struct{ IsDisarmed bool }
 
-// noteMaintenance rereads the maintenance state, which decides whether reset locks are granted, and
-// announces the resulting capability to the other hosts.
+// noteMaintenance rereads whether the watchdog is disarmed for maintenance, in which case locks
+// with a reset fence are refused. It then tells the other hosts which fences this host now
+// supports.
 func (d *daemon) noteMaintenance(r *maintenanceRequest) {
 	d.fence.ReadMaintenance()
 	d.log.Info("the watchdog was changed by command", "disarmed", r.IsDisarmed)

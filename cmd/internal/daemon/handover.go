@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// successorExitTimeout is how long a new daemon that failed to take over has to report its error
-// and exit.
+// successorExitTimeout is how long we wait for a new daemon to report its error and exit after it
+// has failed to take over.
 const successorExitTimeout = 10 * time.Second
 
 // handleHandoverRequest hands over to the new daemon on connection c. If that fails during a

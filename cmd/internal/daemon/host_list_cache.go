@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// A host list with at least manyHosts entries is cached for hostListLifetime. `lockfs hosts` opens
-// one file per host and each open needs the whole list, which would otherwise take quadratic time.
+// A host list with at least manyHosts entries is cached for hostListLifetime. Without the cache,
+// `lockfs hosts` would take quadratic time, because it opens one file per host and each open needs
+// the whole list.
 const (
 	manyHosts        = 256
 	hostListLifetime = time.Second

@@ -13,15 +13,15 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// listenHTTP listens on all --http addresses, or on none if any fails. It normally runs before
-// anything else starts, so that a port conflict is reported immediately.
+// listenHTTP opens a listener for each --http address. If one fails, no listener is left open. It
+// normally runs before anything else starts, so that a port conflict is reported immediately.
 func (d *daemon) listenHTTP() error {
 	for _, address := range d.o.HTTP {
 		l, err := net.Listen("tcp", address)
 		if err != nil {
 			_ = d.closeHTTP() // report err instead
-			// If another daemon has both this port and the data directory, the latter is the more
-			// helpful error.
+			// If another daemon is using both this port and the data directory, an error about the
+			// data directory is more helpful.
 			if inUse := storage.CheckUnused(d.o.DataDir); inUse != nil {
 				return clusterError(fmt.Errorf("open the data directory %s: %w", d.o.DataDir, inUse), exit.NoInput)
 			}
@@ -41,7 +41,8 @@ func (d *daemon) closeHTTP() (err error) {
 	return err
 }
 
-// webSources holds the running components that metrics, health checks and the status page read.
+// webSources holds the running components that supply the data for metrics, health checks and the
+// status page.
 type webSources struct {
 	metrics.Sources
 	mounted bool // all mounts are being served

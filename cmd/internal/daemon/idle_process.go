@@ -16,15 +16,16 @@ import (
 // newer container and waits to be stopped. Its value is an idleDaemon in JSON.
 const idleEnv = "LOCKFS_IDLE"
 
-// idleDaemon is what an idle process needs in order to become a daemon again.
+// idleDaemon holds the information that an idle process (see idleEnv) needs in order to become a
+// daemon again.
 type idleDaemon struct {
 	DataDir, Instance string
 	Args              []string
 }
 
 // becomeIdle re-executes this program as an idle process. The exec closes all descriptors, so that
-// this process cannot keep the mounts alive after the new daemon exits. becomeIdle returns only on
-// failure, or with nil if a signal is already pending.
+// this process cannot keep the mounts alive after the new daemon exits. becomeIdle returns only if
+// the exec fails, or if a signal is already pending, in which case it returns nil.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	d.log.Info("a newer container is serving the mounts; this one is idle until SIGTERM, or until that one exits")
 	run, err := json.Marshal(idleDaemon{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})

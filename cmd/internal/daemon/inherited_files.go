@@ -9,8 +9,9 @@ import (
 
 // closeInheritedFiles closes all inherited descriptors on FUSE mounts, except for the standard
 // streams. A shell that holds a lock passes such descriptors on, and the daemon would otherwise
-// keep that lock for as long as it runs. It could also deadlock during a reload: every process that
-// it starts closes its copies, and no daemon serves those closes while the mount is paused.
+// keep that lock for as long as it runs. The daemon could also deadlock during a reload: every
+// process that it starts closes its copies of the descriptors, and those close calls block while
+// the mount is paused.
 func closeInheritedFiles() {
 	list, _ := os.ReadDir("/proc/self/fd") // nothing can be done without /proc
 	for _, e := range list {

@@ -20,8 +20,8 @@ type JoinPlan struct {
 	PID      int                   // the daemon that is currently running, or 0
 }
 
-// CheckJoin returns an error if a daemon with this setup and plan would fail to start or to join
-// the cluster.
+// CheckJoin returns an error if a daemon with the given setup and plan would either fail to start
+// or fail to join the cluster.
 func CheckJoin(ctx context.Context, s settings.Setup, p JoinPlan) error {
 	o, err := s.OptionsForJoin(p.Settings)
 	if err != nil {

@@ -17,8 +17,8 @@ type leaveRequest struct {
 	err  error         // the result; valid once done is closed
 }
 
-// requestLeave passes a leave command to serve and waits for the result. Leaving shuts the daemon
-// down, so it first rejects commands that are bound to fail.
+// requestLeave passes a leave command to the goroutine that runs serve, and waits for the result.
+// Leaving shuts the daemon down, so requestLeave first rejects commands that are certain to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
 	isOtherPermanent := func(h cluster.HostStatus) bool { return h.ID != d.node.Identity().Host && !h.Transient }
 	if !slices.ContainsFunc(d.node.Hosts(), isOtherPermanent) {

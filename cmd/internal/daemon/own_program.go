@@ -9,8 +9,8 @@ import (
 )
 
 // ownProgram returns the path through which this program was started. After an upgrade, that path
-// leads to the new version, even if the old file was renamed or a symlink was retargeted. It must
-// first be called at startup, while the path still leads to this version.
+// leads to the new version, even if the old file was renamed or a symlink was retargeted. The first
+// call must be made at startup, while the path still leads to this version.
 var ownProgram = sync.OnceValues(func() (string, error) {
 	if path, err := exec.LookPath(os.Args[0]); err == nil && isOwnProgram(path) {
 		return filepath.Abs(path)

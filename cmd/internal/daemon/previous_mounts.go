@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/mountuse"
 )
 
-// previousMounts records whether processes still use the mounts of this host's previous daemons. If
-// none does, no process can still be working under their locks, so their sessions can be closed
-// immediately. Otherwise the sessions must be left to expire.
+// previousMounts records whether any process still uses the mounts of this host's previous daemons.
+// If the mounts are unused, no process can still be working under those daemons' locks, so their
+// sessions can be closed immediately. Otherwise the sessions must be left to expire.
 type previousMounts struct {
 	areUnused bool
 	reason    string // explains areUnused, for the log
@@ -69,8 +69,8 @@ func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) 
 }
 
 // recordWith durably records this daemon's mounts for the next daemon, together with the previous
-// mounts that were still in use at startup. runs lists the instances for which this record is
-// complete.
+// mounts that were still in use at startup. The runs argument lists the instances whose mounts are
+// fully accounted for by this record.
 func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
 	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
 	record, err := json.Marshal(e.record)

@@ -16,19 +16,20 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// reloadGap is how long after a reload the new daemon may need to open its socket and learn the
-// leader. `lockfs ready` waits this long and retries once before it fails.
+// reloadGap is the time that the new daemon may need after a reload to open its socket and find out
+// which host is the leader. `lockfs ready` waits this long and retries once before it fails.
 const reloadGap = 200 * time.Millisecond
 
-// readyRequest asks whether the daemon is ready. If Instance is set, it asks about that --instance.
+// readyRequest asks whether the daemon is ready. If Instance is set, the question is about the
+// daemon that was started with that --instance ID.
 type readyRequest struct{ Instance string }
 
 // readyResponse answers a readyRequest. Reason is empty if the daemon is ready.
 type readyResponse struct{ Reason, Warning string }
 
-// handleReady reports whether locks are available. An instance that has already handed over counts
-// as ready only if it could take the mounts back, because a service manager may stop the serving
-// instance as soon as the other one is ready.
+// handleReady reports whether this host can grant locks. If the request names an instance that has
+// already handed over, that instance counts as ready only if it could take the mounts back. This is
+// because a service manager may stop the serving instance as soon as the other one is ready.
 func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
 		return readyResponse{Reason: err.Error()}

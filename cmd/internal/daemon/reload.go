@@ -43,7 +43,7 @@ func (d *daemon) reload(c *socket.Conn) {
 		return
 	}
 
-	// If this fails, so does Send.
+	// The error can be ignored: if SetDeadline fails, so does Send.
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	answered := make(chan struct{})
 	if a := d.reloadWhileWaiting(answered); a != nil {
@@ -206,7 +206,7 @@ func Reload(dir string) (string, error) {
 	}
 
 	defer c.Close()
-	// If this fails, so does Send.
+	// The error can be ignored: if SetDeadline fails, so does Send.
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
 	var a reloadResponse
 	if err = c.Send(request{Reload: &reloadRequest{}}); err == nil {

@@ -44,8 +44,8 @@ func (d *daemon) restart() error {
 	return exit.Of("mount", program, syscall.Exec(program, args, environment))
 }
 
-// awaitOrRestart calls await. If a reload requests a restart in the meantime, it cancels await and
-// returns errRestart.
+// awaitOrRestart runs the blocking function await. If a reload requests a restart in the meantime,
+// it cancels the function's context and returns errRestart.
 func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -68,8 +68,8 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 const restartWaitTimeout = time.Second
 
 // reloadWhileWaiting restarts a daemon that is waiting for its cluster, provided that the new
-// settings are usable. It returns nil if the daemon is not waiting. The restart would cut off the
-// response, so it starts only once the caller closes answered.
+// settings are usable. It returns nil if the daemon is not waiting. The restart is delayed until
+// the caller closes the answered channel, because it would otherwise cut off the response.
 func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
 	if d.isServing() || d.isReloaded {
 		return nil
@@ -103,9 +103,9 @@ func (d *daemon) checkNextSettings() error {
 	return cmp.Or(d.checkReachable(o), o.CheckPorts(os.Getpid()))
 }
 
-// finish runs after a failed start has been shut down, and returns the error to exit with. If
-// reason is errRestart, it restarts the daemon instead, unless the shutdown failed or a signal is
-// pending.
+// finish is called once the daemon has shut down after a failed start. It returns the error to exit
+// with. If the reason is errRestart, it restarts the daemon instead, unless the shutdown failed or
+// a signal is pending.
 func (d *daemon) finish(reason, stopErr error, signals <-chan os.Signal) error {
 	switch {
 	case !errors.Is(reason, errRestart):

@@ -26,8 +26,8 @@ type Membership struct {
 	Peers    []cluster.Peer // this host comes first
 	WaitsFor string         // why the host is not ready, and what to do; empty if it is ready
 	Refusal  string         // why the other hosts refuse to admit this one
-	// WrongCluster is set if the host is in a different cluster than --join names, and describes
-	// the mismatch.
+	// WrongCluster describes the mismatch if the host belongs to a different cluster than the one
+	// specified by --join. Otherwise it is empty.
 	WrongCluster string
 
 	Secrets            cert.Secrets // nil without --secret-file
@@ -45,7 +45,7 @@ type Tree struct {
 	Locks int               // locks held or requested by processes on this host
 }
 
-// DescribeTree summarizes a state. It leaves Locks at zero.
+// DescribeTree summarizes the given state. It does not fill in the Locks field.
 func DescribeTree(v *state.View) Tree {
 	nodes, _ := v.Counts()
 	t := Tree{Hosts: v.HostCount(), Names: map[string]string{}, Files: int(max(nodes, 1) - 1)}

@@ -35,8 +35,8 @@ type standbys struct {
 	markArrived func() // closes expected
 }
 
-// expect makes find wait, for up to standbyDelay, for the daemon that has just handed over to
-// connect.
+// expect records that the previous daemon has just handed over and is about to connect as a
+// standby. Calls to find wait for that connection, for up to standbyDelay.
 func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -85,8 +85,9 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// handBack asks an idle process to take over from this daemon, which has been told to stop, and
-// reports whether it did. A second signal aborts the wait and is put back into signals.
+// handBack is called when this daemon has been told to stop. It asks an idle process to take over,
+// and reports whether the process did so. A second signal aborts the wait, and is put back into the
+// signals channel.
 func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false

@@ -153,7 +153,7 @@ func (d *daemon) mountOptions(shared *fs.HostMounts, m settings.MountPoint) fs.M
 }
 
 // hasLog reports whether the replicated log is open. During a reload, the mounts start responding
-// before it is.
+// before the log has been opened.
 func (d *daemon) hasLog() bool { return d.webSources.Load() != nil }
 
 // saveSnapshot writes the contents of .lockfs/snapshot.

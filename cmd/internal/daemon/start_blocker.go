@@ -30,8 +30,8 @@ func (o startBlocker) String() string {
 	return text
 }
 
-// wrongClusterPrefix starts the message for a host whose cluster works but is not the one that
-// --join names.
+// wrongClusterPrefix starts the message for a host that is in a working cluster, but not in the one
+// specified by --join.
 const wrongClusterPrefix = "this host is not in the cluster of its --join: "
 
 // joinGoal describes the cluster that a new host is waiting to join. Without a configured cluster

@@ -14,18 +14,17 @@ import (
 // This file provides the fields of .lockfs/status and .lockfs/hosts that describe the log, the
 // cluster and the daemon process.
 
-// logLocation maps whether a host's log is durable to the value of its "log" field.
+// logLocation gives the value of a host's "log" field. The key is true if its log is durable.
 var logLocation = map[bool]string{true: "disk", false: "memory"}
 
-// logSource maps whether a host gets the log through a relay to the value of its "log-source"
-// field.
+// logSource gives the value of a host's "log-source" field. The key is true if the host receives
+// the log through a relay.
 var logSource = map[bool]string{true: "relay", false: "leader"}
 
-// diskState maps whether a host's disk is full to the value of its "disk" field.
+// diskState gives the value of a host's "disk" field. The key is true if its disk is full.
 var diskState = map[bool]string{true: "full"}
 
-// flagValue maps a boolean to the value of a field such as "witness", which is empty unless it is
-// true.
+// flagValue gives the value of a boolean field such as "witness": "1" for true, and "" for false.
 var flagValue = map[bool]string{true: "1"}
 
 // statusFields returns the fields of .lockfs/status that describe the log and this process. "heap"

@@ -63,8 +63,9 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	return p
 }
 
-// addProblems adds the problems that are not evident from the rest of the page. Its thresholds
-// match examples/monitoring/alerts.yml. The messages are public, so they must not contain paths.
+// addProblems adds the problems that are not evident from the rest of the status page. It uses the
+// same thresholds as examples/monitoring/alerts.yml. The messages are public, so they must not
+// contain paths.
 func (a *webSources) addProblems(h *web.Health, now time.Time) {
 	n, v := a.Node.Status(), a.Host.View()
 	if n.DiskError != "" {

@@ -33,9 +33,9 @@ func (d *daemon) watchMounts() <-chan error {
 // noQuorumTimeout limits how long a host without a quorum tries to close its session.
 const noQuorumTimeout = time.Second
 
-// stop stops the components in reverse order of starting. It refuses new requests, and lets
-// processes release their locks until --drain has passed or hurry is closed. It then unmounts,
-// closes the session and closes the log.
+// stop stops the components in the reverse of the order in which they were started. It refuses new
+// requests, and lets processes release their locks until the --drain timeout passes or the hurry
+// channel is closed. It then unmounts, closes the session and closes the log.
 func (d *daemon) stop(hurry <-chan struct{}) error {
 	var errs []error
 	if d.host != nil {
@@ -73,8 +73,8 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 	return errors.Join(errs...)
 }
 
-// drain refuses new requests and waits until all locks are released, --drain has passed, or hurry
-// is closed.
+// drain refuses new requests, and waits until all locks are released, the --drain timeout passes,
+// or the hurry channel is closed.
 func (d *daemon) drain(hurry <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.o.Drain)
 	defer cancel()

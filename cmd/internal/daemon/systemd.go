@@ -30,9 +30,9 @@ func (d *daemon) notifyManager(state string) {
 	}
 }
 
-// successorState returns the notification that makes pid the service's main process. If that
-// process is a version that does not feed systemd's watchdog, the notification also disables the
-// watchdog.
+// successorState returns the notification that makes the given process the service's main process.
+// If that process runs a version that does not feed systemd's watchdog, the notification also
+// disables the watchdog.
 func successorState(pid int, feedsWatchdog bool) string {
 	if watchdogTimeout() > 0 && !feedsWatchdog {
 		return fmt.Sprintf("MAINPID=%d\nWATCHDOG_USEC=0", pid)

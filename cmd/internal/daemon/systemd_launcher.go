@@ -94,7 +94,8 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
-// killUnlessExited waits up to patience for the process behind pidfd to exit, and then kills it.
+// killUnlessExited gives the process behind pidfd the given time to exit, and kills it if it is
+// still running then.
 func killUnlessExited(pidfd int, patience time.Duration) {
 	if !awaitExit(pidfd, patience) {
 		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have just exited

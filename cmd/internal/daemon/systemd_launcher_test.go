@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A killed successor counts as exited even before it has been reaped.
+// A new daemon that does not exit in time must be killed, and must then count as exited even before
+// it has been reaped.
 func TestHungSuccessorIsKilled(t *testing.T) {
 	next := exec.Command("sleep", "1000")
 	if err := next.Start(); err != nil {

@@ -22,10 +22,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// takeOver takes over the running daemon's mounts; it replaces start during a reload. It changes
-// nothing, and can be canceled through ctx, until the old daemon commits by sending its Decision.
-// There is no way back after that, so everything that could keep this process from serving is
-// checked first.
+// takeOver takes over the running daemon's mounts. During a reload, it is called instead of start.
+// Until the old daemon commits by sending its Decision, takeOver changes nothing and can be
+// canceled through ctx. There is no way back after the Decision, so takeOver first checks for
+// everything that could keep this process from serving.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.isReloaded = true
 	log := new(pendingLog)
@@ -37,7 +37,8 @@ func (d *daemon) takeOver(ctx context.Context) error {
 }
 
 // obtainMounts runs the handover protocol, and returns once this process is serving the mounts. It
-// returns the handover for the cluster node, and the boot time at which requests were paused.
+// returns the handover for the cluster node, and the time at which requests were paused, as
+// measured by CLOCK_BOOTTIME.
 func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.Handover, since time.Duration, err error) {
 	serves := false
 	defer func() {
@@ -280,8 +281,9 @@ func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.D
 	return nil
 }
 
-// A pendingLog is the lockd.Log that the host uses in a reload. It forwards to the cluster node
-// once that is open. The host must not call Propose or Renew before then.
+// A pendingLog is the lockd.Log that the host uses during a reload, when the cluster node is not
+// open yet. It forwards calls to the node once the node is open. The host must not call Propose or
+// Renew before then.
 type pendingLog struct{ node atomic.Pointer[cluster.Node] }
 
 var errNotOpen = errors.New("this daemon is taking over and has not opened its log yet")

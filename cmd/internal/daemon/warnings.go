@@ -12,9 +12,9 @@ import (
 // These warnings cover situations in which a lock would silently fail to exclude other hosts, or a
 // lock file could not be created.
 
-// warnOfMountPoint inspects a directory before it is mounted over. While no daemon is running,
-// programs can lock ordinary files there, which excludes no other host. It warns if such files
-// exist or could be created.
+// warnOfMountPoint inspects a directory before the daemon mounts over it. While no daemon is
+// running, programs can lock ordinary files in that directory, and such locks do not exclude other
+// hosts. warnOfMountPoint logs a warning if such files exist or could be created.
 func (d *daemon) warnOfMountPoint(dir string) {
 	var st unix.Statx_t
 	if unix.Statx(unix.AT_FDCWD, dir, unix.AT_STATX_DONT_SYNC, 0, &st) != nil || st.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0 {

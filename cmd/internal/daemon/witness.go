@@ -13,8 +13,8 @@ import (
 // A witness is a daemon without mounts. It has a session like any other host, so that the same
 // liveness rules apply to it. Commands reach it through the socket in its data directory.
 
-// witnessFields returns the first status fields for a witness. On other hosts, package fs provides
-// these.
+// witnessFields returns the basic status fields of a witness, such as its name and session. On
+// hosts that have mounts, package fs provides these fields.
 func (d *daemon) witnessFields() []fs.StatusField {
 	s := d.host.Status()
 	return []fs.StatusField{

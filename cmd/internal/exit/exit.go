@@ -40,7 +40,8 @@ type Error struct {
 	Err  error  // the cause, may be nil
 }
 
-// Usagef returns an error for an invalid command line, which points the user to op's --help.
+// Usagef returns an error for an invalid command line. The error refers the user to the --help of
+// the command named by op.
 func Usagef(op, format string, args ...any) *Error {
 	return &Error{Op: op, What: fmt.Sprintf(format, args...), Do: "see " + strings.Join(strings.Fields("lockfs "+op+" --help"), " "),
 		Code: Usage}

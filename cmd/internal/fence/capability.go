@@ -106,8 +106,9 @@ func (c *Client) watchdog() *guard.Watchdog {
 	return &guard.Watchdog{Device: c.config.Watchdog, Timeout: c.watchdogTimeout, Delay: c.resetDelay}
 }
 
-// maxWatchdogTimeout caps the watchdog timeout when the session TTL is long. The timeout is how
-// long a killed holder has to die before the reset, so a longer one means killing holders earlier.
+// maxWatchdogTimeout caps the watchdog timeout when the session TTL is long. A killed holder is
+// given one timeout to die before the machine is reset, so the longer the timeout, the earlier
+// holders must be killed.
 const maxWatchdogTimeout = 10 * time.Second
 
 // CheckWatchdog verifies that the configured watchdog, if any, is usable with the given session

@@ -32,17 +32,18 @@ type childList struct {
 }
 
 const (
-	// fewThreads is the thread count up to which reading a new list is as cheap as updating a
-	// cached one.
+	// fewThreads is the largest number of threads for which rereading a process's children is as
+	// cheap as updating a cached list.
 	fewThreads = 32
 	// childListTTL is how long a list is cached. It is too short for the kernel to cycle through
 	// all PIDs, so no PID is reused in the meantime.
 	childListTTL = 250 * time.Millisecond
-	// maxNewPIDs is the most new PIDs that are checked to update a cached list. Beyond that, the
-	// list is reread.
+	// maxNewPIDs limits how many newly allocated PIDs are checked to update a cached list. If there
+	// are more, the list is reread.
 	maxNewPIDs = 4096
-	// unfinishedForks is how many PIDs below childList.lastPID are checked as well, because a child
-	// gets its PID before it appears in its parent's children file.
+	// unfinishedForks is the number of PIDs below childList.lastPID that are also checked when a
+	// list is updated. They are needed because a child gets its PID before it appears in its
+	// parent's children file.
 	unfinishedForks = 64
 )
 
@@ -60,8 +61,9 @@ func (l *childLister) list(pid uint32) []int {
 	return known.complete(pid, lastPID)
 }
 
-// read returns the list of parent's children, from the cache if possible. The caller must pass
-// lastPID to the list's complete method; it is 0 if the list was just read.
+// read returns a process's children, from the cache if possible. A cached list may lack the newest
+// children, so the caller must add them by passing lastPID to the list's complete method. lastPID
+// is 0 if the list was freshly read.
 func (l *childLister) read(parent *kill.Process, now time.Duration) (known childList, lastPID int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +86,8 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	return l.lists[parent.PID], 0
 }
 
-// complete returns the cached PIDs plus those of any children forked since, up to lastPID.
+// complete returns the cached PIDs, plus the PIDs of any children that were forked after the list
+// was read. It checks new PIDs up to lastPID.
 func (c childList) complete(parent uint32, lastPID int) []int {
 	pids := slices.Clone(c.pids)
 	for pid := max(c.lastPID-unfinishedForks, 1); pid <= lastPID; pid++ {

@@ -21,9 +21,9 @@ type Config struct {
 	LogFormat string  // the guard's log format: text or json
 	Logger    *slog.Logger
 
-	// IsServing reports whether this daemon process is responsible for the holders. It is not
-	// before it has taken over in a reload, or after it has handed over, because another daemon
-	// process then renews their lease.
+	// IsServing reports whether this daemon process is responsible for the holders. It returns
+	// false before the process has taken over in a reload and after it has handed over, because
+	// another daemon process renews the holders' lease at those times.
 	IsServing func() bool
 }
 
@@ -75,8 +75,8 @@ func NewClient(config Config) *Client {
 	}
 }
 
-// Start starts the goroutines that talk to the guard and back it up. The host argument is the name
-// of this host.
+// Start starts the goroutines that talk to the guard and that stop the holders if the guard fails.
+// The host argument is the name of this host.
 func (c *Client) Start(host string, sessionTTL time.Duration) {
 	for _, dir := range c.MissingCgroups() {
 		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
@@ -190,9 +190,10 @@ func (c *Client) NoteMissedClose(id uint64) {
 	c.addHeirs(id, func(h *holder, known *Processes) []Process { return known.findSharers(&h.FencedHolder) })
 }
 
-// addHeirs calls find, without holding c.mu, and waits until the guard has acknowledged the heirs
-// that it returns. It also waits for heirs that find skipped because a concurrent call had just
-// reported them.
+// addHeirs reports a holder's new heirs to the guard, and waits until the guard has acknowledged
+// them. It gets the heirs from the find callback, which runs without c.mu held. The callback may
+// skip heirs that a concurrent call has just reported, so addHeirs also waits for those to be
+// acknowledged.
 func (c *Client) addHeirs(id uint64, find func(h *holder, known *Processes) []Process) {
 	c.mu.Lock()
 	h := c.holders[id]

@@ -110,8 +110,8 @@ func (c *Client) awaitNeed() bool {
 	}
 }
 
-// failCalls fails all pending calls with err. The next guard learns the resulting state from the
-// Hello.
+// failCalls fails all pending calls with err. They are not resent, because the Hello on the next
+// connection tells the guard the current state.
 func (c *Client) failCalls(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -253,8 +253,8 @@ func (c *Client) handleMessage(m *guard.Message) error {
 	return nil
 }
 
-// killIfUnresponsive kills the guard and returns if a pending call gets no response for the given
-// limit. It also returns after Close or when ctx is done. It counts ticks instead of reading the
+// killIfUnresponsive kills the guard if a pending call gets no response within the limit, and then
+// returns. It also returns after Close or when ctx is done. It counts ticks instead of reading the
 // clock, so that the guard is not blamed for time during which this process was itself stopped.
 func (c *Client) killIfUnresponsive(ctx context.Context, pid int, answers *atomic.Uint64, limit time.Duration) {
 	const ticks = 4

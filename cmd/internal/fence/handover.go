@@ -31,9 +31,9 @@ func (c *Client) AwaitGuard() error {
 	return c.flush(limit)
 }
 
-// Export returns the fencing state for a reload. The host must be suspended. Export first waits, up
-// to limit, for the guard to acknowledge all pending requests, so that it knows about every
-// release.
+// Export returns the fencing state for a reload. The host must be suspended. Export first waits for
+// the guard to acknowledge all pending requests, so that the guard knows about every release. The
+// limit argument bounds this wait.
 func (c *Client) Export(limit time.Duration) (Handover, error) {
 	if err := c.flush(limit); err != nil {
 		return Handover{}, err
@@ -74,9 +74,9 @@ func (c *Client) Import(x Handover) error {
 	return nil
 }
 
-// HasFormerHolders reports whether a guard left by a previous daemon has, or may have, holders. If
-// so, the client connects to that guard after Start, so that the guard spares this daemon and
-// reports its kills to it.
+// HasFormerHolders reports whether a previous daemon has left behind a guard that may still have
+// holders. If so, the client connects to that guard after Start, so that the guard reports its
+// kills to this daemon and does not kill the daemon itself.
 func (c *Client) HasFormerHolders() bool {
 	conn, err := guard.Dial(c.config.DataDir)
 	if errors.Is(err, guard.ErrNotRunning) {

@@ -115,8 +115,9 @@ func (p *Processes) has(pid uint32) bool {
 	return slices.ContainsFunc(p.all(), func(x Process) bool { return x.PID == pid && x.exists() })
 }
 
-// diesWith reports whether the death of process pid counts as the death of the whole holder. It
-// does not while another process in p.First is alive, such as the parent shell of a dying subshell.
+// diesWith reports whether the death of the given process counts as the death of the whole holder.
+// It returns false while another process in p.First is alive, such as the parent shell of a dying
+// subshell.
 func (p *Processes) diesWith(pid uint32) bool {
 	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
@@ -130,11 +131,11 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDying()
 }
 
-// findHeirs is called when the process closer closes a descriptor of the lock. It returns the
-// processes that the guard must be told about, because closer may be about to exit and they could
-// then no longer be found as its descendants. If closer is being killed, these are all its
-// children. Otherwise they are its nearest descendants that have the file open, as when a program
-// daemonizes.
+// findHeirs is called when a process, identified by closer, closes one of the lock's descriptors.
+// That process may be about to exit, after which the guard could no longer find its descendants, so
+// findHeirs returns those that the guard must be told about. If the process is being killed, these
+// are all its children. Otherwise they are its nearest descendants that have the file open, as when
+// a program daemonizes.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil

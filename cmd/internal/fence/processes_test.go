@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// The child has closed the descriptor, but the daemon has not handled that close yet.
+// A grandchild that has the lock's descriptor must be found as an heir, even if its parent has
+// already closed the descriptor and the daemon has not handled that close yet.
 func TestFindHeirsFindsGrandchildAfterChildClosedDescriptor(t *testing.T) {
 	path := t.TempDir() + "/lock"
 	shell := exec.Command("bash", "-c", `exec 9>"$0"; (sleep 1000 & exec 9>&-; echo $!; wait); true`, path)

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Capabilities lists the values of Status.Capability, which is the strongest fence that a host
-// supports, from weakest to strongest. With LogOnly, the host grants reset locks but is never
-// actually reset.
+// Capabilities lists the possible values of Status.Capability, from weakest to strongest. A host's
+// capability is the strongest fence that it supports. With LogOnly, the host grants locks that have
+// a reset fence, but is never actually reset.
 var Capabilities = []string{"none", "kill", LogOnly, "reset"}
 
 // Status describes the fencing of a host.

@@ -7,15 +7,17 @@ import (
 	"time"
 )
 
-// A Writer is one --fence-cgroup or --fence-command setting. It covers processes that write under
-// the locks of a path without being the holder or its descendants. Value is the cgroup that
-// contains them, or the command that stops them.
+// A Writer is one --fence-cgroup or --fence-command setting. It lets the guard stop processes that
+// write on behalf of a lock's holder, but are neither the holder nor its descendants. It applies to
+// the locks at or below Path. Value is the cgroup that contains these processes, or the command
+// that stops them.
 type Writer struct {
 	Path  string // a path in the tree, such as "/vms"; includes everything below it
 	Value string
 }
 
-// Writers is a list of either cgroup settings or command settings.
+// Writers holds all the --fence-cgroup settings or all the --fence-command settings, never a mix of
+// the two. They tell the guard which additional processes to stop when it kills a lock's holder.
 type Writers []Writer
 
 // forPath returns the distinct values of the settings that apply to a file or one of its ancestors.

@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// Name is the name under which the binary acts as mount.lockfs.
+// Name is the program name that makes the lockfs binary act as the mount(8) helper.
 const Name = "mount.lockfs"
 
 // The exit codes of mount(8).

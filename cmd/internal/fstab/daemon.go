@@ -19,11 +19,13 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// previousRunTimeout is how long mount.lockfs retries, every retryInterval, while a previous daemon
-// still uses the data directory. umount(8) does not wait for that daemon to exit.
+// previousRunTimeout limits how long mount.lockfs keeps retrying while a previous daemon still uses
+// the data directory. This can happen because umount(8) does not wait for the daemon to exit. The
+// attempts are retryInterval apart.
 //
-// networkTimeout is how long it retries, every networkInterval, while an address or host name is
-// not available yet, as during boot. It tells the user after networkWarnAfter.
+// networkTimeout limits how long it keeps retrying while an address or host name is not available
+// yet, as during boot. These attempts are networkInterval apart, and the user is warned once
+// networkWarnAfter has passed.
 const (
 	previousRunTimeout = 15 * time.Second
 	networkTimeout     = 2 * time.Minute
@@ -124,8 +126,8 @@ func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signa
 // readyLine is the line that a daemon prints once its mounts respond.
 const readyLine = "ready"
 
-// readOutput collects a daemon's standard output until it is ready or exits. Lines that say what
-// the daemon is waiting for go to errs immediately instead.
+// readOutput collects a daemon's standard output until the daemon is ready or exits. Lines that say
+// what the daemon is waiting for are not collected, but are printed to errs immediately.
 func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	in := bufio.NewScanner(r)
 	for in.Scan() {

@@ -14,8 +14,8 @@ const journalSocket = "/run/systemd/journal/stdout"
 // defaultLog is the log file if there is no journal.
 const defaultLog = "/var/log/lockfs.log"
 
-// openLog opens the destination for the daemon's standard error. to is an absolute path, "journal",
-// or empty for the journal with defaultLog as the fallback.
+// openLog opens the destination for the daemon's standard error. The argument is an absolute path
+// or "journal". An empty string selects the journal if it is available, and defaultLog otherwise.
 func openLog(to string) (*os.File, error) {
 	switch {
 	case to == "journal":

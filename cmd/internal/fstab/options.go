@@ -97,7 +97,7 @@ var mountFlags = func() *pflag.FlagSet {
 }()
 
 // mountFlagOf returns the `lockfs mount` flag that corresponds to a mount option, or nil. It
-// rejects reset, which is meant for a single start and must not persist in /etc/fstab.
+// rejects the "reset" option, which is meant for a single start and must not persist in /etc/fstab.
 func mountFlagOf(name string) *pflag.Flag {
 	if name == "reset" {
 		return nil

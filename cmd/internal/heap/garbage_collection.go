@@ -19,20 +19,21 @@ const defaultGCPercent = 100
 // keeps the whole state in memory, so memory use matters more than collection time.
 const minGCPercent = 50
 
-// These limits apply to very large heaps. The cost of a collection depends on the bytes that
-// contain pointers, which locks and files do but values do not. Such a heap may therefore grow by
-// minGCPercent of only those bytes, which keeps the cost per lock constant. The headroom is clamped
-// between largeHeapHeadroom and maxHeapHeadroom, but is at least leastGCPercent of the heap.
+// These constants limit how much a very large heap may grow between collections. The cost of a
+// collection depends on how much of the heap contains pointers; locks and files contain pointers,
+// but values do not. The headroom is therefore minGCPercent of just the part with pointers, which
+// keeps the cost per lock constant. It is clamped between largeHeapHeadroom and maxHeapHeadroom,
+// but is always at least leastGCPercent of the whole heap.
 const (
 	largeHeapHeadroom = 256 << 20
 	maxHeapHeadroom   = 768 << 20
 	leastGCPercent    = 15
 )
 
-// gcPercent returns the percentage by which the heap may grow before the next collection. live is
-// the heap size, and withPointers the part that contains pointers. For a small heap, the headroom
-// is smallHeapHeadroom minus a quarter of the heap, so that a daemon's first locks use memory that
-// it has already allocated.
+// gcPercent returns the percentage by which the heap may grow before the next collection. Its
+// arguments are the size of the live heap and the size of the part that contains pointers. For a
+// small heap, the headroom is smallHeapHeadroom minus a quarter of the heap, so that a daemon's
+// first locks use memory that it has already allocated.
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)

@@ -12,9 +12,9 @@ import (
 )
 
 // The garbage collector follows pointers all over the heap. In a large heap made of small pages,
-// almost every one is a TLB miss. A daemon with a large heap therefore asks the kernel to move it
-// into huge pages, unless the kernel does so automatically or has them disabled. That cuts the CPU
-// time of a collection by 19% with 500,000 locked files, and by 25% with a million.
+// almost every pointer causes a TLB miss. A daemon with a large heap therefore asks the kernel to
+// move it into huge pages, unless the kernel does so automatically or has them disabled. That cuts
+// the CPU time of a collection by 19% with 500,000 locked files, and by 25% with a million.
 //
 // We use MADV_COLLAPSE rather than MADV_HUGEPAGE. The latter could stall any goroutine in a page
 // fault while the kernel compacts memory, including the one that renews the lease.

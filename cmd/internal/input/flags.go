@@ -48,7 +48,8 @@ func (v typedValue) Set(text string) error {
 }
 
 func normalizerOf(f *pflag.Flag) func(string) (string, error) {
-	// A flag whose Type is "bool" but that lacks IsBoolFlag accepts other values too.
+	// Test for IsBoolFlag, because a flag may report its type as "bool" and still accept other
+	// values.
 	_, isBool := f.Value.(interface{ IsBoolFlag() bool })
 	switch kind := f.Value.Type(); {
 	case kind == "duration":
@@ -109,5 +110,5 @@ func wholeNumber(text string) (string, error) {
 	return leadingZeros.ReplaceAllString(text, "$1$2"), nil
 }
 
-// List splits the items of a list flag further at whitespace, and drops empty ones.
+// List splits each item of a list flag at whitespace, and drops empty items.
 func List(items []string) []string { return strings.Fields(strings.Join(items, " ")) }

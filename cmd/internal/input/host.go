@@ -9,9 +9,10 @@ import (
 )
 
 var (
-	// dnsName allows underscores, which are common in container names.
+	// dnsName matches a DNS name. It allows underscores, which are common in container names.
 	dnsName = regexp.MustCompile(`^\w[\w-]*(\.\w[\w-]*)*\.?$`)
-	// endsInNumber matches what can only be a mistyped IP address: no top-level domain is a number.
+	// endsInNumber matches a name whose last label is a number. No top-level domain is numeric, so
+	// such a name must be a mistyped IP address.
 	endsInNumber = regexp.MustCompile(`(^|\.)[0-9]+\.?$`)
 )
 

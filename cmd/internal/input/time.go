@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// PastTime parses a date with an optional time, or a time of day alone, which means its most recent
-// occurrence.
+// PastTime parses a date with an optional time. It also accepts a time of day alone, and then
+// returns the most recent occurrence of that time.
 func PastTime(text string, now time.Time) (time.Time, bool) { return parseTime(text, now, -1) }
 
 // FutureTime is like PastTime, but a time of day alone means its next occurrence.

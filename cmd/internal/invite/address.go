@@ -71,8 +71,8 @@ func chooseAddress(all []localAddress) (netip.Addr, error) {
 		Do: "pass the one that the other hosts can reach as --address IP", Code: exit.Usage}
 }
 
-// findAddressTowards returns the source address that this machine would use to reach the first of
-// the hosts that it has a route to. It sends no packets.
+// findAddressTowards picks the first of the given hosts to which this machine has a route, and
+// returns the source address that a connection to that host would use. It sends no packets.
 func findAddressTowards(hosts []cluster.Peer) (netip.Addr, error) {
 	var first error
 	for _, h := range hosts {

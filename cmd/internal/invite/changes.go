@@ -18,7 +18,8 @@ type changeList struct {
 	undos   []func() error
 }
 
-// add records a change and the function that reverts it. An empty report is not shown to the user.
+// add records a change and the function that reverts it. The report describes the change to the
+// user; if it is empty, the change is not shown.
 func (c *changeList) add(report string, undo func() error) {
 	c.undos = append(c.undos, undo)
 	if report != "" {
@@ -26,8 +27,8 @@ func (c *changeList) add(report string, undo func() error) {
 	}
 }
 
-// undo rolls back all changes in reverse order. It returns cause, with a note that says whether the
-// rollback succeeded.
+// undo rolls back all changes in reverse order. It returns the given error, with an added note that
+// says whether the rollback succeeded.
 func (c *changeList) undo(cause error) error {
 	var errs []error
 	for _, undo := range slices.Backward(c.undos) {
@@ -49,8 +50,8 @@ func withNote(err error, note string) error {
 	return &e
 }
 
-// writeFile atomically replaces a file's contents with text and records how to undo that. It does
-// nothing if the contents already match. what describes the contents in messages.
+// writeFile atomically replaces a file's contents, and records how to undo the change. It does
+// nothing if the contents already match. The what argument describes the contents in messages.
 func (c *changeList) writeFile(what, name string, text []byte, mode os.FileMode) error {
 	former, err := os.ReadFile(name)
 	undo := func() error { return atomicfile.Write(name, former, mode) }

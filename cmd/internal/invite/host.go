@@ -28,8 +28,9 @@ import (
 // pollInterval is how often a daemon is polled until it is ready.
 const pollInterval = 100 * time.Millisecond
 
-// configFlag adds the --config flag. The returned function yields the flag's value, or the packaged
-// configuration file if it exists and neither the flag nor LOCKFS_CONFIG is set.
+// configFlag adds the --config flag, and returns a function that gets its value. If neither the
+// flag nor LOCKFS_CONFIG is set, that function returns the packaged configuration file, provided
+// that the file exists.
 func configFlag(f *pflag.FlagSet) func() string {
 	config := f.String("config", "", "read the daemon's configuration from the TOML `FILE` (default "+settings.PackagedConfig+")")
 	return func() string {
@@ -126,7 +127,8 @@ func storeSettings(c *changeList, s settings.Setup, values map[string]string) er
 	return c.writeFile(what, settings.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
 }
 
-// asExitError converts err to an *exit.Error, with the code exit.OS unless it already is one.
+// asExitError converts err to an *exit.Error. If it is not one already, it gets the exit code
+// exit.OS.
 func asExitError(err error) *exit.Error {
 	if e, ok := errors.AsType[*exit.Error](err); ok {
 		return e
@@ -134,8 +136,8 @@ func asExitError(err error) *exit.Error {
 	return &exit.Error{What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: exit.OS, Err: err}
 }
 
-// commandError labels err with the command's name, and advises a non-root user who lacks permission
-// to run it as root. It returns nil if err is nil.
+// commandError labels err with the command's name. If a non-root user was denied permission, it
+// adds advice to run the command as root. It returns nil if err is nil.
 func commandError(command string, err error) error {
 	if err == nil {
 		return nil

@@ -132,8 +132,8 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	}
 }
 
-// checkCanInvite returns an error if the cluster does not use a secret yet, and this host cannot
-// safely introduce one by itself.
+// checkCanInvite returns an error if the cluster has no secret yet and it would be unsafe for this
+// host to introduce one on its own.
 func checkCanInvite(m *daemon.Membership) error {
 	switch {
 	case slices.Contains(m.Secrets, cert.OwnCertificates):

@@ -65,7 +65,8 @@ func TestDamagedInvitationIsRefused(t *testing.T) {
 	}
 }
 
-// FuzzInvitation checks that an accepted invitation can be used.
+// FuzzInvitation checks that every invitation that the parser accepts has at least one host and one
+// secret.
 func FuzzInvitation(f *testing.F) {
 	f.Add([]byte(mustLine(f, newInvitation())))
 	f.Fuzz(func(t *testing.T, text []byte) {

@@ -138,7 +138,8 @@ type joiner struct {
 	noStart    bool
 	timeout    time.Duration
 	notes      io.Writer
-	// changesKind means that witness and transient override what an earlier join stored.
+	// changesKind is true if the --witness and --transient flags override the values that an
+	// earlier join stored.
 	changesKind bool
 
 	setup      settings.Setup
@@ -183,8 +184,8 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		err = j.check(ctx)
 	}
 
-	// A waiting daemon may have been admitted during the checks, which then mistake it for another
-	// host and fail. Query it again, so that such a failure is ignored below.
+	// If the cluster admitted the waiting daemon during the checks, they may have mistaken it for
+	// another host and failed. Query the daemon again, so that such a failure is ignored below.
 	if j.isWaiting && j.daemonInfo != nil {
 		if now, _ := queryMembership(j.setup.DataDir); now != nil {
 			j.daemonInfo = now
@@ -309,8 +310,9 @@ func (j *joiner) startService() error {
 	return nil
 }
 
-// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. started is
-// when join started the service, or zero if it was already running.
+// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. The started
+// argument is the time at which join started the service, or zero if the service was already
+// running.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()
@@ -341,8 +343,9 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	}
 }
 
-// stopUnlessAdmitted reports whether the cluster has admitted this host. Unless that is already
-// known, it first stops the service, so that no admission can happen after the check.
+// stopUnlessAdmitted reports whether the cluster has admitted this host. If the host is not yet
+// known to be admitted, it first stops the service, so that the host cannot be admitted after the
+// check.
 func (j *joiner) stopUnlessAdmitted() bool {
 	if j.daemonInfo != nil && j.daemonInfo.Cluster == j.invitation.Cluster {
 		return true

@@ -50,16 +50,17 @@ func (j *joiner) check(ctx context.Context) error {
 }
 
 // isOwnCluster reports whether the invitation is for the cluster that this host already belongs to.
-// A matching ID is not enough if this host is alone and the invitation comes from another address:
-// this machine was then cloned from the image in which the inviting cluster was created.
+// A matching cluster ID is not enough if this host is the only member and the invitation comes from
+// another address. In that case, this machine was cloned from the image in which the inviting
+// cluster was created.
 func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 	inviter := j.invitation.Hosts[0]
 	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
 	return own.Cluster == j.invitation.Cluster && (own.Tree.Hosts > 1 || isOwnInvitation)
 }
 
-// checkService verifies that join can stop and start the daemon, or does not need to, and that the
-// machine can mount FUSE file systems.
+// checkService verifies that the machine can mount FUSE file systems, and that join is able to stop
+// and start the daemon if it needs to.
 func (j *joiner) checkService() (err error) {
 	if !j.noStart {
 		j.service, err = readService()
@@ -159,9 +160,9 @@ func (j *joiner) chooseBind() (err error) {
 	return err
 }
 
-// checkData returns an error if joining would abandon this host's own tree or cluster and --reset
-// was not passed. If the data directory already belongs to the inviting cluster, it returns the
-// host's identity there.
+// checkData returns an error if joining would abandon this host's own tree or cluster, unless
+// --reset was passed. If the data directory already belongs to the inviting cluster, it returns the
+// host's identity in that cluster.
 func (j *joiner) checkData() (self cluster.ReturningHost, err error) {
 	dir := j.setup.DataDir
 	var own daemon.Membership

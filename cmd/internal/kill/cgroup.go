@@ -45,9 +45,9 @@ func readCgroup(dir string) (pids []int, err error) {
 }
 
 // killInCgroup kills processes that the caller has no permission to signal. It moves them into a
-// new child cgroup and writes to its cgroup.kill, which requires Linux 5.14 and that the caller's
-// cgroup is delegated to its user. Errors are ignored: the processes stay alive and Tree.Survivors
-// reports them.
+// new child cgroup and writes to that cgroup's cgroup.kill file. This requires Linux 5.14, and the
+// caller's cgroup must be delegated to the caller's user. Errors are ignored: the processes stay
+// alive and Tree.Survivors reports them.
 //
 // The cgroup is not created up front, because programs look up their resource limits in their own
 // cgroup.

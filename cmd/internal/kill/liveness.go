@@ -134,9 +134,9 @@ func (p *Process) readThread(dir string) thread {
 	}
 }
 
-// isOtherFUSEBusy reports whether any FUSE mount other than lockfs may have a request in flight,
-// given the text of a thread's mountinfo. All of them are checked because the kernel does not
-// reveal which mount a thread is waiting for.
+// isOtherFUSEBusy reports whether any FUSE mount other than lockfs may have a request in flight.
+// Its argument is the text of a thread's mountinfo. It checks every such mount, because the kernel
+// does not reveal which one a thread is waiting for.
 func isOtherFUSEBusy(text string) bool {
 	return text == "" || slices.ContainsFunc(mountinfo.Parse(text), func(m mountinfo.Mount) bool {
 		kind, _, _ := strings.Cut(m.Type, ".")

@@ -172,7 +172,8 @@ func readFile(dir int, name string) string {
 	return string(text)
 }
 
-// readPIDs returns the names in a directory that are PIDs, or none if the process has exited.
+// readPIDs returns the numeric entries of a /proc directory as PIDs. The list is empty if the
+// process has exited.
 func readPIDs(dir int, name string) []int {
 	numbers, _ := process.ReadNumbersAt(dir, name)
 	return toPIDs(numbers)

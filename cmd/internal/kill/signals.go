@@ -20,8 +20,9 @@ const (
 )
 
 // Kill sends SIGKILL to every member of the trees, including processes that are just being forked.
-// It first stops them all, which takes about 30 µs per process. The rest takes at most 50 ms, plus
-// about 100 µs per process. Kill reports for each tree whether any member was alive.
+// It first sends all of them SIGSTOP, which takes about 30 µs per process. The remaining steps take
+// at most 50 ms, plus about 100 µs per process. Kill reports for each tree whether any member was
+// alive.
 func Kill(trees ...*Tree) (wasAlive []bool) {
 	Stop(trees...)
 	wasAlive = make([]bool, len(trees))
@@ -40,9 +41,9 @@ func Kill(trees ...*Tree) (wasAlive []bool) {
 	return wasAlive
 }
 
-// Await repeats Kill on each tree until its members are dead, the only ones left cannot be
-// signaled, or ctx is done. As each tree finishes, Await calls done with its index and survivors,
-// and does not use that tree again.
+// Await repeatedly kills each tree until all its members are dead, the remaining members cannot be
+// signaled, or ctx is done. As soon as it has finished with a tree, it passes the tree's index and
+// survivors to the done callback, and does not use that tree again.
 func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survivor)) {
 	isDone := make([]bool, len(trees))
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
@@ -82,8 +83,8 @@ type stopProgress struct {
 	isQuiescent bool         // no member could have been forking during that pass
 }
 
-// Stop sends SIGSTOP to the members of the trees, repeating until a pass finds no new member and
-// none that may be forking, or until stopTimeout. It is the first step of Kill.
+// Stop sends SIGSTOP to the members of the trees. It repeats this until it finds no new members and
+// no member that may be forking, or until stopTimeout has passed. It is the first step of Kill.
 func Stop(trees ...*Tree) {
 	var all []*stopProgress
 	for _, t := range trees {

@@ -27,22 +27,23 @@ type Tree struct {
 	// Roots are members, along with their descendants. The caller remains responsible for closing
 	// them. The calling process is never signaled; as a root, it contributes only its descendants.
 	Roots []*Process
-	// Parents are not members, but their descendants are. If one parent descends from another, it
-	// must be listed first.
+	// Parents lists processes whose descendants are members, but which are not members themselves.
+	// If one of them descends from another, the descendant must be listed first.
 	Parents []*Process
-	// Cgroup is the directory of a cgroup, and includes the cgroups below it. If it is set, Roots
-	// and Parents must be empty.
+	// Cgroup is the directory of a cgroup. The processes in it, and in the cgroups below it, are
+	// members. If it is set, Roots and Parents must be empty.
 	Cgroup string
 	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
-	// SparesWatchers treats each process that has called DeclareWatcher as one of Parents.
+	// SparesWatchers makes the tree spare any process that has called DeclareWatcher, but not its
+	// descendants, as if it were listed in Parents.
 	SparesWatchers bool
 
 	seen      map[int]*Process
 	cgroupErr error // from reading the cgroup in the last walk
 }
 
-// A Survivor is a member that is not dead.
+// A Survivor is a process in a Tree that is not dead, and so can still write.
 type Survivor struct {
 	PID       int    // if 0, Name explains why members may have been missed
 	Name      string // the command name, which may contain arbitrary bytes
@@ -103,8 +104,8 @@ func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	return has
 }
 
-// KillAndWait kills the members and waits until all are dead, the only ones left cannot be
-// signaled, or ctx is done. It returns the survivors.
+// KillAndWait kills the tree's members, and waits until all of them are dead, the remaining ones
+// cannot be signaled, or ctx is done. It returns the survivors.
 func (t *Tree) KillAndWait(ctx context.Context) (survivors []Survivor) {
 	Kill(t)
 	Await(ctx, []*Tree{t}, func(_ int, left []Survivor) { survivors = left })
@@ -149,8 +150,9 @@ type treeWalk struct {
 	maxDescriptor int
 }
 
-// walk calls before and after, either of which may be nil, for each member before and after
-// visiting its children. It returns the set of visited PIDs.
+// walk visits every member of the tree, and returns the set of visited PIDs. For each member, it
+// calls the first callback before visiting the member's children, and the second one afterwards.
+// Either callback may be nil.
 func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 	var limit unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // on error, no processes are remembered
@@ -206,8 +208,8 @@ func (w *treeWalk) visit(p *Process) {
 
 func (w *treeWalk) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
 
-// visitPID visits the process with the given PID. If parent is not nil, a process that the tree has
-// not seen before must be its child.
+// visitPID visits the process with the given PID. If a parent is given and the tree has not seen
+// the process before, the process is skipped unless it really is that parent's child.
 func (w *treeWalk) visitPID(pid int, parent *Process) {
 	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return
@@ -231,8 +233,9 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 	w.visit(p)
 }
 
-// isChildOf verifies that p is still the child that parent has just listed, in case its PID was
-// reused. A hidden process is assumed to be.
+// isChildOf reports whether p is a child of the given parent. The parent has just listed this PID
+// as a child, but the PID may have been reused since. A process that /proc hides is assumed to be a
+// child.
 func (p *Process) isChildOf(parent *Process) bool {
 	status := p.status()
 	return status == "" || status.number("PPid") == parent.PID && parent.exists()

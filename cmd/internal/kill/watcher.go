@@ -6,8 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// maxWatcherThreads is the most threads that a watcher can have. The limit avoids reading the name
-// of every thread of a large program.
+// maxWatcherThreads is the most threads that a process can have and still be recognized as a
+// watcher (see DeclareWatcher). The limit avoids reading the name of every thread of a large
+// program.
 const maxWatcherThreads = 128
 
 // DeclareWatcher declares that the calling process will only monitor its descendants from now on:

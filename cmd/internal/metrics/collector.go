@@ -29,8 +29,8 @@ type Sources struct {
 	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
 }
 
-// A Collector is a prometheus.Collector for a daemon's metrics. It reports nothing while sources
-// returns nil, which it does until the daemon has started.
+// A Collector is a prometheus.Collector for a daemon's metrics. It reports nothing until the daemon
+// has started, because its sources function returns nil until then.
 type Collector struct{ sources func() *Sources }
 
 // NewRegistry returns a registry with the daemon's metrics and the standard Go runtime and process

@@ -36,8 +36,9 @@ import (
 type Record struct {
 	BootID string  `json:"boot_id"` // the boot during which the mounts were made; see BootID
 	Mounts []Mount `json:"mounts"`
-	// Runs lists the instances, by lockd.Host.InstanceID, that have no mounts in use other than
-	// Mounts. Version 0.6 and earlier leave it empty.
+	// Runs lists the instances, identified by lockd.Host.InstanceID, for which this record is
+	// complete: any of their mounts that may still be in use is listed in Mounts. Version 0.6 and
+	// earlier leave it empty.
 	Runs      []uint32 `json:"runs,omitempty"`
 	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
 }
@@ -156,7 +157,8 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 // FindUsers finds the processes that may still be using the mounts of previous daemons.
 //
 // It first unmounts any mounts that have neither a daemon nor users, and scans all processes only
-// if some remain. A mount that remains although no process was found has an invisible user.
+// if some mounts remain. If a mount still exists although the scan found no process using it, it
+// must have a user that /proc does not show.
 func FindUsers(mounts []Mount) (Users, error) {
 	var left []Mount
 	for _, m := range mounts {
@@ -199,8 +201,8 @@ func unmountDead(m Mount) {
 // statfsTimeout is how long the daemon of a live mount may take to respond.
 const statfsTimeout = time.Second
 
-// statfs calls statfs(2) on a mount. answered is false if its daemon did not respond within
-// statfsTimeout.
+// statfs calls statfs(2) on a mount. The first result is false if the mount's daemon did not
+// respond within statfsTimeout.
 func statfs(path string) (answered bool, err error) {
 	answer := make(chan error, 1)
 	go func() {
@@ -235,9 +237,9 @@ func abort(m Mount) bool {
 	return err == nil
 }
 
-// isReused reports whether a live mount now has the device number of an earlier one, which the
-// kernel allows only once the earlier mount has no open files. A live mount at the same path does
-// not count: if the data directory is a copy, it may be the earlier mount itself.
+// isReused reports whether a live mount now has the device number of an earlier one. The kernel
+// reuses the number only once the earlier mount has no open files. A live mount at the same path
+// does not count, because if the data directory is a copy, that may be the earlier mount itself.
 func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
 	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })

@@ -14,15 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxReads is how many descriptors and mappings a scan inspects before giving up. Each takes about
-// 10 µs and delays the daemon's startup, and any user's processes can have millions of them.
+// maxReads is how many descriptors and mappings a scan inspects before giving up. Each one delays
+// the daemon's startup by about 10 µs, and any user's processes can have millions of them.
 const maxReads = 1 << 17
 
 var errTooMany = errors.New("the processes of this machine have too many open files")
 
-// scanProcesses finds the other processes that have files on these mounts open or mapped. It
+// scanProcesses finds other processes that have opened or mapped a file on the given mounts. It
 // matches files by device number, so it works across mount namespaces and for detached mounts
-// (umount -l). It returns errTooMany after inspecting reads descriptors and mappings.
+// (umount -l). The reads argument limits how many descriptors and mappings it inspects; beyond
+// that, it returns errTooMany.
 func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {
@@ -60,8 +61,8 @@ type scan struct {
 	readsLeft int
 }
 
-// usedBy reports whether the process whose /proc directory is dir has a file on the mounts open or
-// mapped.
+// usedBy reports whether a process has an open or memory-mapped file on any of the mounts. dir is
+// the process's directory in /proc.
 func (s *scan) usedBy(dir string) (bool, error) {
 	fds, err := os.ReadDir(filepath.Join(dir, "fd"))
 	if err != nil {
@@ -92,8 +93,8 @@ func (s *scan) hasDevice(dev uint64) bool {
 	return slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Dev == dev })
 }
 
-// mappedBy reports whether a process has a file on the mounts mapped. A mapping keeps a file in use
-// after its descriptor is closed.
+// mappedBy reports whether a process has memory-mapped a file on any of the mounts. A mapping keeps
+// a file in use after its descriptor is closed.
 func (s *scan) mappedBy(dir string) (bool, error) {
 	h, err := os.Open(filepath.Join(dir, "maps"))
 	if err != nil {
@@ -118,8 +119,9 @@ func (s *scan) mappedBy(dir string) (bool, error) {
 	return false, lines.Err()
 }
 
-// mayUse reports whether a process that we cannot inspect could have a file on the mounts open. It
-// could not if it belongs to another user and none of the mounts had allow_other.
+// mayUse reports whether a process that we cannot inspect could have an open file on any of the
+// mounts. This is ruled out only if the process belongs to another user and none of the mounts had
+// allow_other.
 func (s *scan) mayUse(pid string) bool {
 	if slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Others }) {
 		return true

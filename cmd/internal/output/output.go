@@ -66,8 +66,8 @@ func JSON(w io.Writer, value any) error {
 	return encoder.Encode(value)
 }
 
-// JSONList prints list as a one-line JSON array like JSON, but encodes one element at a time to
-// save memory.
+// JSONList prints a list as a one-line JSON array. It is like the JSON function, but encodes one
+// element at a time to save memory.
 func JSONList[T any](w io.Writer, list []T) error {
 	out := bufio.NewWriter(w)
 	text := bytes.NewBufferString("[")

@@ -12,8 +12,8 @@ import (
 // This file makes blocking system calls immune to signals. An interrupted lock request loses its
 // place in the queue, and the Go runtime routinely signals its own threads.
 
-// WithSoleReleaser runs f, a lock request on fd, with signals blocked. It also tells the daemon
-// that no other thread of this process will release a lock in the meantime, which speeds up
+// WithSoleReleaser calls f, which requests a lock on fd, with signals blocked. It also tells the
+// daemon that no other thread of this process will release a lock in the meantime, which speeds up
 // deadlock detection.
 func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 	return WithSignalsBlocked(func() (T, error) {
@@ -22,10 +22,11 @@ func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 	})
 }
 
-// declareSoleReleaser tells the daemon that, until end is called, no other thread of this process
-// will release a lock while the calling thread waits. The daemon can then break a deadlock
-// immediately. Otherwise it waits for --deadlock-wait, because any of the Go runtime's idle threads
-// might still release a lock. The caller must have locked the goroutine to its thread.
+// declareSoleReleaser tells the daemon that no other thread of this process will release a lock
+// while the calling thread waits. The declaration lasts until the returned function is called. It
+// lets the daemon break a deadlock immediately. Without it, the daemon waits for --deadlock-wait,
+// because any of the Go runtime's idle threads might still release a lock. The caller must have
+// locked the goroutine to its thread.
 func declareSoleReleaser(fd int) (end func()) {
 	if ioc.ActAlone(fd, true) != nil {
 		return func() {} // the daemon cannot see this process; deadlocks take longer to break

@@ -42,7 +42,8 @@ func (o *options) suitsByteRange() bool {
 }
 
 // acquireRange is like acquireLock, but takes a byte-range lock. It also takes an NL lock on the
-// descriptor. That excludes nobody, but lets run watch for a loss as it does with any other lock.
+// descriptor. The NL lock blocks nobody, but lets `lockfs run` detect a loss in the same way as for
+// any other lock.
 func (o *options) acquireRange(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {

@@ -119,8 +119,9 @@ func replaceProcess(binary string, argv, env []string) error {
 	}))
 }
 
-// commandEnvironment returns CMD's environment: this process's, plus the LOCKFS_* variables that
-// describe the lock. These replace any that an enclosing run has set.
+// commandEnvironment returns the environment for the command. It consists of this process's
+// environment and the LOCKFS_* variables that describe the lock, which replace any that an
+// enclosing `lockfs run` has set.
 func (o *options) commandEnvironment(h acquiredLock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")

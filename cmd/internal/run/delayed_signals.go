@@ -16,10 +16,10 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
-// A cancellation defers termination signals while run takes or adopts a persistent lock. If the
-// process died right after the grant, it would leave an orphan lock for a command that never ran,
-// or release the lock that it had just adopted. A cancellation can also interrupt a wait on a
-// timeout.
+// A cancellation defers termination signals while `lockfs run` takes or adopts a persistent lock.
+// If the process died right after the grant, it would leave an orphan lock for a command that never
+// ran, or release the lock that it had just adopted. A cancellation can also interrupt a wait when
+// a timeout expires.
 type cancellation struct {
 	signals     chan os.Signal
 	isCatching  bool
@@ -40,8 +40,8 @@ const (
 	interruptInterval = 5 * time.Millisecond
 )
 
-// catchSignals creates the signal channel. If isNeeded, it also starts deferring termination
-// signals.
+// catchSignals creates the signal channel. If isNeeded is true, it also starts deferring
+// termination signals.
 func (c *cancellation) catchSignals(isNeeded bool) {
 	c.signals = make(chan os.Signal, 16)
 	if isNeeded {
@@ -62,9 +62,9 @@ func (c *cancellation) isCancelled() bool {
 	return c.caught != nil
 }
 
-// cancellable wraps the blocking call wait, for use inside WithSignalsBlocked. The wrapper fails
-// with errCancelled after a termination signal, and with ETIMEDOUT once c.timeLimit fires. If the
-// lock is granted at the same moment, the grant wins.
+// cancellable wraps a blocking call so that it can be interrupted inside WithSignalsBlocked. The
+// wrapper fails with errCancelled after a termination signal, and with ETIMEDOUT once c.timeLimit
+// fires. If the lock is granted at the same moment, the grant wins.
 func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
 	if !c.isCatching && c.timeLimit == nil {
 		return wait
@@ -129,8 +129,8 @@ func forbidRestart(sig unix.Signal) error {
 	return nil
 }
 
-// interruptAfterSignal waits for a termination signal or c.timeLimit, and then keeps interrupting
-// the thread until returned is closed.
+// interruptAfterSignal waits until a termination signal arrives or c.timeLimit fires. It then keeps
+// interrupting the thread's system call until the caller closes the given channel.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {

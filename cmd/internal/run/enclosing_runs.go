@@ -17,8 +17,8 @@ import (
 // inherit, because of -o or because a program in between closed it, as Python's subprocess does.
 const runsVariable = "LOCKFS_RUNS"
 
-// enclosingRunsWith returns the value of runsVariable for this run's command, with this process and
-// its lock descriptor fd appended.
+// enclosingRunsWith returns the value of LOCKFS_RUNS to pass to the command. It is the inherited
+// list, followed by this process's PID and lock descriptor.
 func enclosingRunsWith(fd int) string {
 	return strings.TrimSpace(fmt.Sprintf("%s %d:%d", os.Getenv(runsVariable), os.Getpid(), fd))
 }
@@ -29,10 +29,10 @@ func permitNestedRuns() {
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // EINVAL without Yama
 }
 
-// copyEnclosingDescriptors returns duplicates of the enclosing runs' lock descriptors. It considers
-// only ancestors, because a process that has daemonized keeps the variable but is no longer part of
-// the command. pidfd_getfd(2) requires ptrace(2) permission; descriptors that cannot be copied are
-// skipped.
+// copyEnclosingDescriptors duplicates the lock descriptors of the enclosing `lockfs run` processes.
+// It considers only this process's ancestors, because a process that has daemonized still has
+// LOCKFS_RUNS set but is no longer part of the command. pidfd_getfd(2) requires ptrace(2)
+// permission; descriptors that cannot be copied are skipped.
 func copyEnclosingDescriptors() (copies []int) {
 	ancestors := findAncestors()
 	for word := range strings.FieldsSeq(os.Getenv(runsVariable)) {
@@ -52,8 +52,9 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns this process's ancestors, starting with its parent. It stops at a reaper
-// that is a process's parent only because the real parent has exited.
+// findAncestors returns this process's ancestors, starting with its parent. The list ends before
+// the reaper of another `lockfs run` if that reaper merely adopted a process whose real parent had
+// exited.
 func findAncestors() (pids []int) {
 	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid

@@ -144,7 +144,8 @@ func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), 
 // longestWait replaces a -w value that is too large for a time.Duration.
 const longestWait = 100 * 365 * 24 * time.Hour
 
-// waitFlag implements -w, which has the same syntax as Seconds. Zero means not to wait at all.
+// waitFlag implements -w, which has the same syntax as Seconds. A value of zero means "do not
+// wait".
 type waitFlag struct {
 	w     *WaitFlags
 	flags *pflag.FlagSet
@@ -174,8 +175,8 @@ func (f waitFlag) Set(s string) error {
 	return nil
 }
 
-// parseLikeC parses a finite number like strtod(3), which unlike Go accepts a hexadecimal number
-// without an exponent, such as 0x1.8.
+// parseLikeC parses a finite number as strtod(3) does. Unlike Go's parser, it accepts a hexadecimal
+// number without an exponent, such as 0x1.8.
 func parseLikeC(s string) (n float64, ok bool) {
 	s = strings.ToLower(strings.TrimSpace(s))
 	if strings.Contains(s, "x") && !strings.Contains(s, "p") {

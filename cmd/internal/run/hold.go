@@ -202,8 +202,8 @@ func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
 	return nil
 }
 
-// releaseHold releases the caller's hold. With an owner it releases all shared holds, because
-// parallel jobs of that owner may each have taken one.
+// releaseHold releases the caller's hold. If an owner is set, it releases all of that owner's
+// shared holds, because parallel jobs with the same owner may each have taken one.
 func (o *holdOptions) releaseHold(path string) error {
 	file, err := holdFileOf(path)
 	if err != nil {
@@ -237,8 +237,8 @@ func releaseAndClose(fd int) {
 func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT) }
 
 // reclaim attaches the caller's existing hold to a new descriptor, and returns that descriptor and
-// the hold's mode. Without an owner, only --release reclaims a hold taken on another host, because
-// it may belong to a different job of the same user.
+// the hold's mode. If no owner is set, a hold that was taken on another host may belong to a
+// different job of the same user, so it is reclaimed only for --release.
 func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
@@ -263,8 +263,9 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	return fd, queue.Mode(held.Mode), err
 }
 
-// reclaimOrAwait returns a descriptor with the caller's existing hold or, if there is none, waits
-// for a new lock. loss is a warning from describeReplacedHold, or "".
+// reclaimOrAwait returns a descriptor that has the caller's existing hold. If there is no such
+// hold, it waits for a new lock. The loss result is a warning about what the new options change in
+// the existing hold (see describeReplacedHold), or "".
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
@@ -291,9 +292,9 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 // ownHoldInterval is the polling interval of watchForOwnHold.
 const ownHoldInterval = time.Second
 
-// watchForOwnHold interrupts the wait for the lock, which sets o.hasTimedOut, as soon as another
-// job with the same owner has the hold. Otherwise, parallel jobs that queued together would wait
-// for each other.
+// watchForOwnHold interrupts the wait for the lock as soon as another job with the same owner has
+// taken the hold. Otherwise, parallel jobs that queued together would wait for each other. The
+// interruption sets o.hasTimedOut.
 func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 	if o.owner.name == "" {
 		return func() {}

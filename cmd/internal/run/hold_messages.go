@@ -33,8 +33,8 @@ func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) 
 	return control.Lock{}, false
 }
 
-// explainOwnHold warns a caller without an owner that it is about to wait for a hold that its own
-// user took on another host.
+// explainOwnHold prints a warning if no owner is set and the command is about to wait for a hold
+// that the same user took on another host.
 func (o *holdOptions) explainOwnHold(path, file string) {
 	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
 		return
@@ -47,9 +47,9 @@ func (o *holdOptions) explainOwnHold(path, file string) {
 	}
 }
 
-// describeReplacedHold describes the hold that this process has reclaimed, if the new options
-// shorten it, add or drop its expiry time, or replace its note. Otherwise it returns "". The
-// warning matters because the hold may belong to a colleague who shares the account.
+// describeReplacedHold returns a warning if the new options would shorten the hold that this
+// process has reclaimed, add or drop its expiry time, or replace its note. Otherwise it returns "".
+// The warning matters because the hold may belong to a colleague who shares the account.
 func (o *holdOptions) describeReplacedHold(file string) string {
 	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
 		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
@@ -70,8 +70,8 @@ func (o *holdOptions) describeReplacedHold(file string) string {
 	return fmt.Sprintf("the hold of %s, which had %s%s", l.DescribeUser(), rest, l.NoteSuffix())
 }
 
-// adviseOnOtherHold describes a hold that exists where the caller expected its own, and suggests
-// what to do. It returns "" if there is no such hold.
+// adviseOnOtherHold is used when the caller has no hold on a file. If someone else has one, it
+// describes that hold and suggests what to do. Otherwise it returns "".
 func (w *holdOwner) adviseOnOtherHold(file string) string {
 	m, l, ok := findHoldAround(file, nil)
 	if !ok {

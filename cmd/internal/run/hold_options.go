@@ -35,9 +35,9 @@ func checkHoldLevel(path string) error {
 	return nil
 }
 
-// findHoldAround returns a hold or an orphaned keyed lock on a lock file or on a directory above
-// it. It also searches below a directory, but only if blockers includes a hold, because there may
-// be many locks to list.
+// findHoldAround looks for a hold or an orphaned keyed lock on the given lock file or on a
+// directory above it. For a directory's lock file, it also searches below the directory, but only
+// if one of the given blockers is a hold, because there may be many locks to list.
 func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {

@@ -15,8 +15,9 @@ import (
 
 // This file tells the user, on standard error, what a request is waiting for.
 
-// reportHolders prints the result of describe to standard error until stop is called: first after
-// one second, then at intervals that double up to a minute. It skips empty and unchanged messages.
+// reportHolders periodically prints the message returned by the describe callback to standard
+// error, until stop is called. It prints first after one second, and then at intervals that double
+// up to a minute. It skips empty and unchanged messages.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
 	if o.quiet || o.waitFlags.NoWait {
 		return func() {}
@@ -41,10 +42,10 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 	return func() { close(done) }
 }
 
-// describeBlockers describes what blocks this process's request for path: holders of locks on,
-// above or below the resource, and earlier requests. In a container, the daemon may know this
-// process by a different PID, so that its request cannot be found; all holders of the resource are
-// listed instead. It returns "" if the request has just been granted.
+// describeBlockers describes what blocks this process's request for path: earlier requests, and the
+// holders of locks on, above or below the resource. In a container, the request may be impossible
+// to find, because the daemon knows this process by a different PID. In that case it lists all
+// holders of the resource. It returns "" if the request has just been granted.
 func describeBlockers(path string) string {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -76,9 +77,9 @@ func describeBlockers(path string) string {
 	return "behind earlier requests"
 }
 
-// maxListedWaiters is the number of waiting requests on this host above which run does not look for
-// its own request in the listing. If each of many waiters listed all the others, they would
-// overload the daemon.
+// If more than maxListedWaiters requests are waiting on this host, `lockfs run` does not look for
+// its own request in the listing. The daemon would be overloaded if each of many waiters listed all
+// the others.
 const maxListedWaiters = 100
 
 func hasManyWaiters(m control.Mount) bool {
@@ -92,8 +93,8 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns a clause to append to a message if the resource has an orphan lock, which
-// a request might wait for forever. Otherwise it returns "".
+// adviseOnOrphan returns advice to append to a message if the resource has an orphan lock, because
+// a request might wait for such a lock forever. Otherwise it returns "".
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)
@@ -156,8 +157,9 @@ func listHolders(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// describeNoContact returns control.Mount.DescribeLostContact for the mount of path, which may also
-// be a descriptor name as formatted by exit.FD.
+// describeNoContact returns a message if the daemon that serves path has lost contact with its
+// cluster (see control.Mount.DescribeLostContact). The path may also be a descriptor name as
+// formatted by exit.FD.
 func describeNoContact(path string) string {
 	return queryMount(path, func(m control.Mount, _ string) string { return m.DescribeLostContact() })
 }
@@ -181,9 +183,10 @@ func explainRefusal(path string, isUnanswered bool) string {
 // uncached name involves the cluster.
 const mountQueryTimeout = 500 * time.Millisecond
 
-// queryMount calls ask with the mount that contains path, which may also be a descriptor name as
-// formatted by exit.FD. It returns ask's result, "" if there is no such mount, or
-// control.NoResponseReason after mountQueryTimeout.
+// queryMount finds the mount that contains path, passes it to the callback, and returns the
+// callback's result. The path may also be a descriptor name as formatted by exit.FD. queryMount
+// returns "" if there is no such mount, and control.NoResponseReason if it takes longer than
+// mountQueryTimeout.
 func queryMount(path string, ask func(m control.Mount, path string) string) string {
 	return queryMountWithin(mountQueryTimeout, path, ask)
 }

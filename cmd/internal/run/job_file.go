@@ -53,8 +53,8 @@ func (o *options) openJobFile(path string) (int, error) {
 	return fd, nil
 }
 
-// readJobFile reads a job's value and attributes. It retries until the value did not change during
-// the read, so that they are consistent.
+// readJobFile reads a job's value and attributes. To get a consistent result, it retries whenever
+// the value changes during the read.
 func readJobFile(fd int) (job.File, error) {
 	return WithSignalsBlocked(func() (job.File, error) {
 		for {
@@ -72,7 +72,8 @@ func readJobFile(fd int) (job.File, error) {
 	})
 }
 
-// readAttribute returns nil for an attribute that is missing or too large to be ours.
+// readAttribute reads an extended attribute of a job's file. It returns nil if the attribute is
+// missing, or is too large to have been written by lockfs.
 func readAttribute(fd int, name string) ([]byte, error) {
 	text := make([]byte, job.MaxAttribute)
 	n, err := unix.Fgetxattr(fd, name, text)
@@ -89,8 +90,8 @@ func isHeldExclusively(fd int) bool {
 	return err == nil && string(mode[:n]) == queue.EX.String()
 }
 
-// recordStart records the start of this run through the lock's descriptor: first in the attribute,
-// and then in the value, which is what uses up the period.
+// recordStart records the start of this run through the lock's descriptor. It writes the attribute
+// first and then the value. Only the write to the value marks the job as having run in this period.
 func (j *periodicJob) recordStart(fd int) error {
 	err := repeatWhileLocked(fd, func() error { return j.writeRecord(fd) })
 	if errors.Is(err, unix.EIO) && !isStillLocked(fd) {
@@ -144,9 +145,9 @@ func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	return err == nil
 }
 
-// writeEndIfCurrent writes this run's result and adds it to the history, unless the command
-// released the lock early and another run has started since. If the lock was lost, it writes
-// nothing, because the next run may be starting.
+// writeEndIfCurrent writes this run's result and adds it to the history. It does nothing if the
+// command released the lock early and another run has started since. It also does nothing if the
+// lock was lost, because the next run may be starting.
 func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	if info, err := ioc.InfoOf(lockFD); err != nil || info.State == ioc.LostLock {
 		return cmp.Or(err, error(unix.EIO))
@@ -219,8 +220,8 @@ func writeAttribute(fd int, name string, contents interface{ Text() ([]byte, err
 	return unix.Fsetxattr(fd, name, text, 0)
 }
 
-// repeatWhileLocked calls change, and retries it while the cluster fails to confirm it (EIO) and fd
-// still has the lock, for up to outageRetryTimeout.
+// repeatWhileLocked calls a function that changes the job's file. If the cluster fails to confirm
+// the change (EIO), it retries for up to outageRetryTimeout, as long as fd still has the lock.
 func repeatWhileLocked(fd int, change func() error) error {
 	for began := time.Now(); ; time.Sleep(rereadInterval) {
 		_, err := WithSignalsBlocked(func() (any, error) { return nil, change() })

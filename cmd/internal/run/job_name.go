@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// jobName returns the name under which a command appears in listings. Every user can read those, so
-// the name never includes any part of an argument, or of a variable assignment at the start of a
-// shell command.
+// jobName returns the name under which a command appears in listings. Every user can read the
+// listings, so the name never includes any part of an argument, or of a variable assignment at the
+// start of a shell command.
 func jobName(argv []string, isShellCommand bool) string {
 	if isShellCommand {
 		words := strings.Fields(argv[len(argv)-1])

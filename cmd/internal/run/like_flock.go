@@ -25,9 +25,10 @@ import (
 // and a -w value that is negative, inf or nan all exit with 64, where flock(1) exits with 65, 66
 // and 71 respectively. A trailing slash after a file name is ignored, where flock(1) exits with 66.
 
-// flockOptions maps the long options of flock(1) to run's flags. As with getopt_long(3), an
-// unambiguous prefix stands for the whole option. The second map has the options added in
-// util-linux 2.41 and later, which must not make an abbreviation from the first map ambiguous.
+// flockOptions maps the long options of flock(1) to the flags of `lockfs run`. As with
+// getopt_long(3), an option can be abbreviated to any unambiguous prefix. The options added in
+// util-linux 2.41 and later are in a second map, so that they do not make abbreviations of the
+// older options ambiguous.
 var flockOptions = []map[string]string{
 	{
 		"shared": "shared", "exclusive": "exclusive", "unlock": "unlock", "nonblocking": "nonblock", "nb": "nb",

@@ -73,8 +73,9 @@ func (o *options) makeKeyedLock(h acquiredLock) error {
 	return nil
 }
 
-// underLock calls change, which modifies the file through the lock's descriptor. For a keyed lock,
-// it first waits for any outage to end, and makes up to three attempts in case another one starts.
+// underLock calls a function that modifies the file through the lock's descriptor. For a keyed
+// lock, it first waits for any outage to end, and makes up to three attempts in case another outage
+// starts.
 func (t *outageTolerance) underLock(change func() error) error {
 	for attempt := 1; ; attempt++ {
 		hasLock := t.reclaimer != nil && t.reclaimer.AwaitLock()

@@ -33,8 +33,8 @@ type periodicJob struct {
 	lastRun job.Status  // as last read; a run without a result is running, unless it was killed
 	record  job.Record  // the record of this call's run
 	history job.History // the earlier runs
-	// unconfirmedValue is a value that this call tried to commit without learning the outcome, or
-	// nil.
+	// unconfirmedValue is a value that this invocation tried to commit, without learning whether
+	// the commit succeeded. It is nil if there is no such value.
 	unconfirmedValue []byte
 
 	hasSeenDaemon bool
@@ -54,9 +54,11 @@ var (
 const (
 	// rereadInterval is how often the file and the clock are rechecked while waiting for the lock.
 	rereadInterval = 200 * time.Millisecond
-	// outageRetryTimeout is how long a call without -n or -w keeps trying during an outage.
+	// outageRetryTimeout is how long `lockfs run` keeps trying during an outage if neither -n nor
+	// -w is set.
 	outageRetryTimeout = 5 * time.Minute
-	// raceTimeout is how long a call with -n waits for the lock's holder to record its start.
+	// raceTimeout is how long an invocation with -n waits for the lock's current holder to record
+	// that it has started the job.
 	raceTimeout = 2 * time.Second
 )
 
@@ -122,8 +124,9 @@ func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) 
 	return h, binary, err
 }
 
-// startUnderLock repeats the check for whether the job may start, which is authoritative now that
-// the lock is held, and records the start. It returns the program to execute.
+// startUnderLock checks again whether the job may start, and records the start. Unlike the earlier
+// check, this one is authoritative, because the lock is now held. It returns the program to
+// execute.
 func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) {
 	fd := h.fd
 	file, err := j.read(fd)
@@ -264,8 +267,9 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	return nil
 }
 
-// hasMissedPeriod reports whether this call's period went without the run it needed, given that the
-// job has already been started in a later period.
+// hasMissedPeriod is called when the job has already been started in a later period than this
+// invocation's. It reports whether the invocation's own period ended without a run, or with only a
+// failed run that should have been retried.
 func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 	runs, _ := file.Runs() // without a history, the last success decides
 	for _, r := range runs {
@@ -312,8 +316,8 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	return true
 }
 
-// mayBeLosingRace reports whether an attempt failed because of a holder that may be just about to
-// record this period's start.
+// mayBeLosingRace reports whether an attempt failed because another process holds the lock and may
+// be about to record that it has started the job for this period.
 func (j *periodicJob) mayBeLosingRace(err error) bool {
 	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records a result
 	if errors.Is(err, errRunning) {

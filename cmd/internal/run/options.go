@@ -55,7 +55,7 @@ func (o *options) setShellCommand(command string) {
 	o.shell = []string{shellPath(), "-c", command}
 }
 
-// parseArguments validates the flags and returns CMD's command line, which is either the arguments
+// parseArguments validates the flags and returns the command to run, which is either the arguments
 // after PATH or a shell invocation for -c. It returns nil if args[0] is a descriptor number.
 func (o *options) parseArguments(args []string) ([]string, error) {
 	if err := o.checkPersistence(); err != nil {

@@ -16,9 +16,10 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// retryThroughOutage calls attempt, which locks path, and retries it while the cluster has no
-// quorum or the daemon is restarting, within the limit set by -n or -w. The daemon keeps a queued
-// request through a loss of quorum, but the steps around it, such as creating the file, fail.
+// retryThroughOutage calls a function that locks path, and retries it while the cluster has no
+// quorum or the daemon is restarting, within the limit set by -n or -w. Retrying is necessary
+// because only a queued request survives a loss of quorum; the steps around it, such as creating
+// the file, fail.
 //
 // Without a limit, it waits indefinitely for a quorum, and up to outageRetryTimeout for the daemon.
 // If the daemon is already down or draining at the first attempt, that is an error, because a

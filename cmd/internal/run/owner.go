@@ -105,9 +105,9 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	return r, err
 }
 
-// restoreHold makes an adopted lock persistent again. If it was a hold, it also restores its owner,
-// note and expiry time. Otherwise a mistyped command would turn the hold into an orphan that never
-// expires.
+// restoreHold makes an adopted lock persistent again. If the lock was a hold, it also restores the
+// hold's owner, note and expiry time. Without this, a mistyped command would turn the hold into an
+// orphan that never expires.
 func (w *holdOwner) restoreHold(h acquiredLock) error {
 	_, remaining := listHolds(h.path)
 	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {
@@ -134,7 +134,7 @@ func (w *holdOwner) restoreHold(h acquiredLock) error {
 	return err
 }
 
-// listHolds returns the holds on a lock file, or none if they cannot be listed.
+// listHolds returns the holds on a lock file. The list is empty if they cannot be read.
 func listHolds(file string) (control.Mount, []control.Lock) {
 	m, rel, err := control.Locate("hold", file)
 	if err != nil || file == "" {

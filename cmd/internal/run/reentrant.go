@@ -82,9 +82,9 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 }
 
 // findCoveringLock returns a descriptor whose lock on path is at least as strong as the requested
-// mode, or -1 if there is none. In the latter case, it returns an error if one of the descriptors
-// has lost its lock on path, or holds one that a new request would wait for. A weaker but
-// compatible lock, such as NL, is not an error: the run then takes its own lock.
+// mode, or -1 if there is none. Along with -1, it returns an error if one of the descriptors has
+// lost its lock on path, or holds a lock that would block a new request. A weaker but compatible
+// lock, such as NL, is not an error; `lockfs run` then takes a lock of its own.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {

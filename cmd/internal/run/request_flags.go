@@ -31,7 +31,7 @@ var commandStart = time.Now()
 // tryLockTimeout is roughly how long the daemon waits for other hosts to respond to a try-lock.
 const tryLockTimeout = 950 * time.Millisecond
 
-// remaining returns how long a request may still wait. 0 means no limit.
+// remaining returns how long a request may still wait, or 0 if there is no limit.
 func (w WaitFlags) remaining() time.Duration {
 	if w.Limit == 0 {
 		return 0
@@ -47,16 +47,16 @@ func (w WaitFlags) tryLockLimit() time.Duration {
 	return 0
 }
 
-// minWait is the time that a request still gets if earlier steps have used up the -w timeout.
+// minWait is how long a lock request may still wait if earlier steps have used up the -w timeout.
 const minWait = 100 * time.Millisecond
 
 // errNoResponse means that a step before the lock request, such as creating the file, timed out
 // under -n or -w.
 var errNoResponse = fmt.Errorf("%s: %w", control.NoResponseReason, unix.ETIMEDOUT)
 
-// openWithTimeout calls open with the timeout from -n or -w, because creating a file needs the
-// cluster and can block. It always allows at least tryLockTimeout. A call that times out keeps
-// running in the background.
+// openWithTimeout calls the open function with the timeout from -n or -w, because creating a file
+// needs the cluster and can block. It always allows at least tryLockTimeout. A call that times out
+// keeps running in the background.
 func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	if !o.waitFlags.NoWait && o.waitFlags.Limit == 0 {
 		return open()
@@ -64,8 +64,8 @@ func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	return callWithTimeout(max(o.waitFlags.remaining(), tryLockTimeout), open)
 }
 
-// callWithTimeout runs call, and returns errNoResponse if it takes longer than limit. It does not
-// cancel the call.
+// callWithTimeout calls a function, and returns errNoResponse if it takes longer than the limit.
+// The function then keeps running in the background.
 func callWithTimeout[T any](limit time.Duration, call func() (T, error)) (none T, err error) {
 	var v T
 	result := make(chan error, 1)
@@ -93,8 +93,8 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.Lookup("timeout").Hidden = true
 }
 
-// Error converts the error from a lock request into the error that the command op exits with. If
-// the lock is busy, the exit code is the one set with -E.
+// Error converts the error from a lock request into the error that the command exits with. op is
+// the command's name. If the lock is busy, the exit code is the one set with -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		isUnanswered := errors.Is(err, errNoResponse)
@@ -158,8 +158,8 @@ var requestFlags = [...]struct {
 	{ioc.Adopt, "adopt", false, "take over an orphan lock of this mode"},
 }
 
-// Register adds the flags for a new request to fs or, if conversion is true, the flags for a
-// conversion.
+// Register adds the flags for a new lock request to fs. If conversion is true, it adds the flags
+// for a lock conversion instead.
 func (r *RequestFlags) Register(fs *pflag.FlagSet, conversion bool) {
 	for i, f := range requestFlags {
 		if !conversion && f.bit == ioc.QueCvt || conversion && !f.conversion {

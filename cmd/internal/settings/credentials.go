@@ -46,8 +46,8 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	return o.DeriveCredentials(secrets, c)
 }
 
-// DeriveCredentials derives a host's credentials from secrets. own is used if secrets contains the
-// placeholder cert.OwnCertificates.
+// DeriveCredentials derives a host's credentials from the secrets. The own argument is used only if
+// the secrets include the placeholder cert.OwnCertificates.
 func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Credentials, error) {
 	host, err := o.dialedHost()
 	if err != nil {
@@ -84,7 +84,8 @@ func (o *Options) loadOwnCertificates(log *slog.Logger) (c Credentials, err erro
 	return c, nil
 }
 
-// fileError returns the error for a setting whose file cannot be used. what names the setting.
+// fileError returns the error for a setting whose file cannot be used. The first argument names the
+// setting.
 func fileError(what string, err error) error {
 	return &exit.Error{Op: "mount", Path: what, What: err.Error(), Code: exit.NoInput}
 }

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// A list in the configuration file reaches the flag joined with commas, so Set must tell those from
-// the commas inside a command.
+// Commas inside a fence command must be preserved. The items of a list in the configuration file
+// are also joined with commas, so Set has to tell the two kinds of comma apart.
 func TestFenceCommandsKeepTheirCommas(t *testing.T) {
 	var got writersFlag
 	if err := got.Set("/locks/a=cut -d, -f1,2 /x,/locks/b c=X=1 stop, /locks=true"); err != nil {

@@ -53,8 +53,9 @@ func (o *Options) CheckReachable() error {
 	return o.settingError(flag, own, "%s, which %s cannot reach: use the IP address of this machine", cause, o.Join[remote])
 }
 
-// isOwnIP reports whether ip belongs to this machine, and assumes so if the addresses cannot be
-// listed. Binding to ip would prove nothing, because the kernel may allow nonlocal binds.
+// isOwnIP reports whether ip belongs to this machine. It returns true if the machine's addresses
+// cannot be listed. Trying to bind to the address would prove nothing, because the kernel may allow
+// nonlocal binds.
 func isOwnIP(ip net.IP) bool {
 	addresses, err := net.InterfaceAddrs()
 	return err != nil || ip.IsLoopback() || slices.ContainsFunc(addresses, func(a net.Addr) bool {

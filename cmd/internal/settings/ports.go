@@ -84,7 +84,7 @@ func ListenError(flag, address string, err error) error {
 		Do: "use a free port on one of this host's addresses", Code: code}
 }
 
-// probePort tests whether it can listen on address, and closes the socket again.
+// probePort tests whether this process can listen on an address, and then closes the socket again.
 func probePort(network, address string) (err error) {
 	var socket io.Closer
 	if network == "udp" {
@@ -104,8 +104,8 @@ func overlap(a, b *net.TCPAddr) bool {
 	return a.Port != 0 && a.Port == b.Port && (a.IP.Equal(b.IP) || isWildcard(a.IP) || isWildcard(b.IP))
 }
 
-// isUsedByOthers reports whether a port that is in use would still be in use after the process pid
-// exits. It returns false if that process's descriptors cannot be read from /proc.
+// isUsedByOthers reports whether a busy port would remain in use after the given process exits. It
+// returns false if that process's descriptors cannot be read from /proc.
 func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 	process, err := procfs.NewProc(pid)
 	if err != nil {
@@ -120,7 +120,8 @@ func isUsedByOthers(network string, a *net.TCPAddr, pid int) bool {
 	return len(listeners) == 0 || slices.ContainsFunc(listeners, func(s string) bool { return !slices.Contains(files, s) })
 }
 
-// findListeners returns the sockets that listen on a, in the "socket:[INODE]" form of /proc/PID/fd.
+// findListeners returns the sockets that listen on the given address. Each has the form
+// "socket:[INODE]", like the links in /proc/PID/fd.
 func findListeners(network string, a *net.TCPAddr) (sockets []string) {
 	table, _ := sockettable.Read(network) // on failure, report none
 	for _, s := range table {

@@ -12,12 +12,13 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/input"
 )
 
-// PackagedConfig is the configuration file that the .deb and .rpm packages install and the systemd
-// unit uses.
+// PackagedConfig is the configuration file that is installed by the .deb and .rpm packages and used
+// by the systemd unit.
 const PackagedConfig = "/etc/lockfs/lockfs.toml"
 
-// StoredSettingsFile returns the path of the file, next to config, in which lockfs invite and join
-// store their settings. The daemon reads it if it exists, and all other sources take precedence.
+// StoredSettingsFile returns the path of the file in which `lockfs invite` and `lockfs join` store
+// their settings. It is next to the given configuration file. The daemon reads it if it exists, but
+// settings from all other sources take precedence.
 func StoredSettingsFile(config string) string {
 	return strings.TrimSuffix(config, ".toml") + ".cluster.toml"
 }
@@ -26,8 +27,8 @@ func StoredSettingsFile(config string) string {
 type Setup struct {
 	ConfigFile string // absolute path, or empty if there is none
 	DataDir    string
-	// Own has the operator's settings from flags, variables and the configuration file, by flag
-	// name.
+	// Own holds the settings that the operator has made through flags, environment variables or the
+	// configuration file. It is keyed by flag name.
 	Own    map[string]Setting
 	Stored map[string]string // see StoredSettingsFile
 

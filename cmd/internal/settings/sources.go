@@ -25,7 +25,8 @@ const maxSettingsFile = 1 << 20
 // empty variable counts as unset. It returns the source of each value that it set.
 func loadSettings(flags *pflag.FlagSet, env func(string) string) (sources map[string]string, failed error) {
 	input.AcceptAsTyped(flags)
-	// setFromVariable sets a flag from its environment variable, and reports whether that exists.
+	// setFromVariable sets a flag from its environment variable, and reports whether the variable
+	// is set.
 	setFromVariable := func(name string) bool {
 		value := env(EnvName(name))
 		if input.Value(value) == "" {
@@ -208,8 +209,9 @@ func adviseOnKey(key string, value any, flags *pflag.FlagSet) string {
 	return "the keys are the names of the flags of lockfs mount --help"
 }
 
-// FlagMeantBy returns the flag that name spells in another style, such as data_dir, dataDir or
-// LOCKFS_DATA_DIR, or nil if there is none.
+// FlagMeantBy returns the flag whose name matches the given one when differences in style are
+// ignored, or nil if there is none. For example, data_dir, dataDir and LOCKFS_DATA_DIR all match
+// --data-dir.
 func FlagMeantBy(name string, flags *pflag.FlagSet) (meant *pflag.Flag) {
 	letters := strings.NewReplacer("lockfs_", "", "-", "", "_", "", " ", "")
 	flags.VisitAll(func(f *pflag.Flag) {

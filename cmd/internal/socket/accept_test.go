@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// An expired deadline stands in for errors such as EMFILE, which would affect the whole process.
+// Accept must keep retrying after errors until the listener is closed. The test causes errors with
+// an expired deadline, because provoking a real one such as EMFILE would affect the whole process.
 func TestAcceptRetriesUntilClosed(t *testing.T) {
 	l, err := Listen(t.TempDir())
 	if err != nil {

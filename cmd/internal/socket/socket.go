@@ -31,8 +31,9 @@ func address(dir string) (a *net.UnixAddr, open *os.File, err error) {
 // Listener accepts connections to the daemon.
 type Listener struct{ listener *net.UnixListener }
 
-// Listen creates the socket in dir, replacing any existing one. To be sure that no other daemon
-// needs it, the caller must have locked the directory, or have taken over from the daemon that did.
+// Listen creates the socket in dir, replacing any existing one. The caller must have locked the
+// directory, or have taken over from the daemon that locked it, so that no other daemon can still
+// be using the old socket.
 func Listen(dir string) (*Listener, error) {
 	if err := os.Remove(filepath.Join(dir, Name)); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err

@@ -15,7 +15,8 @@ type message struct {
 	Data []byte
 }
 
-// TestConn sends values and open files in both directions, through a directory with a long path.
+// TestConn checks that a Conn carries values and open files in both directions, even if the
+// directory's path is too long for a socket address.
 func TestConn(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), strings.Repeat("long", 50))
 	if err := os.Mkdir(dir, 0o700); err != nil {

@@ -39,15 +39,16 @@ func DependentsCommand() *cobra.Command {
 // A unit holds the properties of a systemd unit, as printed by `systemctl show`.
 type unit map[string]string
 
-// dependencyKinds are the properties of a unit that list the units systemd stops along with it.
+// dependencyKinds names the unit properties that list a unit's dependents, which systemd stops
+// whenever it stops the unit.
 var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "ConsistsOf"}
 
 func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
 
-// shouldRun reports whether the unit should be started again with the next daemon, because it is
-// running or about to run. isWaiting says whether it has a pending start job. A oneshot unit that
-// has already started is excluded, because it would do its work twice, unless it has an ExecStop
-// that undoes that work.
+// shouldRun reports whether the unit is running or about to run, and should therefore be started
+// again with the next daemon. isWaiting says whether it has a pending start job. A oneshot unit
+// that has already started is excluded, because it would do its work twice. The exception is a
+// oneshot unit with an ExecStop that undoes its work.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
 	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // it failed on a dead daemon's mount

@@ -20,10 +20,11 @@ import (
 // because the old daemon keeps serving in the meantime.
 const LoadTimeout = 2 * time.Minute
 
-// failureTimeout is the deadline for telling the new daemon that the pause has failed.
+// failureTimeout limits how long the old daemon tries to tell the new one that it could not suspend
+// the mounts and the host.
 const failureTimeout = 5 * time.Second
 
-// A handoverAttempt is the old daemon's handling of one Request.
+// A handoverAttempt holds the old daemon's state while it handles one Request to hand over.
 type handoverAttempt struct {
 	Daemon
 	source  *Source
@@ -83,7 +84,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 
 // pauseAndCommit suspends the mounts and the host, sends the handover, and commits to the new
 // daemon. Programs are blocked in the meantime. If it returns an error, this daemon has resumed
-// serving. sent is the state that the new daemon already has.
+// serving. The sent argument is the state that the new daemon has already received.
 func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
 	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -143,7 +144,7 @@ func (a *handoverAttempt) awaitFreshLease() error {
 }
 
 // suspend suspends the mounts and then the host. The order matters, because requests in progress
-// need the host to finish. On error, nothing remains suspended.
+// cannot finish once the host is suspended. On error, nothing remains suspended.
 func (a *handoverAttempt) suspend(ctx context.Context) error {
 	if err := fs.Suspend(ctx, a.mounts); err != nil {
 		return err
@@ -187,8 +188,9 @@ func awaitReport(c *socket.Conn) error {
 	return nil
 }
 
-// sendHandover exports and sends the suspended host and mounts, along with the log entries applied
-// since the state sent. since is the boot time at which the pause started.
+// sendHandover exports the suspended host and mounts, and sends them to the new daemon. It includes
+// the log entries that were applied after the state was sent. The since argument is the
+// CLOCK_BOOTTIME time at which the pause started.
 func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}

@@ -2,9 +2,9 @@ package takeover
 
 import "github.com/lockfs/lockfs/cmd/internal/socket"
 
-// firstFormatWithLists is the first Format in which a handover's long lists follow it as one
-// message per element. That saves memory, because encoding/gob makes several copies of each
-// message.
+// firstFormatWithLists is the first Format in which a handover's long lists are sent after the
+// handover itself, with one message per element. Small messages save memory, because encoding/gob
+// makes several copies of each message.
 const firstFormatWithLists = 2
 
 // A longList is a slice field of a Handover that is sent separately, element by element.
@@ -26,8 +26,8 @@ func (h *Handover) longLists(format uint32) (lists []longList) {
 	return append(lists, listAt(&h.Entries), listAt(&h.Host.Commands))
 }
 
-// send sends the handover along with its mounts' FUSE devices. It clears the long lists in h, so h
-// must not be reused.
+// send sends the handover along with its mounts' FUSE devices. It clears the fields that it sends
+// separately (see longList), so h must not be reused.
 func (h *Handover) send(c *socket.Conn, format uint32, devices []int) error {
 	var rest []func(*socket.Conn) error
 	for _, list := range h.longLists(format) {

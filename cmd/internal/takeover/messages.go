@@ -81,8 +81,8 @@ func (a *Response) Reason() error {
 	return nil
 }
 
-// Report tells the old daemon whether the new one could use what it has just received. Failed is
-// empty on success.
+// Report tells the old daemon whether the new one was able to use the state or handover that it has
+// just received. Failed is empty on success.
 type Report struct{ Failed string }
 
 // Handover holds everything that the new daemon needs besides the state sent earlier. The mounts'
@@ -98,8 +98,9 @@ type Handover struct {
 	Fence       fence.Handover
 	PausedSince int64    // when the pause started, in CLOCK_BOOTTIME nanoseconds
 	Former      []string // the --instance IDs that have already handed over
-	// Clock is the value of the state's clock, and ClockSeenAt is a CLOCK_BOOTTIME by which it had
-	// reached that value. Both are 0 before version 0.7.
+	// Clock is the value of the state's clock. ClockSeenAt is a time, measured by CLOCK_BOOTTIME,
+	// at which the clock had already reached that value. Daemons older than version 0.7 leave both
+	// at 0.
 	Clock, ClockSeenAt time.Duration
 
 	MemoryLimit   quota.Limit    // the old daemon's limit on client memory
@@ -131,8 +132,9 @@ func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	return s, nil
 }
 
-// CheckMemory returns an error if limit lowers a client memory limit below current usage. Programs
-// would keep that memory, which could leave none for other users or for root.
+// CheckMemory returns an error if the new settings lower a client memory limit to less than is
+// currently in use. Programs would keep the memory that they have, which could leave no memory for
+// other users or for root.
 func (h *Handover) CheckMemory(limit quota.Limit) error {
 	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
 		return nil

@@ -45,8 +45,8 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	return answer
 }
 
-// sessionPerOpenFile is how much session TTL a reload requires for each open file. The host cannot
-// renew its session while it exports its open files, and the export cannot be interrupted.
+// sessionPerOpenFile is how much of the session TTL a reload budgets for each open file. The host
+// cannot renew its session while it exports its open files, and the export cannot be interrupted.
 // Exporting one file takes about a quarter of this time.
 const sessionPerOpenFile = 20 * time.Microsecond
 
@@ -60,6 +60,6 @@ func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	return "", ""
 }
 
-// firstLevelWithSecrets is the newest format level of the first version that supported
-// --secret-file.
+// firstLevelWithSecrets identifies the versions that support --secret-file: they all support at
+// least this format level.
 const firstLevelWithSecrets = 4

@@ -27,8 +27,8 @@ type Daemon struct {
 	// ReadyMounts returns the mounts, and whether all of them are being served. It is a function
 	// because requests can arrive while the daemon is still mounting.
 	ReadyMounts func() (mounts []*fs.Mounted, isReady bool)
-	// IsOutsideService reports whether the daemon runs as a service that the process pid is not
-	// part of.
+	// IsOutsideService reports whether the daemon runs as a systemd service and the given process
+	// is not part of that service.
 	IsOutsideService func(pid int) bool
 	// AnnounceSuccessor tells the service manager which process has taken over.
 	AnnounceSuccessor func(pid int, feedsWatchdog bool)
@@ -63,8 +63,8 @@ func (g *Source) HandOver(d Daemon, c *socket.Conn, r *Request) error {
 	return a.handOver(c, r)
 }
 
-// Close prevents any further handover. It waits for a pause in progress to finish, and reports
-// whether a new daemon has taken over.
+// Close prevents any further handover. If a handover has already paused the mounts, Close waits for
+// its outcome. It reports whether a new daemon has taken over.
 func (g *Source) Close() (hasHandedOver bool) {
 	g.pauseMu.Lock()
 	defer g.pauseMu.Unlock()
@@ -81,8 +81,8 @@ func (g *Source) Done() <-chan struct{} { return g.done }
 // Successor returns the PID of the daemon that has taken over. It must be called only after Close.
 func (g *Source) Successor() int { return g.successor }
 
-// SetPreviousInstances sets the --instance IDs that handed over before this daemon started. It must
-// be called before the daemon accepts requests on its socket.
+// SetPreviousInstances records the --instance IDs of the daemons that had handed over before this
+// one started. It must be called before the daemon accepts requests on its socket.
 func (g *Source) SetPreviousInstances(instances []string) { g.previousInstances = instances }
 
 // IsPreviousInstance reports whether the daemon with this --instance ID has already handed over.
@@ -97,7 +97,7 @@ func (g *Source) AllowHandBack() { g.allowsHandBack.Store(true) }
 const maxPreviousInstances = 16
 
 // previousInstancesWith returns the list of previous instances to pass to the next daemon. It
-// appends instance, unless that is empty.
+// appends the given instance ID, unless the ID is empty.
 func (g *Source) previousInstancesWith(instance string) []string {
 	list := g.previousInstances
 	if instance != "" {

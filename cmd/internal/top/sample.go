@@ -18,8 +18,8 @@ type sample struct {
 // A row is a lock or a waiting request.
 type row struct {
 	control.Lock
-	// waiters is the number of requests that this row may block: for a held lock, all requests for
-	// the resource, and for a request, those queued behind it.
+	// waiters is the number of requests that this row may block. For a held lock, it counts all
+	// requests for the resource. For a request, it counts those queued behind it.
 	waiters int
 }
 

@@ -66,7 +66,8 @@ func table(rows []row, now time.Time, width int) []string {
 	return output.TableLines(cells)
 }
 
-// truncateStart replaces the start of s with an ellipsis if s is longer than most characters.
+// truncateStart limits s to the given number of characters, by replacing its start with an
+// ellipsis.
 func truncateStart(s string, most int) string {
 	r := []rune(s)
 	if len(r) <= most {

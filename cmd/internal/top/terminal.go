@@ -59,8 +59,8 @@ func (t *terminal) size() (width, height int) {
 	return width, height
 }
 
-// draw repaints the screen with lines, highlighting the second as the headings. It uses a single
-// write to avoid flicker.
+// draw repaints the screen with the given lines, and highlights the second line, which has the
+// column headings. It uses a single write to avoid flicker.
 func (t *terminal) draw(lines []string) error {
 	var b strings.Builder
 	b.WriteString(home)

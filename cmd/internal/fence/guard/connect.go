@@ -20,7 +20,7 @@ var (
 )
 
 // startTimeout limits how long a new guard may take to start and receive its first connection. It
-// is also the timeout of Call.
+// also limits how long Call waits for a response.
 const startTimeout = 30 * time.Second
 
 // Dial connects to the guard of a data directory, or returns ErrNotRunning.

@@ -114,8 +114,9 @@ func (r *Reset) String() string {
 	return fmt.Sprintf("%s: %s, held by %d (%s): %s", r.Time.UTC().Format(time.RFC3339), r.Path, r.PID, r.Comm, r.Reason)
 }
 
-// LastReset returns the record of the most recent boot that ended while the watchdog was running,
-// or nil if there is none. isNew is true only for the first call after that boot.
+// LastReset returns the record of the last time that the machine went down while the watchdog was
+// running, or nil if there is no such record. isNew is true only for the first call after that
+// reboot.
 func LastReset(dataDir string) (r *Reset, isNew bool) {
 	d := directoryIn(dataDir)
 	if r := d.readReset(armedName); r != nil && r.BootID != bootID() {
@@ -138,8 +139,8 @@ func bootID() string {
 	return strings.TrimSpace(string(id))
 }
 
-// A recordWriter keeps the "armed" file up to date in the background. If the disk is slow, it
-// writes only the latest Reset.
+// A recordWriter stores the current Reset in the "armed" file, in the background. If the disk is
+// slow, it skips intermediate updates and writes only the latest one.
 type recordWriter struct {
 	dir       directory
 	disk      *worker

@@ -60,8 +60,8 @@ type groupKey struct {
 // ReasonNotRenewed is the reason given for killing holders because their lease is about to expire.
 const ReasonNotRenewed = "the session was not renewed in time"
 
-// KillMargin returns how much time the guard allows itself to wake up and kill holders, or to close
-// the watchdog, for a given session TTL.
+// KillMargin returns the safety margin for a given session TTL. This is the time that the guard
+// allows itself to wake up and then kill holders or close the watchdog.
 func KillMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
 
 func (h *holder) groupKey() groupKey {
@@ -78,8 +78,8 @@ func (h *holder) groupKey() groupKey {
 // timePerTarget is how long a busy machine needs to kill a process with one or two children.
 const timePerTarget = 2 * time.Millisecond
 
-// killTime returns the boot time at which the guard starts killing a group of holders. The more
-// targets there are, the earlier it starts.
+// killTime returns the CLOCK_BOOTTIME time at which the guard starts killing a group of holders.
+// The more processes and cgroups there are to kill, the earlier it starts.
 func (g *guard) killTime(k groupKey) time.Duration {
 	return k.lease.End - k.lead - min(time.Duration(len(g.targets))*timePerTarget, k.lease.TTL/10)
 }
@@ -120,9 +120,9 @@ func (g *guard) run() {
 	}
 }
 
-// update calls change under g.mu, and then does whatever has become due: killing holders, feeding
-// the watchdog, tracking heirs or exiting. If the guard is already exiting, update does nothing and
-// returns false.
+// update runs the change callback with g.mu held, and then does whatever has become due: killing
+// holders, feeding the watchdog, tracking heirs or exiting. If the guard is already exiting, update
+// does nothing and returns false.
 func (g *guard) update(change func()) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -224,8 +224,9 @@ func (g *guard) register(spec *Holder) error {
 	return err
 }
 
-// add adds a holder or updates a known one, which keeps its existing processes but takes its other
-// settings from spec. After an error, the holder may be registered without some of its processes.
+// add adds a holder, or updates one that is already registered. An updated holder keeps its
+// existing processes, but takes its other settings from spec. After an error, the holder may be
+// registered without some of its processes.
 func (g *guard) add(spec *Holder) error {
 	h := g.holders[spec.ID]
 	switch {

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// trackInterval is the minimum time between two passes of track, unless a kill is waiting for one.
+// trackInterval is the minimum time between two scans of /proc for heirs. It does not apply while a
+// kill is waiting for a scan.
 const trackInterval = 50 * time.Millisecond
 
 // An heirSearch looks for the heirs of one holder: processes that have its descriptor but do not
@@ -102,9 +103,9 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 	}
 }
 
-// awaitPass waits for a complete new pass of track if the holder has no daemon, so that its latest
-// heirs are known. Inspecting a process that is in execve(2) can hang, so the wait is limited to
-// attemptTimeout.
+// awaitPass waits for a complete new scan of /proc (see track) if the holder has no daemon, so that
+// its latest heirs are known. Inspecting a process that is in execve(2) can hang, so the wait is
+// limited to attemptTimeout.
 func (g *guard) awaitPass(h *holder) {
 	g.mu.Lock()
 	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.hasDaemon(h.lease)
@@ -140,8 +141,9 @@ func (t *heirTracker) syncSearches(g *guard) {
 	}
 }
 
-// findMembers refreshes each search's members. This also makes the targets remember their current
-// descendants, which could not be found anymore once their parents exit.
+// findMembers refreshes each search's members, which are the processes already known to belong to
+// its holder. As a side effect, the targets remember their current descendants, which could no
+// longer be found once their parents exit.
 func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
@@ -207,8 +209,9 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs is given the descriptors that non-members have for the holder's file. It classifies
-// each as belonging to a bystander or an heir, and returns the heirs' PIDs.
+// pickHeirs examines descriptors for the holder's file that were found in processes not yet known
+// to belong to the holder. It decides whether each one belongs to an heir or to a bystander, which
+// opened the file separately, and returns the heirs' PIDs.
 func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
@@ -232,9 +235,10 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 }
 
 // isBystander reports whether a process's start time proves that its descriptor does not carry the
-// lock. That is so if the process is older than the holder's open. It is also so if the process
-// existed at the first pass and its descriptor matches none that the members had then, provided
-// that they still had any.
+// lock. There are two such cases. In the first, the process started before the holder opened the
+// file. In the second, the process already existed at the search's first pass, the holder's
+// processes still had descriptors for the file at that time, and this descriptor matches none of
+// them.
 func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/kill"
 )
 
-// A killAttempt is one attempt to kill a target. Its results are valid once done is closed.
+// A killAttempt is one attempt to kill a process tree or cgroup. Its results are valid once its
+// done channel is closed.
 type killAttempt struct {
 	done      chan struct{}
 	hasKilled bool
@@ -44,8 +45,8 @@ func (g *guard) killDueTargets() {
 
 	trees := make([]*kill.Tree, len(targets))
 	for i, t := range targets {
-		// Locked until the attempt finishes. A holder that is waiting for the attempt keeps the
-		// target open.
+		// The target stays locked until the attempt finishes. It cannot be closed in the meantime,
+		// because a holder that is waiting for the attempt keeps it open.
 		t.mu.Lock()
 		t.tree.Spared, trees[i] = spared, &t.tree
 	}

@@ -92,7 +92,8 @@ func discardOutput() error { return unix.Dup3(unix.Stdin, unix.Stdout, 0) }
 func lockMemory() error {
 	// With a finite limit, the runtime would crash once it needed more memory.
 	unlimited := unix.Rlimit{Cur: unix.RLIM_INFINITY, Max: unix.RLIM_INFINITY}
-	// For root, either no limit applies or it is so small that Mlockall fails below.
+	// Root can ignore a failure here: either the limit does not apply to it, or the limit is so
+	// small that Mlockall fails below.
 	if err := unix.Setrlimit(unix.RLIMIT_MEMLOCK, &unlimited); err != nil && os.Geteuid() != 0 {
 		return fmt.Errorf("it cannot lock its memory, which needs LimitMEMLOCK=infinity: %w", err)
 	}

@@ -12,7 +12,8 @@ import (
 // of package boottime's clock.
 
 // A Request is a message to the guard. Each request gets one Response, in order, and is safe to
-// repeat. Lease is applied first. Of the fields from Hello to Check, at most one may be set.
+// repeat. The Lease field is applied before the others. At most one of Hello, Hold, Heirs, Forget,
+// Kill and Check may be set.
 type Request struct {
 	Lease  *Lease
 	Hello  *Hello
@@ -25,8 +26,8 @@ type Request struct {
 	ReadMaintenance bool // see SetMaintenance
 }
 
-// A Lease tells the guard by when the holders of a session must be dead. The guard ignores an End
-// that is earlier than the one it already knows.
+// A Lease tells the guard the time by which a session's holders must be dead. The guard ignores an
+// update whose End is earlier than the one that it already has.
 type Lease struct {
 	Session uint64
 	End     time.Duration
@@ -58,7 +59,7 @@ type Holder struct {
 	File   process.File
 	Opened time.Duration
 
-	// For the log and the history.
+	// The remaining fields describe the holder in the log and the history.
 	Host, Comm, Path string
 	PID              uint32
 	Mode             queue.Mode
@@ -75,22 +76,22 @@ type Watchdog struct {
 // resetTime returns the longest possible time between the last feed and the reset.
 func (w *Watchdog) resetTime() time.Duration { return w.Timeout + w.Delay }
 
-// Heirs adds processes to the registered holder with the given ID.
+// Heirs asks the guard to add processes to the registered holder with the given ID.
 type Heirs struct {
 	ID   uint64
 	PIDs []int
 }
 
-// Kill asks the guard to kill a holder immediately. A Termination always follows, even if the guard
-// does not know the holder.
+// Kill asks the guard to kill a holder immediately. The guard always sends a Termination message
+// afterwards, even if it does not know the holder.
 type Kill struct {
 	ID       uint64
 	Reason   string
 	Deadline time.Duration // when the lock may be granted again, unless the lease expires first
 }
 
-// A WatchdogCheck asks the guard to run watchdog.Check. A device that the guard has already armed
-// passes with its current timeout.
+// A WatchdogCheck asks the guard to run watchdog.Check on a device. If the guard has already armed
+// the device, the check succeeds and reports the current timeout.
 type WatchdogCheck struct {
 	Device string
 	Wanted time.Duration

@@ -93,8 +93,9 @@ func (g *guard) handleRequest(p *peer, r *Request, a *Response) (err error) {
 	return err
 }
 
-// handleHello registers the holders and kills that a daemon lists in its Hello. A daemon has
-// existing holders after a reload, or when its previous guard has exited.
+// handleHello registers the holders and pending kills that a daemon lists in its Hello. A daemon
+// may already have holders when it connects, either after a reload or because its previous guard
+// has exited.
 func (g *guard) handleHello(hello *Hello) error {
 	if own := PIDNamespace(); hello.PIDNamespace != own {
 		return fmt.Errorf("the guard of the data directory is in the PID namespace %s, and the daemon in %s", own, hello.PIDNamespace)

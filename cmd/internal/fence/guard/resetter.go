@@ -92,8 +92,9 @@ func (r *resetter) inherit(w Watchdog) {
 	}
 }
 
-// update feeds, closes or stops the watchdog as the deadline in due requires. due is nil if no
-// holder needs the watchdog. update returns the time at which it must be called again.
+// update feeds, closes or stops the watchdog, depending on how close the given deadline is. The
+// deadline is nil if no holder needs the watchdog. update returns the time at which it must be
+// called again.
 func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
 	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
 		if err := r.stop(); err != nil {

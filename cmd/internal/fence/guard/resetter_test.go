@@ -36,9 +36,10 @@ func (d *modelDevice) Stop() error {
 	return nil
 }
 
-// While a holder is alive, the reset is never due after its deadline, however late the guard wakes
-// up. A punctual guard gives the holder a full timeout to die, and closes the device so that its
-// own death cannot delay the reset. Once the holder is dead, the device is stopped.
+// This test checks three properties. While a holder is alive, the reset is never postponed past its
+// deadline, however late the guard wakes up. A guard that wakes up on time gives the holder a full
+// timeout to die, and closes the device so that the guard's own death cannot delay the reset. Once
+// the holder is dead, the device is stopped.
 func TestResetIsNeitherLateNorEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond

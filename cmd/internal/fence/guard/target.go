@@ -118,7 +118,7 @@ func (g *guard) dropTarget(h *holder, t *target) {
 	})
 }
 
-// useTree calls use with t.mu held, unless the target has been closed.
+// useTree runs the callback with t.mu held. It does nothing if the target has been closed.
 func (t *target) useTree(use func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -26,8 +26,8 @@ const retryPause = 200 * time.Millisecond
 // commandPath is the PATH for fence commands (Holder.Commands).
 const commandPath = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
-// terminate starts terminating a holder. If that is already in progress, it can only move the
-// deadline earlier. Termination is final, even if the lease is renewed afterwards.
+// terminate starts terminating a holder. If termination is already in progress, the call can only
+// move the deadline earlier. Termination is final, even if the lease is renewed afterwards.
 func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	if h.isTerminating() {
 		h.deadline = min(h.deadline, deadline)

@@ -16,8 +16,9 @@ import (
 const maxTimeout = 10 * time.Minute
 
 // Check verifies that a watchdog is usable for fencing: it must be inactive, be stoppable, and keep
-// running when its process dies. Check returns the shortest supported timeout that is at least
-// wanted or, failing that, the device's current timeout. It briefly starts the device.
+// running when its process dies. Check returns the shortest supported timeout that is at least as
+// long as the requested one. If there is no such timeout, it returns the device's current one. It
+// briefly starts the device.
 func Check(path string, wanted time.Duration) (timeout time.Duration, err error) {
 	dir, err := findSysfs(path)
 	if err != nil {

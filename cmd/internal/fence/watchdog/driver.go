@@ -2,8 +2,8 @@ package watchdog
 
 import "time"
 
-// A Driver describes how long after its nominal timeout a type of watchdog may reset the machine.
-// The zero value describes a device that resets exactly at its timeout.
+// A Driver describes a type of watchdog, in terms of how much later than its nominal timeout it may
+// reset the machine. The zero value describes a device that resets exactly at its timeout.
 type Driver struct {
 	countsTwice bool          // the first expiry only restarts the timer
 	tick        time.Duration // the timer's granularity, by which it may be late

@@ -24,8 +24,8 @@ var ErrBusy = errors.New("it is already running")
 // A Device is an open, and therefore running, watchdog.
 type Device struct{ fd int }
 
-// Open opens a watchdog, which starts it, or feeds it if it is already running. The device must
-// have passed Check.
+// Open opens a watchdog device. Opening starts the watchdog, or feeds it if it is already running.
+// The device must have passed Check.
 func Open(path string) (*Device, error) {
 	fd, err := unix.Open(path, unix.O_WRONLY|unix.O_CLOEXEC, 0)
 	if errors.Is(err, unix.EBUSY) {

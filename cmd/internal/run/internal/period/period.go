@@ -114,8 +114,8 @@ func (p Period) String() string {
 	return length + " from " + firstDay + time.Time{}.Add(p.timeOfDay).Format("15:04")
 }
 
-// Twice returns the combined length of two periods starting at from. It depends on from only for
-// months.
+// Twice returns the combined length of two consecutive periods that begin at the given time. That
+// time matters only for monthly periods, whose length varies.
 func (p Period) Twice(from time.Time) time.Duration {
 	if p.length == month {
 		return from.AddDate(0, 2, 0).Sub(from)
@@ -123,8 +123,8 @@ func (p Period) Twice(from time.Time) time.Duration {
 	return 2 * p.length
 }
 
-// Between returns the number of period boundaries between from and to: 0 if both are in the same
-// period, and negative if to is in an earlier one.
+// Between returns the number of period boundaries between two times. The result is 0 if both are in
+// the same period, and negative if the second time is in an earlier period than the first.
 //
 // For periods of up to an hour, the times are compared as instants, because the wall clock repeats
 // an hour when daylight saving time ends. Longer periods use each time's own wall clock, so that a
@@ -138,9 +138,9 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
-// Since is like Between, for a job's recorded start and the time of a call. It also returns 0 if
-// the start falls in the call's period when converted to the call's time zone, because the host
-// that recorded it may have ignored CRON_TZ.
+// Since is like Between, but compares a job's recorded start time with the time of the current
+// invocation. It also returns 0 if both fall in the same period once the start time is converted to
+// the invocation's time zone, because the host that recorded the start may have ignored CRON_TZ.
 func (p Period) Since(start, call time.Time) int64 {
 	if p.Between(start.In(call.Location()), call) == 0 {
 		return 0

@@ -73,7 +73,8 @@ func (c *Capture) start() (writers []int, err error) {
 	return writers, nil
 }
 
-// copy forwards a pipe's data until EOF, or until finish has been called and the pipe is drained.
+// copy forwards a pipe's data until EOF, or until Capture.finish has been called and the pipe is
+// drained.
 func (c *Capture) copy(p *outputPipe, fd int) {
 	defer close(p.done)
 	w := &captureWriter{capture: c, destination: p.destination}
@@ -93,7 +94,8 @@ func (c *Capture) copy(p *outputPipe, fd int) {
 }
 
 // finish waits until all of the command's output has been forwarded, a termination signal arrives,
-// or limit is closed. It does not wait for background children, but starts a relay for them.
+// or the limit channel is closed. It does not wait for background children, but starts a relay
+// process to keep forwarding their output.
 func (c *Capture) finish(limit <-chan struct{}) {
 	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
 	defer stop()
@@ -122,9 +124,9 @@ func relay() {
 	_, _ = io.Copy(os.Stdout, os.Stdin) // on error, the writers get SIGPIPE
 }
 
-// A captureWriter writes to its destination and to the capture's tail. Like tee(1), it fails only
-// if the reader has exited, so that a full log disk does not kill the command halfway through its
-// work.
+// A captureWriter forwards output to its destination, and also adds it to the bytes that the
+// Capture keeps. Like tee(1), it fails only if the reader has exited, so that a full log disk does
+// not kill the command halfway through its work.
 type captureWriter struct {
 	capture     *Capture
 	destination *os.File

@@ -6,8 +6,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A groupKiller makes the kernel kill a process group when this process dies. That takes care of
-// most of a command whose supervisor and reaper are killed together.
+// A groupKiller makes the kernel kill a process group when this process dies. If the supervisor and
+// the reaper are killed together, this still kills most of the command's processes.
 //
 // It is a pipe with signal-driven I/O, set up to send SIGKILL to the group. When this process dies,
 // the kernel closes one end first, which makes the other end send the signal.

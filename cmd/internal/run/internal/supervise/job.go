@@ -31,9 +31,9 @@ type Job struct {
 
 	TerminatesChildrenOnFailure bool // like TerminatesChildren, but only after a nonzero exit
 
-	// Reclaimer is set if the command should survive an outage, and requires ClosesFD and
-	// TerminatesChildren. The reaper then does not inherit FD, but creates its own Reclaimer from
-	// the three fields below.
+	// Reclaimer is set if the command should survive an outage. ClosesFD and TerminatesChildren
+	// must then be set too. In this case the reaper does not inherit FD, but creates its own
+	// Reclaimer from the three fields below.
 	Reclaimer    *Reclaimer
 	maxOutage    time.Duration
 	reclaimFlags ioc.Flags
@@ -42,7 +42,8 @@ type Job struct {
 	Capture        *Capture // if nil, the command inherits standard output and standard error
 	stdout, stderr int      // the reaper's descriptors for the command's output
 
-	// LeavesHeirs is set by Run if descendants that may have inherited FD outlive the command.
+	// LeavesHeirs is set by Run if the command has exited but left behind descendants that may have
+	// inherited the lock's descriptor.
 	LeavesHeirs bool
 
 	lease       lease.Reading // the last reading before the command started
@@ -60,8 +61,8 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
-// isGraceInTime reports whether the grace period is short enough to finish by the deadline. With a
-// Reclaimer it always is, because it counts as part of --max-outage.
+// isGraceInTime reports whether the grace period is short enough to finish by the deadline. This is
+// always true for a job with a Reclaimer, whose grace period counts as part of --max-outage.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
@@ -85,9 +86,9 @@ func (j *Job) leadTime(r lease.Reading) time.Duration {
 }
 
 // terminatesChildrenAfter reports whether the command's descendants must be terminated after it has
-// exited with the given status. A command that dies of a signal did not choose to leave them
-// behind, and they may not have the lock open. SIGPIPE is an exception, because it is the normal
-// way for a command in a pipeline to exit.
+// exited with the given status. If a signal killed the command, it did not leave its descendants
+// behind on purpose, and they might not have the lock open. SIGPIPE is an exception, because it is
+// the normal way for a command in a pipeline to exit.
 func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
@@ -144,8 +145,8 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	return j, socket, err
 }
 
-// A message is sent between the supervisor and the reaper or listener. The meaning of number
-// depends on kind.
+// A message is sent between the supervisor and the reaper or listener. The meaning of its number
+// field depends on its kind.
 type message struct {
 	kind   messageKind
 	number int
@@ -162,7 +163,7 @@ const (
 	msgKilled     messageKind = 'k' // the reaper has finished killing; number counts survivors
 )
 
-// A peer is the descriptor of the socket to another of run's processes.
+// A peer is the descriptor of a socket that connects two of the processes of `lockfs run`.
 type peer int
 
 // send sends a message. It ignores errors, because receive reports when the peer has exited.

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// This file avoids package os, because the Go runtime adds its files to the network poller. A hung
-// daemon could then block the very process that has to kill the command.
+// This file avoids package os, because the Go runtime adds every os.File to the network poller. A
+// hung daemon could then block the very process that has to kill the command.
 
 const directoryFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
 
@@ -86,8 +86,9 @@ func checkDaemon(dir int) error {
 	return err
 }
 
-// findInode searches for an inode at or below path, and returns its path or "". It visits only
-// locked files, by following listing, the corresponding directory under .lockfs/held.
+// findInode searches for an inode at or below path, and returns its path, or "" if it is not found.
+// It visits only locked files, which it takes from the listing argument: the directory under
+// .lockfs/held that corresponds to path.
 func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {

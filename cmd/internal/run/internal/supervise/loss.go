@@ -54,8 +54,9 @@ func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 	return lease.Read(j.FD, max(j.grace(before), 1))
 }
 
-// watchLoss returns a channel that receives a single loss: when the daemon reports one, when the
-// deadline is near, or when lose is called. Its goroutines run until the process exits.
+// watchLoss returns a channel that receives a single value when the command must be terminated.
+// That happens when the daemon reports that the lock is lost, when the deadline is near, or when
+// the returned function is called. Its goroutines run until the process exits.
 func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
@@ -120,7 +121,7 @@ func isLost(fd, timeout int) bool {
 	}
 }
 
-// awaitKillTime returns a channel that is closed at the kill time.
+// awaitKillTime returns a channel that is closed when it is time to send SIGKILL.
 func (l loss) awaitKillTime() <-chan struct{} {
 	due := make(chan struct{})
 	go func() {
@@ -143,7 +144,8 @@ func descendants(parents ...*kill.Process) *kill.Tree {
 	return &kill.Tree{Parents: parents}
 }
 
-// killTree kills a tree, waits up to patience for its processes to die, and returns the survivors.
+// killTree kills a tree, waits up to the given time for its processes to die, and returns the
+// survivors.
 func killTree(tree *kill.Tree, patience time.Duration) []kill.Survivor {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

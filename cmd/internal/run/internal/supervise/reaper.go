@@ -154,10 +154,10 @@ const cleanUpInterval = 50 * time.Millisecond
 // received.
 const signalReportTimeout = time.Second
 
-// awaitCleanUp gives the command's descendants time to clean up after the command has died of sig.
-// If that signal was sent to run, the command's process group received it too, and processes that
-// handle it get as long as they need, as under flock(1). Another termination signal or the loss of
-// the lock cuts the wait short.
+// awaitCleanUp gives the command's descendants time to clean up after a signal has killed the
+// command. If the signal was sent to `lockfs run`, the command's whole process group received it
+// too. Processes that handle it then get as much time as they need, as under flock(1). Another
+// termination signal or the loss of the lock cuts the wait short.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
 	if sig <= 0 { // the command exited normally
 		return l, false
@@ -291,8 +291,9 @@ func (j *Job) declareSoleReleaser() {
 	}
 }
 
-// checkExit sends the command's exit status to results, unless the loss of the lock caused the
-// exit, in which case it calls lose. It accesses the mount, so it must not run on the main loop.
+// checkExit checks whether the command exited because the lock was lost. If so, it calls the lose
+// callback. Otherwise it sends the exit status to the results channel. It accesses the mount, so it
+// must not run on the main loop.
 func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
@@ -327,8 +328,8 @@ func (r *reaper) terminateChildren() {
 	}
 }
 
-// signalAllAndWait sends the --on-loss signal, or SIGTERM if there is none, to all descendants. It
-// then calls awaitAll, and returns their tree.
+// signalAllAndWait sends the --on-loss signal, or SIGTERM if none is set, to all descendants. It
+// waits for them with awaitAll, and then returns their process tree.
 func (r *reaper) signalAllAndWait(limit <-chan struct{}) *kill.Tree {
 	tree := descendants()
 	tree.Signal(cmp.Or(r.job.OnLoss, unix.SIGTERM))
@@ -399,8 +400,8 @@ func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsReparented reports whether parent is a reaper that became the parent of pid only because the
-// original parent exited.
+// IsReparented reports whether a process's parent is a reaper that adopted it because its original
+// parent exited.
 func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {

@@ -36,8 +36,9 @@ type KeyedLock struct {
 }
 
 // A Reclaimer monitors a keyed lock, and reclaims it after an outage has orphaned it. The
-// supervisor and the reaper each have one, so that either may be stopped. The supervisor normally
-// holds the lock. The reaper polls it by its key, and reclaims it only if the supervisor does not.
+// supervisor and the reaper each have one, so that monitoring continues if either process is
+// stopped. The supervisor normally holds the lock. The reaper polls the lock by its key, and
+// reclaims it only if the supervisor fails to.
 //
 // The command's deadline is extended only when the daemon confirms that this host has both the lock
 // and a lease. After any other response, or none, the countdown continues.
@@ -72,7 +73,8 @@ const (
 	reportDelay   = 5 * time.Second        // waits longer than this are reported
 )
 
-// TerminationSignals are the signals that ask run to exit, excluding any that its caller ignores.
+// TerminationSignals are the signals that ask `lockfs run` to exit. Signals that were already
+// ignored when it started are left out.
 var TerminationSignals = slices.DeleteFunc([]os.Signal{unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM}, signal.Ignored)
 
 // StartReclaimer turns a held lock into a keyed lock, and monitors it until Release is called.
@@ -311,7 +313,7 @@ func (k *Reclaimer) reopen() error {
 	return err
 }
 
-// AwaitLock waits until FD has the lock again after an outage, and reports whether it does.
+// AwaitLock waits until the lock has been reclaimed after an outage, and reports whether it was.
 func (k *Reclaimer) AwaitLock() bool {
 	return k.retry(func() bool {
 		k.refresh(0)
@@ -319,7 +321,8 @@ func (k *Reclaimer) AwaitLock() bool {
 	}) && k.hasLock.Load()
 }
 
-// MarkInterrupted makes Release mark the value invalid, as the expiry of the lock would.
+// MarkInterrupted records that the command was interrupted. Release then marks the file's value as
+// invalid, just as if the lock had expired.
 func (k *Reclaimer) MarkInterrupted() { k.isInterrupted = true }
 
 // Release turns the keyed lock back into an ordinary one, which is released when FD is closed.
@@ -346,9 +349,9 @@ func (k *Reclaimer) Release() {
 
 func isNilOr(err, target error) bool { return err == nil || errors.Is(err, target) }
 
-// retry calls try until it returns true, and reports whether it did. It gives up at the deadline,
-// or shortly after a termination signal, even if try is blocked. A signal does not stop it
-// immediately, because a healthy cluster would be about to respond.
+// retry calls the given function until it succeeds, and reports whether it did. It gives up at the
+// deadline, or shortly after a termination signal, even if the function is blocked. It does not
+// give up immediately on a signal, because a healthy cluster would respond a moment later.
 func (k *Reclaimer) retry(try func() bool) bool {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, TerminationSignals...)

@@ -33,7 +33,8 @@ var forwardedSignals = map[unix.Signal]bool{
 	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
 }
 
-// notifyForwarded relays the forwarded signals to a channel, except those that the caller ignores.
+// notifyForwarded subscribes a channel to the signals in forwardedSignals, except for those that
+// were already ignored when this process started.
 func notifyForwarded(signals chan<- os.Signal) {
 	for sig := range forwardedSignals {
 		if !signal.Ignored(sig) {
@@ -51,8 +52,8 @@ const (
 	byListener
 )
 
-// receiverDelays is how long, for each receiver, a signal is held back in case the other receivers
-// report the same one.
+// receiverDelays specifies, for each of the processes that can receive a signal, how long that
+// signal is held back in case another of them reports it too.
 var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byReaper: 500 * time.Millisecond, byListener: 500 * time.Millisecond}
 
 // A receipt records that one of run's processes received a signal.
@@ -61,8 +62,9 @@ type receipt struct {
 	sig      unix.Signal
 }
 
-// A signalFilter decides which signals must be forwarded, by matching up the receipts from run's
-// processes.
+// A signalFilter decides which signals must be forwarded to the command, so that it receives each
+// one only once. It does so by comparing the signals that the supervisor, the reaper and the
+// listener have received.
 type signalFilter struct {
 	pending []*receipt
 	due     chan *receipt // delivers each receipt after its delay
@@ -71,9 +73,10 @@ type signalFilter struct {
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe sends probeSignal to the reaper and the listener when one of the supervisor's receipts
-// first becomes due. A PID of 0 means that there is no such process. It returns true if it has
-// probed, in which case the receipt becomes due again later.
+// probe sends probeSignal to the reaper and the listener, to flush out their signal reports. It
+// does so only for a signal that the supervisor received, the first time that its delay runs out. A
+// PID of 0 means that there is no such process. probe returns true if it sent the probes, in which
+// case the decision about the signal is postponed.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
@@ -111,8 +114,8 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
-// settle removes a due receipt, along with the other processes' receipts for the same signal. It
-// reports whether the signal must still be forwarded to the command.
+// settle removes a receipt whose delay has run out, along with the other processes' receipts for
+// the same signal. It reports whether the signal must still be forwarded to the command.
 func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	if !f.take(func(other *receipt) bool { return other == r }) {
 		return false

@@ -54,8 +54,9 @@ type supervisor struct {
 var ErrLost = fmt.Errorf("the lock was lost: %w", exit.Status(exit.Lost))
 
 // Run runs a job and returns its exit status as an error. If isStarted is false, the command
-// definitely did not run. signals may already be registered with signal.Notify. The process must
-// exit soon after Run returns, because Run leaves goroutines and signal handlers behind.
+// definitely did not run. The signals channel may already be registered with signal.Notify. The
+// process must exit soon after Run returns, because Run leaves goroutines and signal handlers
+// behind.
 func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error) {
 	if err := job.prepare(); err != nil {
 		return false, err
@@ -266,8 +267,9 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 	}
 }
 
-// forward sends a signal on to the command, unless it has already received it. It never signals
-// run's caller, even if they share a process group.
+// forward sends a signal on to the command, unless the command has already received it directly. It
+// never signals the process that started `lockfs run`, even if that process is in the command's
+// process group.
 func (s *supervisor) forward(r *receipt) {
 	group, err := unix.Getpgid(s.command)
 	isInOwnGroup := group == unix.Getpgrp()
