@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// oneLink is the link count of a node with one name. For a directory, find(1) takes it to mean
-	// that the file system does not count subdirectories.
+	// oneLink is the link count of a node with one name. Directories report it too, which tells
+	// find(1) that the link count says nothing about the number of subdirectories.
 	oneLink = 1
 
 	// maxCacheTime limits how long the kernel may cache names and attributes, however long the
@@ -28,7 +28,7 @@ const (
 )
 
 // cacheTime returns how long the kernel may cache the names and attributes in a reply, which is at
-// most the rest of the lease. It is 0 while the invalidation queue is behind.
+// most the time left on the lease. It is 0 while the invalidation queue has fallen behind.
 func (f *FS) cacheTime() time.Duration {
 	valid := f.invalidations.CacheTime(min(max(f.host.LeaseLeft(), 0), maxCacheTime))
 	if f.options.Linearizable {
@@ -84,9 +84,9 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr fills a with the attributes of an alias, except for the inode number. They are
-// those of the underlying file, with permission bits that reflect what the alias requests. It
-// returns false if neither the file nor a directory to create it in exists.
+// fillAliasAttr fills in the attributes of an alias, except for the inode number. They are those of
+// the underlying file, with permission bits that reflect what the alias requests. It returns false
+// if the file does not exist and there is no directory to create it in.
 func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 	n := f.node(al.node)
 	if n == nil {
@@ -192,8 +192,8 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		op.ByWriter = setsTimes && f.openNodes.HasWriter(op.Ino) && f.host.View().HasSetAttrByWriter()
 		c := f.call(&in.InHeader, nil)
 		if nodeid.IsLockFile(node) {
-			// The directory's own attributes change too, which the kernel doesn't know. Without an
-			// origin, this mount is invalidated like any other.
+			// This also changes the directory's own attributes, which the kernel doesn't know.
+			// Clearing the origin makes this mount receive an invalidation like every other mount.
 			c.Origin = nil
 		}
 		err := f.retryWithRetention(c, op.Ino, func() error {

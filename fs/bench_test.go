@@ -33,8 +33,8 @@ func BenchmarkOpenClose(b *testing.B) {
 	}
 }
 
-// firstLocks returns a function that creates and locks a new file, using the five FUSE requests
-// that the kernel would send.
+// firstLocks returns a function that creates and locks a new file each time it is called, using the
+// five FUSE requests that the kernel would send.
 func firstLocks(r *rig) func() {
 	files := 0
 	return func() {

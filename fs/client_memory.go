@@ -15,8 +15,8 @@ import (
 // handle table charges a file's opener a fixed amount from OPEN to RELEASE. Anything that grows
 // later has its own memory.Charge against the same user.
 
-// fileBytes is the memory charged for an open file without any data. For a handle, it includes the
-// handleWork and the entries in the tables of handles and open nodes.
+// fileBytes is the memory charged for an open file that holds no data. For a handle, it covers the
+// handleWork struct and the handle's entries in the handle table and the table of open nodes.
 const fileBytes = 512
 
 // fixedBytes returns the part of an open file's memory use that stays constant until RELEASE.
@@ -52,9 +52,9 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
-// checkWriteMayWait returns ENOMEM if the user has exceeded their memory limit by so much that
-// another write must not be left waiting. The request loop never refuses buffered writes, so the
-// few that have to wait, each holding a large request buffer, are limited here.
+// checkWriteMayWait returns ENOMEM if the user is so far over their memory limit that another of
+// their writes must not be allowed to wait. A waiting write holds a large request buffer. The
+// request loop never refuses buffered writes, so the few that have to wait are limited here.
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
@@ -95,9 +95,9 @@ func (h *handle) updateWorkCharge() {
 	}
 }
 
-// chargeWriteBuffer charges the opener after a buffered write whose result was errno, and returns
-// that result. If the opener is over their memory limit, it marks the write buffer as failed and
-// returns that error instead. The caller must hold mu.
+// chargeWriteBuffer charges the opener for the memory of the write buffer after a write, and
+// normally passes the write's errno through. If the opener is over their memory limit, it marks the
+// write buffer as failed and returns the error for that failure instead. The caller must hold mu.
 func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
 		errno = h.work.writeBuffer.Fail(refusal)

@@ -85,9 +85,9 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// invalidateIfPossiblyKilled marks the value invalid after it was committed by a close in another
-// PID namespace. The daemon cannot tell whether such a process closed the file itself, or was
-// killed between two writes so that the kernel closed it.
+// invalidateIfPossiblyKilled marks the value invalid after a process in another PID namespace has
+// committed it by closing the file. The daemon cannot tell whether such a process closed the file
+// itself, or was killed between two writes so that the kernel closed it.
 //
 // In the dlmfs view, an invalid value reads as empty, so this would discard everything that such
 // processes write. There, the value is invalidated only if the request was interrupted. The kernel
@@ -123,7 +123,7 @@ func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 	return fuse.OK
 }
 
-// markValueInvalid marks the value invalid if the handle's lock permits writing it.
+// markValueInvalid marks the value invalid, provided that the handle's lock permits writing.
 func (h *handle) markValueInvalid(c *lockd.Call) {
 	if !h.lock.Mode().Writes() {
 		return

@@ -123,7 +123,8 @@ func TestUnmountDiscardsBufferedWrites(t *testing.T) {
 }
 
 // One goroutine writes continuously while the lock is converted to a mode that forbids writing.
-// Writes after the conversion's commit must be refused, not committed under the next holder's lock.
+// Once the conversion has committed the write buffer, further writes must be refused, rather than
+// committed while the next holder has the lock.
 func TestWriteWhileConverted(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")

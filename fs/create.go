@@ -33,8 +33,8 @@ import (
 type aliasTarget struct {
 	dir  uint64
 	name string
-	// uid keeps users from sharing an inode, and with it cached pages, across files that may have
-	// different permissions.
+	// uid gives each user a separate inode for the alias. Otherwise users would share its cached
+	// pages, although the successive files with this name may have different permissions.
 	uid uint32
 }
 
@@ -54,9 +54,9 @@ func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name 
 	return f.replyAlias(h, name, node, out)
 }
 
-// findTarget returns the file that has the target's name on this mount, or nil. An ephemeral file
-// that this host is releasing lazily counts as deleted, so that its replacement is created in the
-// same log entry as the release.
+// findTarget returns the file that currently has the target's name on this mount, or nil. An
+// ephemeral file that this host is releasing lazily counts as deleted, so that its replacement is
+// created in the same log entry as the release.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
 		return nil
@@ -156,8 +156,9 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	return res.Ino, err == nil, 0
 }
 
-// creationTimeout returns the timeout for lockd.Host.MakeForLock. Without wait=, only a blocking
-// open waits through an outage, as it would for the lock of an existing file.
+// creationTimeout returns how long an open may wait for its file to be created by
+// lockd.Host.MakeForLock. If the alias has no wait= option, only a blocking open keeps waiting
+// during an outage, just as it would for the lock of an existing file.
 func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
 	if isBlocking {
 		return cmp.Or(wait, lockd.Forever)
@@ -203,8 +204,8 @@ func newFilePerm(dir *state.Node, thread uint32) uint32 {
 }
 
 // newFileOwner returns the owner and group of a file created through an alias. The file's mode is
-// copied from the directory, and admits the same users only if the file also has the directory's
-// group and does not belong to root.
+// copied from the directory. For that mode to admit the same users, the file must also have the
+// directory's group, and must not belong to root.
 func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	uid, gid = c.UID, c.GID
 	if !permission.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
@@ -216,10 +217,10 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	return uid, gid
 }
 
-// deleteUnlockedEphemeral deletes an ephemeral file that was created for a request that then
-// failed. While another host has locked a directory above it, a new file gets no host lock, so no
-// release would ever delete it. Taking and releasing an NL lock deletes the file, unless somebody
-// else is using it by then.
+// deleteUnlockedEphemeral deletes an ephemeral file that was created for a lock request that then
+// failed. If another host has locked a directory above the file, the file is created without a host
+// lock, so no release would ever delete it. This function takes and releases an NL lock, which
+// deletes the file unless somebody else is using it by then.
 func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return
@@ -233,8 +234,9 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	})
 }
 
-// bindAlias points the alias inode that the handle was opened through at the handle's file. former
-// is the file that the alias referred to when the OPEN started, or 0 for none.
+// bindAlias makes the alias through which the handle was opened refer to the handle's file. The
+// former argument is the file that the alias referred to when the OPEN started, or 0 if it referred
+// to no file.
 func (h *handle) bindAlias(former uint64) {
 	f, id := h.fs, h.nodeID()
 	file := f.fileOf(h.ino)
@@ -245,8 +247,8 @@ func (h *handle) bindAlias(former uint64) {
 		a.node = file
 		f.aliases.Replace(id, a)
 	}
-	// From here on, commits to the file invalidate the alias too. The kernel has missed the earlier
-	// ones, so its size may be wrong.
+	// From here on, commits to the file invalidate the alias too. Earlier commits did not, so the
+	// size that the kernel has cached for the alias may be wrong.
 	if n := h.currentNode(); former != 0 || n != nil && len(n.Value) > 0 {
 		h.refreshSize()
 	}

@@ -16,9 +16,10 @@ import (
 // This file handles name operations in the dlmfs view, where each host has its own set of names.
 // See dlmfs.Names.
 
-// acquireName adds a name that a program looks up to this host's dlmfs names, if the program has
-// permission for that. It returns false if the name has been removed on this host. The daemon's own
-// calls never acquire names, because they only mirror what other hosts do.
+// acquireName is called when a program looks up a name in the dlmfs view, where each host has its
+// own set of names. It adds the name to this host's set if the program has permission to do so, and
+// returns false if the name has been removed on this host. The daemon's own calls never acquire
+// names, because they only mirror what other hosts do.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -32,9 +33,9 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
-// mayKeepName reports whether the caller may add n to this host's dlmfs names. A name is backed by
-// a lock that outlives the process, so like a persistent lock, it requires write permission and a
-// writable mount.
+// mayKeepName reports whether the caller may add a node to this host's dlmfs names. A name is
+// backed by a lock that outlives the process. Like a persistent lock, it therefore requires write
+// permission and a writable mount.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	v := f.permissions.VisibilityOf(c)
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
@@ -102,9 +103,9 @@ func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	return n
 }
 
-// removeDlmfsName removes a dlmfs domain or lock file from this host's names. The node stays in the
-// tree if other hosts still have the name or use the node, or if it is a domain in which they have
-// names.
+// removeDlmfsName removes a dlmfs domain (a directory) or lock file from this host's set of names.
+// The node stays in the tree if other hosts still have the name or use the node, or if it is a
+// domain in which other hosts have names.
 func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	names := f.hostMounts.dlmfsNames
 	n := f.host.View().Lookup(h.NodeId, name)
@@ -115,7 +116,8 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	case dir && f.hasNamesIn(n.Ino):
 		return fuse.Status(syscall.ENOTEMPTY)
 	case names.IsInUse(n.Ino) && (!f.awaitOtherMounts(f.call(h, nil), n.Ino) || names.IsInUse(n.Ino)):
-		// Other mounts were given time to handle their pending RELEASEs. See retryBusy.
+		// The name is still in use, even though the other mounts have had time to handle their
+		// pending RELEASEs. See retryBusy.
 		return fuse.Status(syscall.EBUSY)
 	}
 

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// The dlmfs name is released just before its lock is requested, as a rename through another mount
-// view would do.
+// If a dlmfs name is released just before its lock is requested, the host must keep neither the
+// name nor the lock. A rename through another mount view can cause this race.
 func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	r := newRig(t)
 	var domain fuse.EntryOut
@@ -22,8 +22,9 @@ func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	}
 }
 
-// makeDomain creates a root-owned dlmfs domain through other mount views. It contains one file for
-// each of perms, named after those permissions in octal.
+// makeDomain creates a root-owned dlmfs domain (a directory) without using the dlmfs view. The
+// domain contains one file for each of the given permissions, named after them in octal, such as
+// "644".
 func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	var out fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o755}, "domain", &out), fuse.OK)
@@ -34,8 +35,8 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	return domain
 }
 
-// The daemon looks up a name in order to emit an inotify event. If the kernel cached the result, a
-// program could use the file without the host acquiring the dlmfs name.
+// When the daemon looks up a name in order to emit an inotify event, the kernel must not cache the
+// result. Otherwise a program could use the file without the host acquiring the dlmfs name.
 func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
 	r := newRig(t)
 	h, out := header(r.makeDomain(0o666), 0), fuse.EntryOut{}
@@ -77,7 +78,9 @@ func TestAcquiringDlmfsNameNeedsWritePermission(t *testing.T) {
 	}
 }
 
-// The kernel skips its permission check for a file that it believes it has just created.
+// When a program creates a dlmfs name that already exists on other hosts, the daemon must check the
+// permissions of the existing file. The kernel skips that check, because it believes that the file
+// is new.
 func TestCreatingOtherHostsDlmfsNameChecksPermission(t *testing.T) {
 	r := newRig(t)
 	domain := r.makeDomain(0o644, 0o666)

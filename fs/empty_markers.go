@@ -24,8 +24,8 @@ import (
 // emptyCloseInterval is the minimum time between two logged closes of the same empty file.
 const emptyCloseInterval = time.Second
 
-// emptyFiles tracks a mount's recently created and recently closed files that have never had a
-// value.
+// emptyFiles tracks the files on a mount that have never had a value and were recently created or
+// closed. Programs use such files as markers, so their closes are logged, at a limited rate.
 type emptyFiles struct {
 	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
@@ -33,7 +33,8 @@ type emptyFiles struct {
 	markers map[uint64]*marker // by inode; present while its announceEmptyCloses runs
 }
 
-// marker is a recently closed file that has never had a value.
+// A marker tracks a recently closed file that has never had a value, so that repeated closes of the
+// file can be coalesced before they are logged.
 type marker struct {
 	ino        uint64
 	announceMu sync.Mutex // held from taking the pending close until it is committed
@@ -47,8 +48,8 @@ func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
-// noteClose records a pending close of a file. If the marker is new, the caller must start
-// announceEmptyCloses for it.
+// noteClose records that a file was closed and that the close still has to be logged. If isNew is
+// true, the caller must start announceEmptyCloses for the returned marker.
 func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -63,8 +64,8 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	return m, isNew
 }
 
-// takeClose clears the marker's pending close and returns its origin. ok is false if none was
-// pending.
+// takeClose removes the close that is waiting to be logged for the marker, and returns that close's
+// lockd.Call.Origin. ok is false if no close was waiting.
 func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -72,7 +73,8 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	return m.origin, ok
 }
 
-// forgetUnlessClosed deletes the marker unless it has a pending close, and reports whether it did.
+// forgetUnlessClosed deletes the marker unless a close is still waiting to be logged. It reports
+// whether the marker was deleted.
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -131,16 +133,18 @@ func (h *handle) noteEmptyClose() {
 	}
 }
 
-// isEmptyMarker reports whether a file has never had a value, still has a name, and the format
-// level allows logging its close.
+// isEmptyMarker reports whether the close of a file should be logged even though it commits
+// nothing. The file must never have had a value and must still have a name, and the format level
+// must support such a log entry.
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
 	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
 
-// announceEmptyCloses logs the marker's pending close, and then at most one close per
-// emptyCloseInterval. It returns after an interval without a close.
+// announceEmptyCloses logs the close that is pending for a marker file, and then logs at most one
+// further close per emptyCloseInterval. It returns once an interval passes in which the file was
+// not closed.
 func (f *FS) announceEmptyCloses(m *marker) {
 	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
 		f.announceClose(m)
@@ -151,8 +155,8 @@ func (f *FS) announceEmptyCloses(m *marker) {
 	}
 }
 
-// announceClose logs the marker's pending close, if any. It also waits for a concurrent call, so
-// that no earlier close is still in flight when it returns.
+// announceClose logs the close that is pending for a marker file, if any. It also waits for any
+// concurrent call to announceClose, so that no earlier close is still in flight when it returns.
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
@@ -166,8 +170,8 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announcePendingClose logs a file's pending close, if any. It is called before the file is removed
-// or renamed, so that watchers see the close first.
+// announcePendingClose logs the close of an empty marker file, if one is still waiting to be
+// logged. It is called before the file is removed or renamed, so that watchers see the close first.
 func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
@@ -175,8 +179,8 @@ func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	}
 }
 
-// announcePendingCloses logs all pending closes before the daemon stops serving the mount. It waits
-// for at most emptyCloseInterval.
+// announcePendingCloses logs all closes of empty marker files that are still waiting to be logged.
+// It is called before the daemon stops serving the mount, and waits for at most emptyCloseInterval.
 func (f *FS) announcePendingCloses() {
 	var announcing await.Operations
 	for _, m := range f.emptyFiles.allMarkers() {

@@ -30,8 +30,8 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 
 // ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
 // attributes. It succeeds if the directory already has the wanted setting. It changes the setting
-// only on an empty directory that has none yet, because other users of the directory rely on its
-// current behavior.
+// only if the directory is empty and the setting has not been made yet, because other users of the
+// directory rely on its current behavior.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -90,8 +90,8 @@ func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 }
 
 // pinForFlock keeps an ephemeral file alive between an open with O_CREAT and the handle's first
-// lock. Without the pin, the release of another lock could delete the file in between. It returns
-// false if that has already happened.
+// lock. Otherwise, the release of another lock could delete the file in between. It returns false
+// if the file has already been deleted.
 func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	n := h.currentNode()
 	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {

@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// callKind is the kind of system call that an error is reported to. The same error may need one
-// errno for a call that takes a lock, and another for a call that removes a file.
+// callKind is the kind of system call that has failed, which determines the errno to return. The
+// same error may need one errno for a call that takes a lock, and another for a call that removes a
+// file.
 type callKind uint8
 
 const (
@@ -87,7 +88,7 @@ func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKindCount]syscall.Er
 	return [callKindCount]syscall.Errno{tree, lock, flock, ranges}
 }
 
-// unknownErrno is the row for errors that are not in the table.
+// unknownErrno gives the errno for each kind of call if an error is not in the errnos table.
 var unknownErrno = errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)
 
 // errno maps err to the errno for the given kind of call. It returns 0 for nil, and passes a

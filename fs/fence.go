@@ -16,8 +16,9 @@ import (
 // value depends on the caller.
 const fencingXattr = state.XattrPrefix + "fencing"
 
-// describeFencing returns the value of fencingXattr: the fence that would apply to an EX lock and,
-// if this host would refuse the caller such a lock, the reason.
+// describeFencing returns the value of the user.lockfs.fencing attribute, which names the fence
+// that would apply to an EX lock. If this host would refuse the caller such a lock, the value also
+// gives the reason.
 func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	fence, refusal := f.host.ExplainFence(c, ino)
 	if refusal != nil {
@@ -37,9 +38,9 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 	return err
 }
 
-// wouldRemoveFence reports whether removing, replacing or moving n must be refused because the
-// caller is not root and n or a node below it has a fence. The caller could otherwise get rid of
-// the fence by recreating the file. n may be nil.
+// wouldRemoveFence reports whether the caller must not remove, replace or move n because of a
+// fence. That is the case if n or a node below it has a fence and the caller is not root. The
+// caller could otherwise get rid of the fence by recreating the file. n may be nil.
 func (f *FS) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }

@@ -48,8 +48,9 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	return st
 }
 
-// flockModes maps each flock(2) operation to a lock mode. take applies to a plain flock(2) lock,
-// and convert to a handle whose lock came from OPEN or an ioctl (see handle.ownMode).
+// flockModes maps each flock(2) operation to two lock modes. The take mode is used for a plain
+// flock(2) lock. The convert mode is used if the handle's lock came from OPEN or an ioctl (see
+// handle.ownMode).
 var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_RDLCK: {queue.PR, queue.PR},
 	syscall.F_WRLCK: {queue.EX, queue.EX},
@@ -100,8 +101,8 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	return status(h.flockPlain(c, r), flockCall)
 }
 
-// warnOfFlockAfterWrite logs a hint, once per mount, if a script that was written for a local file
-// system calls flock(2) on a file that its open has already locked.
+// warnOfFlockAfterWrite logs a warning, once per mount, if a program calls flock(2) on a file that
+// it has already locked by opening it for writing. Scripts written for a local file system do this.
 func (h *handle) warnOfFlockAfterWrite() {
 	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough && !h.fs.hasWarnedOfFlock.Swap(true) {
 		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+

@@ -57,9 +57,10 @@ func kernelTime() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the mount's invalidations up to the log index have been written to
-// the kernel, and returns true. It returns false earlier if all negative entries that were cached
-// at since, a kernelTime, have expired.
+// awaitAbsentNames waits until the kernel can no longer report a newly created name as absent. It
+// returns true once the mount's invalidations up to the given log index have been written to the
+// kernel. It returns false if the cached negative entries expire first. Only entries that were
+// cached by the given time, as measured by kernelTime, are considered.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
@@ -72,9 +73,9 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	return true
 }
 
-// expireCaches replaces awaitInvalidations for requests during which the kernel holds a directory
-// lock. It waits only for negative entries to expire, and leaves the remaining invalidations for a
-// later GETATTR to wait for (see awaitOverdue).
+// expireCaches is used instead of awaitInvalidations if the kernel holds a directory lock during
+// the request. It waits only until cached negative entries have expired. A later GETATTR waits for
+// the remaining invalidations (see awaitOverdue).
 func (f *FS) expireCaches(h *fuse.InHeader) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
@@ -106,9 +107,9 @@ func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	}
 }
 
-// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. A
-// system call that modifies the tree may hold the directory lock that they need, so such a call
-// waits only briefly.
+// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. If
+// the caller's system call modifies the tree, it may hold the directory lock that those
+// invalidations need, so it waits only briefly.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	index := f.invalidations.Overdue()
 	if index == 0 {
@@ -121,8 +122,8 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 }
 
-// refreshAfterRefusal returns st, the result of a name operation. If st is an error that reveals
-// whether a name exists, it first ensures that the kernel's caches show no older state.
+// refreshAfterRefusal passes the status of a name operation through. If the status is an error that
+// reveals whether a name exists, it first ensures that the kernel's caches show no older state.
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
@@ -181,8 +182,8 @@ type freshDirs [256]atomic.Uint64
 
 func (s *freshDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(freshDirKey(h)) }
 
-// take reports whether note has recorded a GETATTR for this LOOKUP's thread and directory, and
-// clears the record.
+// take reports whether this LOOKUP follows a recorded GETATTR from the same thread for the same
+// directory. It clears the record.
 func (s *freshDirs) take(h *fuse.InHeader) bool {
 	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(freshDirKey(h), 0)
 }
@@ -190,8 +191,8 @@ func (s *freshDirs) take(h *fuse.InHeader) bool {
 func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
 // invalidationTimeout limits how long a request waits for the kernel to accept notifications. The
-// kernel takes longer only if it is itself waiting for a program. In that case, a wait for
-// invalidations continues until the cached names and attributes have expired.
+// kernel takes longer only if it is itself waiting for a program. A request that is waiting for
+// invalidations then keeps waiting until the cached names and attributes have expired.
 const invalidationTimeout = time.Second
 
 // awaitInvalidations waits until the kernel has been notified, on all mounts of the host, of every
@@ -218,9 +219,9 @@ func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
 }
 
 // awaitOtherMounts waits until the host's other mounts have handled the requests that the kernel
-// has already sent them. One of those may be a RELEASE that frees a lock on one of inos, because
-// close(2) does not wait for RELEASE. It returns true if it waited, in which case a busy resource
-// is worth retrying.
+// has already sent them. Because close(2) does not wait for RELEASE, one of those requests may be a
+// RELEASE that frees a lock on one of the given files. It returns true if it waited, in which case
+// an operation that found the file busy is worth retrying.
 func (f *FS) awaitOtherMounts(c *lockd.Call, inos ...uint64) (waited bool) {
 	for _, g := range f.hostMounts.all() {
 		for i := 0; g != f && i < len(inos); i++ {

@@ -36,7 +36,8 @@ type handle struct {
 	permissions   permission.Set
 	openKind      openKind
 
-	// mu guards the fields below. It follows them to avoid padding; see TestHandleIsSmall.
+	// mu guards the fields below. It is declared after them to avoid padding; see
+	// TestHandleIsSmall.
 
 	// ownMode is true if the lock was requested by OPEN or an ioctl. flock(2) then converts the
 	// lock, instead of acquiring and releasing it.
@@ -151,9 +152,9 @@ func (h *handle) countAliasOpen(by int) {
 func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
 // noteGrant must be called after each grant. It makes the next READ return the latest value. If the
-// lock permits writing, it also records the handle's opener as the holder, whose death invalidates
-// the value. A plain flock(2) in a write-through mount view records no holder, because such
-// programs do their own crash recovery.
+// lock permits writing, it also records the handle's opener as the holder, so that the value is
+// marked invalid if that process is killed. No holder is recorded for a plain flock(2) in a
+// write-through mount view, because programs there do their own crash recovery.
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
@@ -197,9 +198,10 @@ func (h *handle) writeLimit() writebuffer.Limit {
 	return writebuffer.Limit{Size: size, Errno: rules.fullErrno}
 }
 
-// isLost reports whether the handle has lost its lock, or any byte-range locks that were taken
-// through it or by the given lock owner (0 if unknown). It reads the clock, so it detects an
-// expired lease immediately. After a loss, the handle can neither read nor write.
+// isLost reports whether the handle has lost its lock or any related byte-range locks. Those are
+// the ranges that were locked through the handle, or by the given lock owner (0 if unknown). It
+// reads the clock, so it detects an expired lease immediately. After a loss, the handle can neither
+// read nor write.
 func (h *handle) isLost(owner uint64) bool {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return true
@@ -277,8 +279,8 @@ func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	}
 	h.mu.Unlock()
 	if isChanged || invalidates {
-		// A lost lock can no longer invalidate the value on close, so the host must do so when the
-		// lock is lost.
+		// Once a lock is lost, closing its descriptor can no longer invalidate the value, so the
+		// host must do that at the time of the loss.
 		h.fs.host.SetInvalidatesOnLoss(&h.lock, invalidates)
 	}
 }
@@ -292,8 +294,8 @@ func (h *handle) uncommittedSize() (size int, ok bool) {
 	return len(v), ok
 }
 
-// setTime passes an mtime that a program has set explicitly to the write buffer, so that the commit
-// preserves it.
+// setTime records in the write buffer that a program has set the mtime explicitly, so that the
+// commit preserves that time.
 func (h *handle) setTime(mtime int64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

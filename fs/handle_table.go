@@ -12,8 +12,9 @@ import (
 // openFile is what a handle ID refers to: a *handle, *dirHandle, virtualfile.File or *fixedListing.
 type openFile any
 
-// handleTable assigns IDs to open files. IDs are never reused, so the ID of a closed file finds
-// nothing. The table charges each file's opener for the file's fixedBytes.
+// handleTable assigns IDs to open files. IDs are never reused, so looking up the ID of a closed
+// file fails. The table also charges the user who opened a file for its fixed memory use (see
+// fixedBytes).
 type handleTable struct {
 	memory *memory.Ledger
 
@@ -21,8 +22,8 @@ type handleTable struct {
 	slots []handleSlot
 	free  []uint32 // indexes of unused slots
 	count int
-	// listHeads maps an inode number to the first slot in the linked list of its handles, as index
-	// + 1.
+	// listHeads locates the linked list of each resource's handles. It maps an inode number to the
+	// index of the list's first slot, plus 1.
 	listHeads map[uint64]uint32
 }
 
@@ -94,7 +95,7 @@ func (t *handleTable) unlink(s *handleSlot) {
 // ofResource returns all open handles of a resource.
 func (t *handleTable) ofResource(ino uint64) []*handle { return t.firstOfResource(ino, math.MaxInt) }
 
-// firstOfResource is like ofResource, but returns no more than most handles.
+// firstOfResource is like ofResource, but limits the number of handles that it returns.
 func (t *handleTable) firstOfResource(ino uint64, most int) (handles []*handle) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -131,8 +132,8 @@ func (t *handleTable) remove(id uint64) openFile {
 	return file
 }
 
-// each calls yield for every open file, with mu held. It returns the use count of every slot, which
-// restore needs.
+// each calls yield for every open file, with mu held. It returns how many times each slot has been
+// used, which the restore method needs in order to rebuild the same IDs.
 func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (uses []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -145,8 +146,8 @@ func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (us
 	return uses
 }
 
-// restore fills an empty table with the files and use counts that the previous daemon process
-// exported.
+// restore fills an empty table after a reload. The previous daemon process exported the open files
+// and the number of times that each slot has been used.
 func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

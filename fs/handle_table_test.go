@@ -35,7 +35,8 @@ func TestHandles(t *testing.T) {
 	}
 }
 
-// The test removes handles from the middle, the front and the end of the resource's list.
+// The table must keep finding the remaining handles of a resource as others are removed from the
+// middle, the front and the end of the resource's list.
 func TestHandlesAreFoundByResource(t *testing.T) {
 	table := handleTable{memory: memory.NewLedger(quota.Limit{})}
 	other := &handle{ino: 8}
@@ -59,7 +60,8 @@ func TestHandlesAreFoundByResource(t *testing.T) {
 	}
 }
 
-// Every held lock needs a handle, and the allocator's next size class is 288 bytes.
+// A handle must fit in 256 bytes, because every held lock needs one, and the allocator would round
+// anything larger up to at least 288 bytes.
 func TestHandleIsSmall(t *testing.T) {
 	if size := unsafe.Sizeof(handle{}); size > 256 {
 		t.Errorf("a handle has %d bytes, want at most 256", size)

@@ -35,13 +35,14 @@ type Handover struct {
 	View    string
 
 	Aliases []AliasHandover
-	// ExtendedAliases are aliases with an option that version 0.6 would ignore. That version drops
-	// this list, so their waiting OPENs fail instead of getting a different lock than they asked
-	// for. Locks that were already granted are in Files and are unaffected.
+	// ExtendedAliases are aliases with an option that version 0.6 would ignore. They have a
+	// separate list because that version drops it. After a downgrade, OPENs that are waiting on
+	// these aliases therefore fail, instead of getting a different lock than they asked for. Locks
+	// that were already granted are in Files and are unaffected.
 	ExtendedAliases []AliasHandover
 	AliasNames      []nodeid.NameHandover
-	// The ID counters (Last*) must continue, because a node ID that the kernel knows must never
-	// refer to a different file.
+	// The new daemon must continue from these ID counters (Last*), because a node ID that the
+	// kernel knows about must never refer to a different file.
 	LastAlias    uint64
 	ControlNodes []ControlNodeHandover
 	LastControl  uint64
@@ -58,7 +59,8 @@ type Handover struct {
 	KnowsPages  bool // if false, any file that is open for writing may be mapped
 }
 
-// AliasHandover is an alias that the kernel knows.
+// AliasHandover passes the inode of an alias to the new daemon during a reload, because the kernel
+// still refers to it by its node ID.
 type AliasHandover struct {
 	ID, Lookups uint64
 	Node        uint64
@@ -68,7 +70,7 @@ type AliasHandover struct {
 	Async       bool // duplicates a bit of Flags, which version 0.2 lacks
 	Flags       ioc.Flags
 
-	// Only in Handover.ExtendedAliases.
+	// The following fields are set only for the aliases in Handover.ExtendedAliases.
 	TTL       time.Duration
 	Ephemeral uint8
 	Parent    uint64 // Parent, Name and UID are set for the create option
@@ -76,10 +78,12 @@ type AliasHandover struct {
 	UID       uint32
 }
 
-// ControlNodeHandover is a node below .lockfs that the kernel knows.
+// ControlNodeHandover passes a node below .lockfs to the new daemon during a reload, because the
+// kernel still refers to it by its node ID.
 type ControlNodeHandover controldir.NodeHandover
 
-// FileHandover is an open file. Exactly one of the pointers is set.
+// FileHandover passes an open file to the new daemon during a reload. Exactly one of the pointer
+// fields is set, depending on the kind of file.
 type FileHandover struct {
 	ID       uint64
 	UID      uint32 // the opener; version 0.3 omits it, so its files are charged to root
@@ -119,10 +123,10 @@ type HandleHandover struct {
 	FailedErrno    int // error of a failed asynchronous request
 }
 
-// BatchHandover is the write buffer of a handle.
+// BatchHandover passes a handle's uncommitted writes to the new daemon during a reload.
 type BatchHandover writebuffer.Handover
 
-// DirHandover is an open directory.
+// DirHandover passes an open directory to the new daemon during a reload.
 type DirHandover struct {
 	Ino     uint64          // 0 for a directory of .lockfs
 	Entries []fuse.DirEntry // the listing that the program is reading
@@ -133,19 +137,22 @@ type DirHandover struct {
 	IsDropped bool // the listing cannot continue, because its user hit the memory limit
 }
 
-// TextHandover is an open virtual file whose contents were generated when it was opened.
+// TextHandover passes an open virtual file to the new daemon during a reload. It is used for files
+// whose contents were generated when they were opened.
 type TextHandover struct{ Text []byte }
 
-// RemovedHandover is the last state of a deleted node that is still needed, because it is open or a
-// system call that is being retried has looked it up.
+// RemovedHandover passes the last state of a deleted node to the new daemon during a reload. The
+// node is still needed, either because it is open, or because a system call that is being retried
+// has looked it up.
 type RemovedHandover struct {
 	Node  *NodeHandover
 	Index uint64 // index of the log entry that deleted it, or 0 if unknown
 	Payer uint32 // the user who is charged for its memory
 }
 
-// NodeHandover is a flattened state.Node, which is how daemons of every version encode it. gob
-// would encode the embedded Contents as a nested struct.
+// NodeHandover is a state.Node with its fields flattened, which is the form that daemons of every
+// version use in a handover. state.Node itself cannot be used, because gob would encode its
+// embedded Contents as a nested struct.
 type NodeHandover struct {
 	Ino, Parent             uint64
 	Name                    string
@@ -158,12 +165,13 @@ type NodeHandover struct {
 	Xattrs                  []state.Attribute
 }
 
-// RangeOwnerHandover is an owner of byte-range locks.
+// RangeOwnerHandover passes an owner of byte-range locks to the new daemon during a reload.
 type RangeOwnerHandover struct {
 	Ino, Owner, Session uint64
 	PID                 uint32 // 0 if unknown
 	Handle              uint64 // 0 if unknown
 }
 
-// DlmfsNameHandover is a name that the host has acquired through its dlmfs mounts.
+// DlmfsNameHandover passes one of the host's names in the dlmfs view to the new daemon during a
+// reload.
 type DlmfsNameHandover dlmfs.NameHandover

@@ -65,7 +65,8 @@ func NewHostMounts(host *lockd.Host) *HostMounts {
 	return m
 }
 
-// deletedNode returns the last state of a node that was deleted by the changes being forwarded.
+// deletedNode returns the last state of a node that has just been deleted. It is called while the
+// changes that deleted the node are being forwarded to the mounts.
 func (m *HostMounts) deletedNode(ino uint64) opennodes.DeletedNode {
 	if n, index := m.host.View().DeletedNode(ino); n != nil {
 		return opennodes.DeletedNode{Node: n, Index: index}
@@ -93,8 +94,9 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 	}
 }
 
-// emitBlockingEvent emits the inotify event that accompanies a blocking notice, on all mounts,
-// provided that the handle's lock still blocks a request a moment later.
+// emitBlockingEvent tells inotify watchers on all mounts that the handle's lock is blocking a
+// request. The event accompanies a blocking notice, and is emitted only if the lock still blocks a
+// request a moment later.
 func (m *HostMounts) emitBlockingEvent(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
@@ -104,9 +106,9 @@ func (m *HostMounts) emitBlockingEvent(h *handle) {
 	}
 }
 
-// awaitClosed waits until every descriptor of a resource that was closed before the call has
-// released its lock. That takes a moment, because close(2) waits neither for RELEASE nor for the
-// commit that it triggers. It returns ctx.Err() if ctx ends first.
+// awaitClosed waits until the locks of a resource's already closed descriptors have been released.
+// That takes a moment, because close(2) waits neither for RELEASE nor for the commit that RELEASE
+// triggers. It returns ctx.Err() if ctx ends first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// This fails if the mount has been detached, but files may still be open on it.

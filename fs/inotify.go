@@ -176,8 +176,9 @@ func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) 
 	}
 }
 
-// isReplaced reports whether removal is the first half of a rename that overwrites the name, that
-// is, whether the next name change in later is a move to that name.
+// isReplaced reports whether a removal is the first half of a rename that overwrites the name. That
+// is the case if, among the later changes, the next one to change a name is a move to the removed
+// name.
 func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {

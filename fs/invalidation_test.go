@@ -33,7 +33,9 @@ func TestKernelCachesNoNameAfterInvalidationWasDropped(t *testing.T) {
 	expect(false)
 }
 
-// Package conn tests the kernel's side of this race.
+// An invalidation of a node's attributes must wait for any LOOKUP of the node that is in flight, or
+// the LOOKUP's reply could leave stale attributes in the cache. Package conn tests the kernel's
+// side of this race.
 func TestInvalidationOfAttributesWaitsForALookupOfTheNode(t *testing.T) {
 	r := newRig(t)
 	q := invalidation.New(func(*invalidation.Invalidation) {}) // not started, so it writes nothing

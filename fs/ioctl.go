@@ -254,8 +254,8 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 	return 0
 }
 
-// encodeGrant encodes the reply to a successful request or conversion: r, updated with the current
-// mode, token and value generation.
+// encodeGrant encodes the reply to a successful request or conversion. The reply is a copy of the
+// request, updated with the current mode, token and value generation.
 func (h *handle) encodeGrant(r ioc.Request, reply []byte) {
 	r.Mode, r.Token = uint32(h.lock.Mode()), h.lock.Token()
 	if n, generation := h.currentValue(); n != nil {

@@ -40,8 +40,8 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 }
 
 // leaseReaders tracks the holders on this host that poll the lease. When the lease runs out, they
-// all need CPU time at once to stop their work, so the more of them there are, the shorter the
-// lease that each is told.
+// all need CPU time at once to stop their work. The more of them there are, the more the daemon
+// therefore shortens the lease that it reports.
 type leaseReaders struct {
 	mu       sync.Mutex
 	handles  map[*handle]struct{}
@@ -53,12 +53,14 @@ const (
 	timePerReader = 10 * time.Millisecond
 	// maxLeaseReaders limits the number of tracked readers, and so the work done in one ioctl.
 	maxLeaseReaders = 1024
-	// readersPruneInterval is the longest time that a reader still counts after releasing its lock.
+	// readersPruneInterval limits how long a holder is still counted as polling the lease after it
+	// has released its lock.
 	readersPruneInterval = 100 * time.Millisecond
 )
 
-// add records h as a reader, and returns the time to subtract from its lease to allow for the other
-// readers. The result is at most a tenth of the session TTL.
+// add records that the handle's holder polls the lease. It returns how much to shorten the reported
+// lease, so that the other polling holders have time to stop too. The result is at most a tenth of
+// the session TTL.
 func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -16,7 +16,7 @@ import (
 // names, so all permissions are checked here.
 
 // ioctlUpdate receives one piece of an encoded update, and commits the update after the last piece.
-// It fills in reply even on error, with the position of the offending file.
+// Even on error it fills in the reply, which then gives the position of the offending file.
 func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
@@ -56,9 +56,10 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 	return errno
 }
 
-// isBriefLockForUpdate reports whether to allow an otherwise forbidden EX lock on another user's
-// sticky directory, which the caller needs to update files in it. The request must have a short
-// TTL, and the caller must already be able to exclude all writers by taking PR.
+// isBriefLockForUpdate reports whether to allow an EX lock on another user's sticky directory. Such
+// a lock is normally forbidden, but the caller needs it to update files in the directory. The
+// request must have a short TTL, and the caller must already be able to exclude all writers by
+// taking PR.
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)

@@ -126,8 +126,8 @@ type partialValues []partialValue
 // last piece. At the limit, the oldest transfer is dropped.
 const maxPartialValues = 16
 
-// addPiece appends a piece to the matching transfer of the given process, or starts a new transfer
-// at offset 0. After the last piece, it returns the complete contents.
+// addPiece appends a piece to the matching transfer of the given process. A piece with offset 0
+// starts a new transfer. After the last piece, it returns the complete contents.
 func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	isSame := func(x partialValue) bool { return (x.Process == process || x.Process == 0) && x.Tag == v.Generation }
 	i := slices.IndexFunc(*p, isSame)

@@ -49,8 +49,8 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
-// mayLink reports whether the caller may create a hard link to n. It applies the rule of
-// fs.protected_hardlinks regardless of the host's setting, because the new name counts against the
+// mayLink reports whether the caller may create a hard link to n. It applies the rule of the
+// fs.protected_hardlinks sysctl even if that is turned off, because the new name counts against the
 // quota of the file's owner. In a sticky directory, the caller must also be allowed to remove the
 // name, because a name that belongs to another user could shadow an alias there; see
 // isAliasOfOtherUser.

@@ -12,18 +12,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// requestLock requests a lock, retrying if it is busy only because of a closed descriptor
-// (requestWithRetry) or if the file has been unlinked (retryWithRetention).
+// requestLock requests a lock. It retries if the lock is busy only because of a descriptor that has
+// already been closed (see requestWithRetry), or if the file has been unlinked (see
+// retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	return f.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
 	})
 }
 
-// requestWithRetry calls request, which requests or converts a lock. A program expects a lock to be
-// free once its descriptor is closed, but that descriptor's final commit may still be in progress,
-// or another mount may not have read its RELEASE yet. If a try-lock finds the lock busy,
-// requestWithRetry therefore waits for both and tries again.
+// requestWithRetry calls a function that requests or converts a lock. A program expects a lock to
+// be free once its descriptor is closed, but that descriptor's final commit may still be in
+// progress, or another mount may not have read its RELEASE yet. If a try-lock finds the lock busy,
+// requestWithRetry therefore waits for such commits and RELEASEs, and tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
 		// Sample the pending operations first, so that one that finishes during the request still
@@ -100,17 +101,17 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	return nil
 }
 
-// mayLockAsReader applies the extra restrictions on handles without write permission, and reports
-// whether the handle may take mode. Readers may be barred from locking altogether, and a fenced
-// lock always needs write permission, because terminating its holder can kill a cgroup or reset the
-// machine.
+// mayLockAsReader reports whether the handle may lock in the given mode, under the extra
+// restrictions on handles without write permission. Such handles may be barred from locking
+// altogether. They can never take a fenced lock, because terminating its holder can kill a cgroup
+// or reset the machine.
 func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
 // isBarredReader reports whether the handle may not lock at all, because it lacks write permission
-// and an owner has disabled locking by readers. Disabling also affects handles that are already
-// open. A handle that was opened while it was disabled stays barred until it is closed.
+// and an owner has disabled locking by readers. That setting also affects handles that are already
+// open. A handle that was opened while the setting was in effect stays barred until it is closed.
 func (h *handle) isBarredReader() bool {
 	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
@@ -202,8 +203,9 @@ func (h *handle) releaseLock() {
 	})
 }
 
-// commitFailure is the error of a conversion or unlock whose preceding commit failed. flock(2)
-// reports it as ENOLCK, because it must never return EIO; the close then returns the real error.
+// commitFailure is the error of a conversion or unlock that failed to commit the buffered writes
+// first. flock(2) must never return EIO, so it reports this error as ENOLCK, and the later close(2)
+// returns the real error.
 type commitFailure struct{ errno syscall.Errno }
 
 func (e commitFailure) Error() string {

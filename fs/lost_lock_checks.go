@@ -12,9 +12,9 @@ import (
 // mtime, and a child of CTDB's helper locks another byte. This file makes such checks fail once the
 // lock is lost. Other processes that use the same file get no error and keep waiting.
 
-// checkStat returns EIO for a GETATTR from a process that has lost a lock on the file, as long as
-// the host has no lease. With a lease, the attributes are current and reveal what the next holder
-// has done.
+// checkStat makes a GETATTR fail with EIO if the calling process has lost a lock on the file and
+// the host has no lease. Once the host has a lease again, no error is needed, because the
+// attributes are current and reveal what the next holder has done.
 func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	if f.host.CheckLease() == nil {
 		return fuse.OK
@@ -54,9 +54,9 @@ func (f *FS) hasLostRanges(p byterange.Process) bool {
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// runUnlessRangesLost calls request, which requests a byte-range lock. It returns lockd.ErrLost if
-// the process or its parent has lost byte-range locks on the file, either beforehand or while the
-// request waits.
+// runUnlessRangesLost calls a function that requests a byte-range lock. It returns lockd.ErrLost if
+// the process or its parent has lost byte-range locks on the file, either before the request or
+// while the request waits.
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
@@ -70,8 +70,9 @@ func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request fun
 }
 
 // cancelLostRangeRequests interrupts the waiting requests of processes whose byte-range locks were
-// lost with the session. A program's periodic check has often started before the loss, and would
-// otherwise block for as long as the host is partitioned.
+// lost with the session. Some programs verify their lock periodically by locking another byte. Such
+// a request has often started before the loss, and would otherwise block for as long as the host is
+// partitioned.
 func (f *FS) cancelLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {

@@ -19,7 +19,8 @@ import (
 type leaseRig struct {
 	*rig
 	node, free uint64 // a locked file, and one whose lock is only cached
-	// Handles in the lock view: of node with EX, and of free without a lock.
+	// Handles in the lock view. The first holds EX on the locked file, and the second has the free
+	// file open without a lock.
 	locked, plain uint64
 	// Handles of two other files in the posix view: one with flock(2), one with a byte-range lock.
 	flocked, ranged uint64
@@ -56,7 +57,7 @@ func (l *leaseRig) replaceSession() {
 	}
 }
 
-// ioctl sends an ioctl through the lock view. prepare encodes the payload.
+// ioctl sends an ioctl through the lock view. The prepare function encodes its payload.
 func (l *leaseRig) ioctl(fh uint64, cmd uint32, prepare func(payload []byte)) fuse.Status {
 	payload, reply := make([]byte, ioc.Size(cmd)), make([]byte, ioc.Size(cmd))
 	prepare(payload)

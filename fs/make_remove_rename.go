@@ -68,8 +68,8 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777, Dir: true}, out)
 }
 
-// makeName creates a file, directory or link in the request's directory. op specifies the type and
-// mode, and makeName fills in the rest.
+// makeName creates a file, directory or link in the request's directory. The caller sets the type
+// and mode in the op command, and makeName fills in its other fields.
 func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
 	parent, dir := h.NodeId, op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
@@ -111,8 +111,9 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 	return fuse.OK
 }
 
-// makeNode proposes op and returns the node. If another process has created a file with that name
-// since the kernel's LOOKUP, the result depends on the caller's open(2) flags:
+// makeNode proposes a command that creates a node, and returns the node. If another process has
+// created a file with that name since the kernel's LOOKUP, the result depends on the caller's
+// open(2) flags:
 //
 //   - Without O_EXCL, the caller gets the existing file. Asking the kernel to repeat the lookup
 //     would not help, because the file might be removed by then, recreated by a third process, and
@@ -189,8 +190,8 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 	return st
 }
 
-// retryBusy calls operation, and retries it after EBUSY if one of the named files may only appear
-// to be in use, for either of these reasons:
+// retryBusy runs an operation, and retries it after EBUSY if one of the named files might not
+// really be in use. A file can falsely appear busy for either of these reasons:
 //
 //   - A descriptor on another mount has been closed, but its RELEASE has not been handled yet. The
 //     kernel does not order requests across mounts.
@@ -344,7 +345,8 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 }
 
 // checkName returns an error for names that cannot be created, removed or renamed: EPERM for lock
-// files and .lockfs, EINVAL for aliases (even malformed ones), and ENAMETOOLONG.
+// files and .lockfs, EINVAL for aliases (even malformed ones), and ENAMETOOLONG for names that are
+// too long.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	if nodeid.IsControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
 		return syscall.EPERM

@@ -47,8 +47,9 @@ func TestNameOperationsRejectInvalidRequests(t *testing.T) {
 	r.wantStatus("rename in dlmfs", r.dlmfs.Rename(nil, &rename, "a", "b"), fuse.EPERM)
 }
 
-// Another process has created the name since the LOOKUP. The first MKNOD gets ESTALE, which makes
-// the kernel repeat the lookup. If that does not find the name, the second MKNOD gets EEXIST.
+// If another process has created a name since the LOOKUP, the first MKNOD must fail with ESTALE,
+// which makes the kernel repeat the lookup. If the kernel then sends a second MKNOD, that one must
+// fail with EEXIST.
 func TestMakeExistingName(t *testing.T) {
 	r := newRig(t)
 	r.makeFile(r.lock, "a")
@@ -123,8 +124,8 @@ func TestLookups(t *testing.T) {
 	r.lock.aliases.Each(func(id uint64, _ aliasNode, _ uint64) { t.Errorf("alias %#x remains after Forget", id) })
 }
 
-// READDIRPLUS returns the current attributes of each entry, and none for entries that were removed
-// or replaced since the listing started.
+// READDIRPLUS must return the current attributes of each entry, and no attributes for entries that
+// were removed or replaced since the listing started.
 func TestListingWithAttributes(t *testing.T) {
 	r := newRig(t)
 	for _, name := range []string{"kept", "moved", "removed"} {

@@ -31,9 +31,9 @@ func (f *FS) mayBeMapped(ino uint64) bool {
 }
 
 // writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
-// for it. It skips the node ID except on the handle's own mount. The kernel reports any error on
-// the next close(2) or fsync(2). The handle must not have a commit in progress, because the page
-// writes would wait for it.
+// until it has done so. On the handle's own mount, it skips the node whose ID is passed as except.
+// The kernel reports any error on the next close(2) or fsync(2). The handle must not have a commit
+// in progress, because the page writes would wait for that commit.
 func (h *handle) writeBack(c *lockd.Call, except uint64) {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return
@@ -50,8 +50,9 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 }
 
 // flushMappedWrites commits writes made through mappings of the file, and must be called before the
-// handle releases a lock. It returns an error if any were lost since the last call. Programs rarely
-// see that error from close(2), because the first close of any duplicate consumes it.
+// handle releases a lock. It returns an error if any such writes were lost since the last call.
+// Programs rarely see that error from close(2), because the first close of any duplicate descriptor
+// consumes it.
 func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return nil
@@ -87,9 +88,9 @@ func (f *FS) noteLostMappedWrites(ino uint64) {
 	}
 }
 
-// pageHolder returns the handle on whose behalf page requests for h's file are served. In order of
-// preference, that is one with a write lock, one with byte-range locks, one that has lost its lock
-// (so that the request is refused), or h itself.
+// pageHolder returns the handle on whose behalf the kernel's page reads and writes for h's file are
+// served. It prefers a handle with a write lock, then one with byte-range locks, and then one that
+// has lost its lock, so that the request is refused. If there is no such handle, it returns h.
 func (h *handle) pageHolder() *handle {
 	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
@@ -104,7 +105,8 @@ func (h *handle) pageHolder() *handle {
 	return h
 }
 
-// readPages handles a READ of pages that may be written through a mapping.
+// readPages handles a READ that fills the page cache, if a program might then modify those pages
+// through a mapping.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
 	st := fuse.OK
@@ -156,7 +158,8 @@ func (h *handle) writePages(cancel <-chan struct{}, in *fuse.WriteIn, data []byt
 	return n, st
 }
 
-// maxParallelPageCommits is how many changed spans of one page write are committed concurrently.
+// maxParallelPageCommits limits how many modified byte ranges are committed concurrently when the
+// kernel writes back pages.
 const maxParallelPageCommits = 64
 
 // commitMappedWrites commits only those bytes of the written pages that have changed. Another host

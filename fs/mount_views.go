@@ -35,7 +35,8 @@ type mountViewRules struct {
 	name string
 	ioc  ioc.View
 
-	// openModes is the lock mode that a plain open takes, for O_RDONLY, O_WRONLY and O_RDWR.
+	// openModes gives the lock mode that a plain open takes with each access mode: O_RDONLY,
+	// O_WRONLY and O_RDWR.
 	openModes [3]queue.Mode
 	busyErrno syscall.Errno // returned by an open with O_NONBLOCK if the lock is busy
 	// isWriteThrough means that each write is committed immediately and needs no lock. Otherwise
@@ -56,8 +57,8 @@ type mountViewRules struct {
 	// zeros.
 	fixedSize int
 	fullErrno syscall.Errno // returned by a write beyond a value's size limit
-	// writesPartly means that a write across the size limit writes the part that fits, instead of
-	// failing.
+	// writesPartly means that a write that would exceed the size limit stores the part that fits,
+	// instead of failing.
 	writesPartly  bool
 	pollsBlocking bool // poll(2) reports POLLIN only while the lock blocks a request
 	// hasDomains means that the root contains only directories ("domains"), which contain only
@@ -134,8 +135,8 @@ func (r *mountViewRules) checkNewName(name string, dir, inRoot bool) syscall.Err
 	return 0
 }
 
-// shownValue returns a value as this mount view presents it. With a fixedSize, it is padded or
-// truncated to that size, and an invalid value is empty.
+// shownValue returns a value as this mount view presents it. If the view has a fixedSize, the value
+// is padded or truncated to that size, and an invalid value is treated as empty.
 func (r *mountViewRules) shownValue(value []byte, invalid bool) []byte {
 	switch {
 	case r.fixedSize == 0:

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// notices queues the notices about a handle's lock that the program has not read yet, oldest first.
-// On overflow, the oldest are dropped.
+// notices is a queue of the notices about a handle's lock that the program has not read yet, oldest
+// first. On overflow, the oldest are dropped.
 type notices struct {
 	queue   []notice.Notice
 	dropped uint64 // notices dropped since the last one was taken
@@ -38,9 +38,9 @@ func (n *notices) add(next notice.Notice) {
 	n.queue = append(n.queue, next)
 }
 
-// unchargedBytes is free space for one typical notice, which every handle gets. The newest notice
-// cannot be refused, so if it were charged, a single revocation or waiter that notifies many
-// holders could use up the memory reserved for root.
+// unchargedBytes is an allowance of memory that every handle gets free of charge, enough for one
+// typical notice. The newest notice cannot be refused. Without the allowance, a single revocation
+// or waiter that notifies many holders could therefore use up the memory reserved for root.
 const unchargedBytes = 384
 
 // chargedBytes returns the memory used by the queue in excess of unchargedBytes.
@@ -53,8 +53,8 @@ func (n *notices) chargedBytes() int {
 }
 
 // updateNoticesCharge charges the opener for the queued notices. If that would exceed their memory
-// limit, it keeps only the newest notice, without its path if that is long. The caller must hold
-// noticesMu.
+// limit, it keeps only the newest notice, and also drops that notice's path if the path is long.
+// The caller must hold noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
@@ -137,8 +137,8 @@ func (h *handle) Notice(n notice.Notice) {
 }
 
 // dropBlockingNotices is called after the lock has been released or converted. It drops the
-// Blocking notices for earlier modes. If the current mode blocks a request, it gets a notice of its
-// own.
+// Blocking notices that were queued for earlier modes. If the lock still blocks a request in its
+// current mode, the holder gets a separate notice for that.
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()

@@ -119,9 +119,10 @@ func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	return fuse.OK
 }
 
-// checkRanges checks the byte-range locks that were taken through the handle, or on its file by the
-// given lock owner (0 if unknown). It returns lockd.ErrLost if any are lost. Otherwise it returns
-// the session that holds them, or 0 if there are none.
+// checkRanges checks that byte-range locks are still held. It covers those that were taken through
+// the handle, and those that the given lock owner (0 if unknown) has on the same file. It returns
+// lockd.ErrLost if any are lost. Otherwise it returns the session that holds them, or 0 if there
+// are no such locks.
 func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	if !h.fs.rangeOwners.HasAny() {
 		return 0, nil
@@ -139,7 +140,7 @@ func (h *handle) checkRanges(owner uint64) (session uint64, err error) {
 	return session, nil
 }
 
-// rangeOwnersWith returns owners, followed by the lock owners that have taken byte-range locks
+// rangeOwnersWith returns the given lock owners, followed by those that have taken byte-range locks
 // through the handle.
 func (h *handle) rangeOwnersWith(owners ...uint64) []uint64 {
 	h.mu.Lock()
@@ -181,11 +182,11 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 	return fuse.OK
 }
 
-// dropRanges releases the byte-range locks of a FLUSH's lock owner, as POSIX requires on every
-// close. It waits until the release is committed, because programs on any host may try the lock as
-// soon as they learn of the close. It does not wait if the process is being killed, which would
-// appear to hang without a quorum. OFD locks are unaffected, because their owner never appears in a
-// FLUSH.
+// dropRanges handles a FLUSH by releasing the byte-range locks of the closing process, as POSIX
+// requires on every close. It waits until the release is committed, because programs on any host
+// may try the lock as soon as they learn of the close. It does not wait if the process is being
+// killed, because without a quorum the process would appear to hang. Open file description (OFD)
+// locks are unaffected, because their owner never appears in a FLUSH.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {
 	h.removeRangeOwner(owner)
 	if f.rangeOwners.Remove(byterange.Owner{Ino: h.ino, ID: owner}) && f.host.DropRanges(h.ino, owner) && !process.IsDyingOfSignal(c.PID) {

@@ -9,10 +9,10 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// partialRead is the value that a program is reading in several READs. Keeping it ensures that all
-// of them return parts of the same generation. It is reset at the end of the value and on each
-// grant. Write-through mount views keep none, because programs there may read one part, take their
-// own lock, and expect the rest to be current.
+// partialRead holds the value that a program is reading in several READs, so that all of them
+// return parts of the same generation. It is reset at the end of the value and on each grant.
+// Write-through mount views do not use it, because programs there may read one part, take their own
+// lock, and expect the rest to be current.
 type partialRead struct {
 	value []byte
 	next  uint64 // offset at which the last READ ended
@@ -91,16 +91,16 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	return n, st
 }
 
-// continuesRead reports whether a READ at offset continues the partial read, and so returns the
-// same value as the previous READ.
+// continuesRead reports whether a READ at the given offset continues where the previous READ
+// stopped, and so reads from the same generation of the value.
 func (h *handle) continuesRead(offset uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return offset != 0 && h.work != nil && h.work.partialRead.value != nil && h.work.partialRead.next == offset
 }
 
-// readValue reads from the write buffer if there is one, then from the value of a partial read that
-// this READ continues, and otherwise from the latest value.
+// readValue reads from the write buffer if there is one. Otherwise, a READ that continues an
+// earlier one reads from the same value as before, and any other READ reads from the latest value.
 func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	off := in.Offset
 	h.mu.Lock()

@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// dirHandle is an open directory of the tree. Each pass over the listing shows the state as of its
-// start.
+// dirHandle is an open directory of the tree. Each pass over the listing shows the directory as it
+// was when that pass started.
 //
 // The handle keeps a state.View for that purpose, but a view keeps all of its values in memory.
 // After maxViewTime, the handle therefore copies the entries and drops the view.
@@ -30,8 +30,8 @@ type dirHandle struct {
 	lastName   string // the last name listed
 
 	viewTimer *time.Timer // calls dropView; nil before the first listing
-	// listingCopy, if not nil, replaces view. It is also used for a listing that started before a
-	// reload.
+	// listingCopy is a copy of the directory's entries. If it is not nil, it is used instead of the
+	// view. A listing that started before a reload also uses it.
 	listingCopy *fixedListing
 	charge      memory.Charge // for listingCopy
 	isDropped   bool          // the copy exceeded the memory limit, so the listing cannot continue
@@ -202,8 +202,8 @@ func (d *dirHandle) close(f *FS) {
 	f.closeFile(f.handles.remove(lockID))
 }
 
-// isFarSeek reports whether reaching offset requires skipping many entries, which is slow enough to
-// park the request for.
+// isFarSeek reports whether reaching the offset requires skipping many entries. Such a seek is
+// slow, so another goroutine should take over reading from the kernel in the meantime.
 func (d *dirHandle) isFarSeek(offset uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

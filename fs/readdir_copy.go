@@ -13,18 +13,18 @@ import (
 // This file copies the entries of a listing that is being read slowly, so that it does not keep an
 // entire old state in memory.
 
-// listingCopies limits the work that a mount spends on copying listings. A program can start
-// thousands of listings of a large directory per second, but its memory limit allows only a few
-// copies.
+// listingCopies limits the work that a mount spends on copying directory listings. A program can
+// start thousands of listings of a large directory per second, although its memory limit leaves
+// room to copy only a few of them.
 type listingCopies struct {
 	mu           sync.Mutex     // held while a copy is made
 	refusedSizes map[uint64]int // by directory: size of a copy that exceeded the memory limit
 	resetAt      time.Duration  // when refusedSizes is next cleared, on the host's clock
 }
 
-// dropView replaces the view of a listing with a copy of its entries. It does not hold d.mu while
-// copying, because a READDIR would wait for the mutex without parking, and so stall the whole
-// mount.
+// dropView replaces the state.View of a listing with a copy of the directory's entries. It does not
+// hold d.mu while copying, because a READDIR that blocked on the mutex would keep the mount from
+// reading further requests.
 func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.listingCopies.mu.Lock()
 	defer f.listingCopies.mu.Unlock()
@@ -53,9 +53,9 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.host.Memory().Set(&charge, 0)
 }
 
-// chargeListing charges for a copy of a directory's listing, or fails if the memory limit does not
-// allow it. A directory that was recently found too large is not measured again. The caller must
-// hold listingCopies.mu.
+// chargeListing charges a user for the memory that a copy of a directory's listing will need, or
+// fails if that would exceed their limit. A directory that was recently found too large is not
+// measured again. The caller must hold listingCopies.mu.
 func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
 	c, ledger := &f.listingCopies, f.host.Memory()
 	if c.refusedSizes == nil || f.host.Now() > c.resetAt {
@@ -77,8 +77,8 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 	return err
 }
 
-// copyListing returns the listing of a directory. Each entry's index is its offset, and unlisted
-// entries leave a gap with an empty name.
+// copyListing returns a copy of a directory's listing, in which each entry's index is its offset.
+// An entry that the mount does not list is represented by a placeholder with an empty name.
 func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
 	all := dirHandle{ino: dir, view: view, nextOffset: firstEntry}

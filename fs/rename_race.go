@@ -22,8 +22,8 @@ import (
 // LOOKUP for rename(2) returns a stand-in: a different, uncached inode with the same attributes.
 // The kernel then sends RENAME, which contains only names, and the log decides who wins.
 
-// movedNodes tracks nodes that have lost a name through another host or mount, and whose
-// invalidation may not have reached the kernel yet.
+// movedNodes tracks nodes that were moved or lost a name on another host or mount, for as long as
+// the kernel may still have the old name cached.
 type movedNodes struct {
 	observedIndex atomic.Uint64 // log index up to which moves have been recorded
 	lastIndex     atomic.Uint64 // the maximum of indexes and reloadIndex
@@ -78,9 +78,10 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 	return process.IsInRename(h.Pid)
 }
 
-// The node ID of a stand-in is a staged node ID with standInBit set. Its lowest standInInoBits bits
-// are the inode number. The bits above are a counter, because both names in one rename(2) may need
-// a stand-in.
+// A stand-in is a temporary inode that a LOOKUP returns during rename(2) in place of a node that
+// has just moved. Its node ID is a staged node ID (see stagedBit) with standInBit set. The lowest
+// standInInoBits bits are the real inode number. The bits above are a counter, because both names
+// in one rename(2) may need a stand-in.
 const (
 	standInBit     = 1 << 59
 	standInInoBits = 47
@@ -95,7 +96,8 @@ func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
 	return fuse.OK
 }
 
-// standInAttr handles a GETATTR of a stand-in by returning the attributes of the real node.
+// standInAttr handles a GETATTR of a temporary inode that stands in for a moved node during
+// rename(2). It returns the attributes of the real node.
 func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := f.host.View().Node(in.NodeId % (1 << standInInoBits))
 	if n == nil {
@@ -105,9 +107,10 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// refuseStandIn handles a request that walks through a stand-in, which happens if the moved node is
-// a component of one of rename(2)'s paths. It returns ESTALE. The kernel retries the call only once
-// and must then get the real node, so it first waits for the pending invalidations.
+// refuseStandIn returns ESTALE for a request that walks through the temporary stand-in for a moved
+// node. This happens if the node is a component of one of rename(2)'s paths. The kernel retries the
+// call only once and must then get the real node, so refuseStandIn first waits for the pending
+// invalidations.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
 	// Limit the wait, because the caller may hold the directory lock that the invalidations need.

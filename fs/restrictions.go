@@ -111,7 +111,7 @@ const (
 )
 
 // checkPermission returns an error if the request comes from the squashed user, and that user
-// cannot reach the node or lacks the permission bits in need.
+// cannot reach the node or lacks the needed permission bits.
 func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
 	a, st := r.attrOf(h, node)
 	switch {
@@ -140,8 +140,8 @@ func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.St
 	return &out.Attr, fuse.OK
 }
 
-// canStat reports whether the request's user may search all directories above a node. That is
-// always true of a removed node.
+// canStat reports whether the request's user may search all directories above a node. It always
+// returns true for a removed node.
 func (r restrictedFS) canStat(h *fuse.InHeader, node uint64) bool {
 	ino := r.inoOf(node)
 	if nodeid.IsControl(node) {
@@ -165,8 +165,8 @@ func classBits(a *fuse.Attr, h *fuse.InHeader) uint32 {
 	return a.Mode & 7
 }
 
-// checkNames returns an error if the user may not add or remove entries in dir. removed is the name
-// being removed or renamed, or "" for none.
+// checkNames returns an error if the user may not add or remove entries in a directory. The last
+// argument is the name being removed or renamed, or "" if the request only adds a name.
 func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) fuse.Status {
 	if r.isReadOnly(h, dir) {
 		return readOnlyStatus
@@ -247,8 +247,8 @@ func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	return st
 }
 
-// checkMovedDir returns an error if a rename moves a directory to a new parent and the user lacks
-// write permission on it, which updating its ".." entry requires.
+// checkMovedDir returns an error if a rename moves a directory to a new parent and the user may not
+// write to the moved directory. Write permission is required because its ".." entry changes.
 func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status {
 	if n := r.host.View().Lookup(in.NodeId, name); n != nil && n.Dir && in.Newdir != in.NodeId {
 		return r.checkPermission(&in.InHeader, n.Ino, permWrite)
@@ -257,7 +257,7 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 }
 
 // The methods below check the restrictions and then delegate to the dispatcher. Requests on an open
-// handle need no check, because OPEN has made it.
+// handle need no check, because the restrictions were checked during OPEN.
 
 // Lookup checks search permission only below .lockfs, where the kernel caches no names.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {

@@ -94,7 +94,8 @@ func (r *rig) lookup(f *FS, parent uint64, name string) uint64 {
 	return out.NodeId
 }
 
-// open opens a node as user uid, checks that the status is want, and returns the handle ID.
+// open opens a node as the given user, checks that the status is the expected one, and returns the
+// handle ID.
 func (r *rig) open(f *FS, node uint64, flags uint32, uid uint32, want fuse.Status) uint64 {
 	r.tb.Helper()
 	in, out := fuse.OpenIn{InHeader: header(node, uid), Flags: flags}, fuse.OpenOut{}

@@ -43,8 +43,9 @@ func isLMDB(n *state.Node) bool {
 }
 
 // openFlags returns the flags for an OPEN reply, normally FOPEN_DIRECT_IO. Before Linux 6.6, the
-// kernel refuses shared mappings of such files. On those kernels, a shared-memory file therefore
-// uses the page cache, so that read(2) and write(2) also see the pages that SQLite maps.
+// kernel refuses shared mappings of files opened with that flag. On those kernels, a file that
+// SQLite or LMDB uses as shared memory therefore goes through the page cache, so that read(2) and
+// write(2) also see the mapped pages.
 func (f *FS) openFlags(ino uint64) uint32 {
 	if !f.kernel.AllowsDirectIOMmap() && f.isSharedMemory(ino) {
 		return 0

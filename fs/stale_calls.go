@@ -56,9 +56,9 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns the removed node ino if the caller's system call is a retry whose LOOKUP
-// found that node. Otherwise it records that the call is about to be retried and returns nil, and
-// the caller must reply ESTALE.
+// nodeOfStaleCall returns a removed node if the kernel is retrying the caller's system call after
+// ESTALE, and the retry's LOOKUP found that node. Otherwise it returns nil, and the caller must
+// reply ESTALE. It then records that the system call is about to be retried.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -71,7 +71,8 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 }
 
 // nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. A removed node can
-// be opened only without a lock. The caller must call opened once its lock request has finished.
+// be opened only if the open takes no lock. The caller must call the returned function once its
+// lock request has finished.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
 	// Retries cannot be recognized without a thread ID.
 	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 {
@@ -83,10 +84,10 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
-// pinUntilOpen protects a file from removal until the caller's retried open(2) has opened it; a
-// removal in the meantime finds the file in use. This applies only to opens that take a lock,
-// because they cannot open a removed file. made is true if the call itself created the file. It
-// returns false if the file has already been removed.
+// pinUntilOpen protects a file from removal while the kernel retries the caller's open(2) after
+// ESTALE. Until the file has been opened, an attempt to remove it finds it in use. Only opens that
+// take a lock need this, because they cannot open a removed file. The made argument is true if the
+// open(2) itself created the file. It returns false if the file has already been removed.
 func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
@@ -111,9 +112,10 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	return exists
 }
 
-// checkKernelDirs checks that the kernel's cached entries for names refer to the same directories
-// as the tree. names[0] is the directory being removed or moved, and names[1], if present, is its
-// new name. current holds the nodes that the names refer to in the tree.
+// checkKernelDirs checks that the kernel's cached entries for the given names refer to the same
+// directories as the tree does. names[0] is the directory being removed or moved, and names[1], if
+// present, is its new name. The remaining arguments are the nodes that these names refer to in the
+// tree.
 //
 // RMDIR and RENAME carry only names, and on success the kernel treats whichever directory it has
 // cached under the name as removed or moved. If that is a different directory, which still exists

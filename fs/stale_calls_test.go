@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 )
 
-// A thread whose previous call failed with ESTALE removes a directory while invalidations are
-// pending. What that earlier call looked up says nothing about this directory, so the kernel must
-// be made to look it up again.
+// An RMDIR must fail with ESTALE while invalidations are pending, even if the same thread's
+// previous call has just failed with ESTALE. What that earlier call looked up says nothing about
+// this directory, so the kernel must be made to look it up again.
 func TestRmdirAfterStaleCall(t *testing.T) {
 	r := newRig(t)
 	h := header(rootIno, 0)
@@ -42,8 +42,8 @@ func newRigWithStaleRmdir(t *testing.T) (*rig, fuse.InHeader) {
 	return r, h
 }
 
-// The kernel retries the rmdir long after the ESTALE, as happens when other calls hold the parent's
-// directory lock.
+// A retried rmdir must succeed even if it arrives long after the ESTALE that caused the retry, as
+// happens when other calls hold the parent's directory lock.
 func TestDelayedRmdirRetrySucceeds(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 
@@ -54,8 +54,8 @@ func TestDelayedRmdirRetrySucceeds(t *testing.T) {
 	r.wantStatus("the repeated rmdir", r.posix.Rmdir(nil, &h, "dir"), fuse.OK)
 }
 
-// A reload happens between the LOOKUP and the RMDIR of a retried rmdir. A second ESTALE would reach
-// the program.
+// A retried rmdir must succeed even if a reload happens between its LOOKUP and its RMDIR. The
+// kernel retries only once, so a second ESTALE would reach the program.
 func TestRmdirRetrySurvivesReload(t *testing.T) {
 	r, h := newRigWithStaleRmdir(t)
 	r.lookup(r.posix, rootIno, "dir")

@@ -33,8 +33,8 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// fewHandles is the largest number of handles that ownLock scans right away. With more, users take
-// turns (FS.tokenTurns).
+// fewHandles is the largest number of handles that ownLock scans right away. If a resource has more
+// handles, users take turns to scan them (see FS.tokenTurns).
 const fewHandles = 64
 
 // ownLock returns the handle through which the calling process holds a lock on a resource, whether
@@ -114,8 +114,8 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 }
 
 // checkSequencer reports whether the lock that a sequencer identifies is still held with the same
-// token. newest is the resource's highest token that this host knows of. The error is EACCES if the
-// caller would not be allowed to stat(2) the path.
+// token. It also returns the highest token that this host knows of for the resource. The error is
+// EACCES if the caller would not be allowed to stat(2) the path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
 	if err := f.host.AwaitLinearizable(c); err != nil {
 		return false, 0, err

@@ -47,8 +47,9 @@ func newUnannouncedKeys(f *FS) *unannouncedKeys {
 	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churnedDirs: make(map[uint64]struct{})}
 }
 
-// filter returns the changes of a log entry, and their origins, without the creations and
-// deletions of unannounced keys. The results are valid until the next call.
+// filter returns the changes of a log entry and their origins, omitting the creation and deletion
+// of short-lived files that the kernel is not told about. The results are valid until the next
+// call.
 func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []any) ([]state.Change, []any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -69,8 +70,8 @@ func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []an
 	return u.changes, u.origins
 }
 
-// absorb updates the set of unannounced keys for a change, and reports whether the change should be
-// hidden from the kernel. The caller must hold mu.
+// absorb updates the set of short-lived files that the kernel has not been told about, and reports
+// whether the given change should be hidden from the kernel. The caller must hold mu.
 func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	f := u.fs
 	_, isUnannounced := u.keys[c.Ino]
@@ -96,8 +97,9 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	return true
 }
 
-// announceBeforeReply announces a file before a reply makes it known to the kernel. It returns
-// false if the file has been deleted in the meantime, possibly without an invalidation.
+// announceBeforeReply emits the deferred IN_CREATE event for an ephemeral file before a reply makes
+// the file known to the kernel. It returns false if the file has been deleted in the meantime,
+// possibly without an invalidation.
 func (u *unannouncedKeys) announceBeforeReply(ino uint64, park func()) bool {
 	u.fs.host.AwaitObservers(park)
 	u.mu.Lock()
@@ -112,7 +114,8 @@ func (u *unannouncedKeys) announceAll() {
 	u.announceUntil(u.fs.host.Now())
 }
 
-// announce emits IN_CREATE for a key that has not been announced yet. The caller must hold mu.
+// announce emits IN_CREATE for an ephemeral file, if that event has been deferred until now. The
+// caller must hold mu.
 func (u *unannouncedKeys) announce(ino uint64) {
 	if key, ok := u.keys[ino]; ok {
 		delete(u.keys, ino)
@@ -120,8 +123,9 @@ func (u *unannouncedKeys) announce(ino uint64) {
 	}
 }
 
-// announceUntil announces the keys created at or before limit, oldest first, and emits IN_ATTRIB on
-// each directory in which keys were deleted unannounced. The caller must hold mu.
+// announceUntil emits the deferred IN_CREATE events for files that were created at or before the
+// given time, oldest first. It also emits IN_ATTRIB on each directory in which files were deleted
+// before watchers learned of them. The caller must hold mu.
 func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	var due []uint64
 	for ino, key := range u.keys {
@@ -146,8 +150,8 @@ func (u *unannouncedKeys) emit(add func(*inotify.EntryChanges)) {
 	}
 }
 
-// startTicking starts the timer that announces keys once they are old enough, unless it is already
-// running. The caller must hold mu.
+// startTicking starts the timer that emits the deferred IN_CREATE events once the files are old
+// enough. It does nothing if the timer is already running. The caller must hold mu.
 func (u *unannouncedKeys) startTicking() {
 	if u.isTicking {
 		return

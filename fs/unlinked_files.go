@@ -21,9 +21,10 @@ type removalPlan struct {
 	drop  bool // with posix: no descriptor on this host can lock or write it
 }
 
-// planRemoval decides how an unlink or rename removes n, which is nil if nothing is removed. OPENs
-// of the file wait until the caller calls done, so that no program opens a file that the plan
-// assumes to be closed. It returns EBUSY if a lock on this host protects the file's name.
+// planRemoval decides how an unlink or rename removes a node. n is nil if nothing is removed. Any
+// OPEN of the file waits until the caller calls the returned function, so that no program opens a
+// file that the plan assumes to be closed. It returns EBUSY if a lock on this host protects the
+// file's name.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -42,8 +43,8 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 func doNothing() {}
 
 // hasUsableDescriptor reports whether any descriptor on any mount of this host can lock or write
-// the file. Other descriptors can make do with a local copy, which is charged to their user instead
-// of the file's owner.
+// the file. If not, the descriptors need only a local copy of the removed file, which is charged to
+// the user who opened it instead of the file's owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -56,9 +57,9 @@ func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	return false
 }
 
-// retryWithRetention runs an operation that locks or modifies a file. If it fails because the file
-// has been unlinked and this host does not retain it, the host retains the file and the operation
-// is retried.
+// retryWithRetention runs an operation that locks or modifies a file. The operation fails if the
+// file has been unlinked and this host has not asked the cluster to retain it. In that case,
+// retryWithRetention has the file retained and retries the operation.
 func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() error) error {
 	for range maxRetries {
 		err := operation()
@@ -139,9 +140,9 @@ func (f *FS) stopRetaining(ino uint64) {
 	})
 }
 
-// stopRetainingClosedFiles calls stopRetaining for each file that the changes have unlinked. The
-// log can make this host retain a file that is already closed here, if the close raced with the
-// removal on another host.
+// stopRetainingClosedFiles calls stopRetaining for each file that the changes have unlinked. If a
+// close on this host races with a removal on another host, the state can end up retaining the file
+// for this host even though it is no longer open here.
 func (m *HostMounts) stopRetainingClosedFiles(changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {

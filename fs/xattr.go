@@ -21,9 +21,9 @@ import (
 // userPrefix is the only supported namespace of extended attributes.
 const userPrefix = "user."
 
-// computedXattr is a read-only extended attribute that reports a property of a resource. These
-// attributes are not listed, because mv, rsync -X and tar --xattrs would try to set them on the
-// copy.
+// computedXattr is a read-only extended attribute that reports a property of a resource.
+// listxattr(2) omits these attributes, because mv, rsync -X and tar --xattrs would try to set them
+// on the copy.
 type computedXattr struct {
 	name  string
 	value func(f *FS, c *lockd.Call, n *state.Node) string
@@ -63,9 +63,9 @@ var computedXattrs = []computedXattr{
 // maxBlockers is the maximum number of sessions that blockingSessions returns.
 const maxBlockers = 16
 
-// describeBlockers returns one line for each thing other than a local process that an EX request
-// would wait for: a lock delay, and each other host with a conflicting lock on the resource or on a
-// directory above it.
+// describeBlockers describes what an EX request would wait for, apart from local processes. There
+// is one line for a lock delay, and one for each other host that has a conflicting lock on the
+// resource or on a directory above it.
 func (f *FS) describeBlockers(n *state.Node) (text string) {
 	v := f.host.View()
 	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
@@ -149,9 +149,9 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	return f.removedNode(h, nodeid.Resource(node))
 }
 
-// hasXattrPermission reports whether the caller has the permissions in need for an extended
-// attribute request on n. The kernel has already checked them, except for an alias, whose
-// permission bits only say who may open it.
+// hasXattrPermission reports whether the caller has the permissions that an extended attribute
+// request on n needs. The kernel has already checked them, unless the request goes through an
+// alias, whose permission bits only say who may open it.
 func (f *FS) hasXattrPermission(h *fuse.InHeader, n *state.Node, need permission.Set) bool {
 	if !nodeid.IsAlias(h.NodeId) {
 		return true
@@ -303,8 +303,8 @@ func (f *FS) changeXattr(h *fuse.InHeader, name string, command func(ino uint64)
 
 	c := f.call(h, nil)
 	if nodeid.IsLockFile(h.NodeId) {
-		// The directory's own attributes change too, which the kernel doesn't know. Without an
-		// origin, this mount is invalidated like any other.
+		// This also changes the directory's own attributes, which the kernel doesn't know. Clearing
+		// the origin makes this mount receive an invalidation like every other mount.
 		c.Origin = nil
 	}
 	err := f.retryWithRetention(c, n.Ino, func() error {

@@ -71,8 +71,8 @@ var deadlines = struct {
 	watches map[deadlineKey]*deadlineWatch
 }{watches: map[deadlineKey]*deadlineWatch{}}
 
-// setAlarm arranges for ring to be called at the lock's deadline or, if isEarly is set, one grace
-// period before it. It never blocks on the daemon.
+// setAlarm arranges for the ring callback to be called at the lock's deadline or, if isEarly is
+// set, one grace period before the deadline. It never blocks on the daemon.
 func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	done, err := l.use()
 	if err != nil {
@@ -117,7 +117,7 @@ func (w *deadlineWatch) close() {
 	}
 }
 
-// run waits until the deadline is reached, and then rings all alarms.
+// run waits until the lease deadline is reached, and then calls the callback of every alarm.
 func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
 	lead := func(lease.Reading) time.Duration { return 0 }
 	if w.key.isEarly {

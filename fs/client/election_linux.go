@@ -14,9 +14,9 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// Campaign waits until this process is elected leader, and returns the lock that makes it so: the
-// leader is whoever holds EX on path. Campaign stores value, such as the leader's address, which
-// Observe then reports on all hosts. Candidates are elected in the order in which they arrived.
+// Campaign waits until this process is elected leader, and returns the leader's lock: the leader is
+// whoever holds EX on path. Campaign then stores the given value, such as the leader's address, for
+// Observe to report on all hosts. Candidates are elected in the order in which they arrived.
 //
 // Leadership ends when Unlock is called, the lock is lost, or the process exits. Unlock also clears
 // the value.
@@ -79,8 +79,9 @@ type observer struct {
 	reportedGeneration uint64
 }
 
-// follow yields the leaders of the file that is currently at o.path. It returns nil if the path may
-// now refer to a different file, or events were dropped, and the caller should then call it again.
+// follow yields the successive leaders of the file that is currently at o.path. It returns nil if
+// the path may now refer to a different file, or if events were dropped. The caller should then
+// call follow again.
 func (o *observer) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -120,8 +121,8 @@ func (o *observer) follow(ctx context.Context) error {
 	return nil
 }
 
-// awaitFile yields nil, because a missing file has no leader. It returns once the file exists, or a
-// directory has been removed or renamed.
+// awaitFile waits for the missing election file to be created, and meanwhile tells the caller of
+// Observe that there is no leader. It also returns if a directory has been removed or renamed.
 func (o *observer) awaitFile(ctx context.Context) error {
 	dir := filepath.Dir(o.path)
 	if err := lockfile.CheckMounted(dir); err != nil {
@@ -188,7 +189,7 @@ func hasNoLeader(path string) bool {
 	return err == nil
 }
 
-// A leader is the state of an election, as read from its file.
+// A leader describes who currently leads an election, as read from the election's file.
 type leader struct {
 	value      []byte // nil if the last leader cleared it, or was killed and invalidated it
 	generation uint64

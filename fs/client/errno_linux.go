@@ -16,9 +16,9 @@ var (
 	errRequest    = errors.New("the flags do not apply to the requested mode")
 )
 
-// These tables map an errno to this package's errors, depending on the operation: requestErrors for
-// a lock request, connectionErrors for the calls that prepare one, heldErrors for calls on a held
-// lock, and updateErrors for Update.
+// These tables map an errno to one of this package's errors. Each kind of operation has its own
+// table: requestErrors for a lock request, connectionErrors for the calls that prepare a request,
+// heldErrors for calls on a held lock, and updateErrors for Update.
 var (
 	requestErrors = map[unix.Errno]error{
 		unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected,
@@ -36,9 +36,9 @@ var (
 	}
 )
 
-// pathError wraps err in an *fs.PathError, unless it is nil or already is one. If meanings has an
-// entry for the errno, the result matches both that entry and the errno. For an existing PathError,
-// only the ErrDisconnected entries apply.
+// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the meanings table maps
+// the errno to one of this package's errors, the result matches both that error and the errno. If
+// err is already a PathError, it is returned unchanged unless its errno maps to ErrDisconnected.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
 	if err == nil {
 		return nil
@@ -52,8 +52,8 @@ func pathError(op, path string, err error, meanings map[unix.Errno]error) error 
 	return &fs.PathError{Op: op, Path: path, Err: explainErrno(err, meanings)}
 }
 
-// explainErrno returns an error that matches both err's errno and its entry in meanings. If there
-// is no entry, it returns err.
+// explainErrno looks up the errno of err in the meanings table, and returns an error that matches
+// both the errno and the error found there. If the table has no entry, it returns err.
 func explainErrno(err error, meanings map[unix.Errno]error) error {
 	if errno, ok := errors.AsType[unix.Errno](err); ok && meanings[errno] != nil {
 		return fmt.Errorf("%w (%w)", meanings[errno], errno)

@@ -83,8 +83,8 @@ func (f *FakeLocks) enqueue(ctx context.Context, name string, o LockOptions) (he
 	}
 }
 
-// grantWaiters grants the first request in the queue and, if that is shared, all shared requests
-// directly behind it. The caller must hold f.mu.
+// grantWaiters grants the first request in the queue. If that request is for a shared lock, it also
+// grants all shared requests directly behind it. The caller must hold f.mu.
 func (f *FakeLocks) grantWaiters(file *fakeFile) {
 	for i, l := range file.queue {
 		if i > 0 && (!l.options.Shared || !file.queue[0].options.Shared) {

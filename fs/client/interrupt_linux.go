@@ -44,8 +44,8 @@ func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), disc
 	}
 }
 
-// openUnlessCanceled is callUnlessCanceled for a call that returns a file descriptor, which it
-// closes if ctx is done first.
+// openUnlessCanceled is like callUnlessCanceled, for a call that returns a file descriptor. If ctx
+// is done first, the descriptor is closed when the call returns it.
 func openUnlessCanceled(ctx context.Context, open func() (int, error)) (int, error) {
 	return callUnlessCanceled(ctx, open, func(fd int) { unix.Close(fd) })
 }
@@ -53,9 +53,9 @@ func openUnlessCanceled(ctx context.Context, open func() (int, error)) (int, err
 // outageRetryInterval is the delay before retrying a call that failed during an outage.
 const outageRetryInterval = 200 * time.Millisecond
 
-// awaitQuorum retries call for as long as it fails with EIO, until ctx is done. It does not retry
-// if the flags forbid waiting. The daemon keeps a queued request through a loss of quorum, but the
-// surrounding calls, such as creating the file, fail.
+// awaitQuorum retries a call for as long as it fails with EIO, until ctx is done. It does not retry
+// if the flags forbid waiting. A queued lock request survives a loss of quorum by itself, but the
+// calls around it, such as creating the file, fail and need this retry.
 func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, error)) (T, error) {
 	for {
 		v, err := call()

@@ -6,16 +6,17 @@ import (
 	"io/fs"
 )
 
-// A name longer than maxKeyName bytes is truncated to keptKeyName bytes, followed by a hash.
+// The file name for a key has at most maxKeyName bytes. A longer name is truncated to keptKeyName
+// bytes, and a hash is appended.
 const maxKeyName, keptKeyName = 200, 128
 
 // KeyName returns the name of the file that [Locks] locks for a key. A key is any non-empty string.
 // The Python and Node.js packages use the same names.
 //
 // ASCII letters, digits, "-", "_" and any "." except a leading one are kept as they are, so `lockfs
-// run DIR/1234` excludes the key "1234". All other bytes are escaped as %XX, so that no key can
-// refer to .lock, another directory or an alias. A very long name is truncated and followed by a
-// hash of the key.
+// run DIR/1234` takes the same lock as the key "1234". All other bytes are escaped as %XX, so that
+// no key can refer to .lock, another directory or an alias. A very long name is truncated, and a
+// hash of the key is appended.
 func KeyName(key string) (string, error) {
 	if key == "" {
 		return "", fmt.Errorf("%w: the key is empty", fs.ErrInvalid)

@@ -130,9 +130,9 @@ func newHeldLock(fd int, path string, g grant) *HeldLock {
 
 // Unlock releases the lock. Calls after the first do nothing.
 //
-// If the lock had already been lost, Err still reports that after Unlock, which means that another
-// process may have held it at the same time. Unlock also releases a persistent lock, and Err
-// reports it if that fails. Use Leave to keep a persistent lock.
+// If the lock had already been lost, another process may have held it at the same time, and Err
+// keeps reporting the loss after Unlock. Unlock also releases a persistent lock; if that release
+// fails, Err reports the failure. Use Leave to keep a persistent lock.
 func (l *HeldLock) Unlock() {
 	if l.isLeader {
 		_ = l.SetValue(nil) // fails if the lock is gone; close records a loss
@@ -174,7 +174,8 @@ func (l *HeldLock) close() {
 	}
 }
 
-// use keeps the descriptor open until done is called. It returns ErrUnlocked after Unlock.
+// use keeps the lock's descriptor open until the returned function is called. It returns
+// ErrUnlocked if Unlock has already been called.
 func (l *HeldLock) use() (done func(), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -191,8 +192,8 @@ func (l *HeldLock) Path() string { return l.path }
 // Slot returns the slot number if the lock came from LockSlot, and 0 otherwise.
 func (l *HeldLock) Slot() int { return l.slot }
 
-// IsAdopted reports whether the lock was adopted from an orphan lock. For a persistent slot, this
-// means that the host already had the slot before the call.
+// IsAdopted reports whether the lock was obtained by adopting an orphan lock. For a persistent
+// slot, this means that the host already had the slot before LockSlot was called.
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the lock's file descriptor, for use with package ioc or for passing to child processes

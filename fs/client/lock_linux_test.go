@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// onViews runs a test in a fresh directory on each of the lock view, the posix view and a bind
-// mount.
+// onViews runs a test three times, each time in a fresh directory: in the lock view, in the posix
+// view and in a bind mount.
 func onViews(t *testing.T, test func(t *testing.T, dir string)) {
 	for _, point := range []string{lockView, posixView, boundPart} {
 		t.Run(strings.TrimPrefix(point, "/"), func(t *testing.T) {
@@ -50,7 +50,7 @@ func mustUnlock(t *testing.T, l *client.HeldLock) {
 	must(t, l.Err(), nil)
 }
 
-// mustReceive fails the test unless it can receive from c within a minute.
+// mustReceive fails the test unless a receive from the channel completes within a minute.
 func mustReceive(t *testing.T, c <-chan struct{}, what string) {
 	t.Helper()
 	select {

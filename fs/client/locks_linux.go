@@ -14,11 +14,11 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// maxOpens limits the number of concurrent open(2) calls per Locks. Each occupies a thread until
-// its file is created, which takes seconds while the cluster has no quorum.
+// maxOpens limits how many open(2) calls a [Locks] value makes concurrently. Each call occupies a
+// thread until its file is created, which takes seconds while the cluster has no quorum.
 const maxOpens = 64
 
-// A keyDirectory is the directory behind a Locks.
+// A keyDirectory implements [Locks] on a real mount. It is a directory with one lock file per key.
 type keyDirectory struct {
 	path    string
 	options LocksOptions
@@ -29,8 +29,9 @@ type keyDirectory struct {
 // a mount with the lock view; otherwise nothing is created. OpenLocks fails with ErrDisconnected if
 // the cluster has no quorum. The result does not need to be closed.
 //
-// Without KeepValues, OpenLocks makes the directory ephemeral, and refuses one that already
-// contains files to keep. With KeepValues, it refuses an ephemeral directory.
+// Without KeepValues, OpenLocks makes the directory ephemeral. It fails if the directory is already
+// set up to keep its files, or contains files and is not ephemeral yet. With KeepValues, it fails
+// if the directory is ephemeral.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
 	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}
@@ -45,7 +46,7 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 
 var errNoLockView = fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
 
-// directoryErrors explains the errnos that keyDirectory.prepare can return.
+// directoryErrors maps the errnos that keyDirectory.prepare can return to descriptive errors.
 var directoryErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
 	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
@@ -118,8 +119,8 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 	}
 }
 
-// aliasOf returns the alias that creates a file and requests its lock when opened. flags contains
-// ioc.NoQueue if the request must not wait.
+// aliasOf returns the alias whose open creates the file and requests its lock. The returned flags
+// include ioc.NoQueue if the request must not wait.
 func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	alias = file + "@ex"
 	if o.Shared {
@@ -136,7 +137,7 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	return alias + ",create,nodlckwt", flags
 }
 
-// open opens an alias, first waiting until fewer than maxOpens opens are in progress.
+// open opens an alias. If maxOpens other calls are in progress, it first waits for one to finish.
 func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 	select {
 	case d.opens <- struct{}{}:

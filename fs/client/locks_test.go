@@ -13,7 +13,8 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// A backend creates a Locks to test, and a function that revokes a key's lock.
+// A backend creates one implementation of Locks for a test. It also returns a function that revokes
+// a key's lock.
 type backend func(t *testing.T, o client.LocksOptions) (locks *client.Locks, revoke func(key string))
 
 // backends contains the fake and, on Linux, a real mount. Both must pass the same tests.

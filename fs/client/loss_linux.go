@@ -67,8 +67,8 @@ func (l *HeldLock) checkLoss() {
 	}
 }
 
-// firstPollMu serializes calls to watchFor, each of which would otherwise block an OS thread while
-// the daemon hangs.
+// firstPollMu serializes calls to watchFor. Without it, every concurrent call would block its own
+// OS thread while the daemon hangs.
 var firstPollMu sync.Mutex
 
 // watchFor starts watching the lock for a loss and for the given epoll events. It blocks while the
@@ -131,8 +131,9 @@ func watchError(err error) error {
 	return fmt.Errorf("%w: cannot watch it: %w", ErrLost, err)
 }
 
-// takeNotices drains the lock's notices. It reports whether any said that a request is blocked by
-// the lock, and returns the reason for a loss, even if an earlier call consumed that notice.
+// takeNotices drains the lock's notices, and reports whether any of them said that the lock is
+// blocking a request. If the lock was lost, it also returns the reason, even if an earlier call
+// consumed the notice of the loss.
 func (l *HeldLock) takeNotices() (blocking bool, reason string) {
 	l.noticesMu.Lock()
 	defer l.noticesMu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// The tests and examples run in a child process of TestOnMounts, because a process that uses a
-// mount can hang with it. The child finds the mounts at these fixed paths.
+// These are the fixed paths at which the tests and examples find the mounts. The tests run in a
+// child process of TestOnMounts, because a process that uses a mount can hang if the mount does.
 const (
 	lockView  = "/locks"
 	posixView = "/posix"

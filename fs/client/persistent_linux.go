@@ -14,9 +14,9 @@ import (
 // persistenceFlags are the flags whose effect outlives the process.
 const persistenceFlags = ioc.Persistent | ioc.Adopt
 
-// Leave lets go of a persistent lock without releasing it, just as exiting the process would: it
-// becomes an orphan lock. For any other lock, Leave is the same as Unlock. A later Unlock does
-// nothing, so a deferred Unlock is harmless.
+// Leave detaches this process from a persistent lock without releasing it, so that it becomes an
+// orphan lock, just as if the process had exited. For any other lock, Leave is the same as Unlock.
+// A later Unlock does nothing, so a deferred Unlock is harmless.
 func (l *HeldLock) Leave() {
 	if !l.isPersistent.Swap(false) {
 		l.Unlock()

@@ -85,8 +85,8 @@ func TestHostHasOnePersistentSlot(t *testing.T) {
 	})
 }
 
-// A lateContext calls end whenever Done is called, which lets a test cancel it just as Lock starts
-// to wait.
+// A lateContext runs a callback whenever its Done method is called. This lets a test cancel the
+// context just as Lock starts to wait.
 type lateContext struct {
 	context.Context
 	end func()
@@ -97,8 +97,8 @@ func (c lateContext) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// The context is canceled while the request waits, while its grant is in flight, and after the
-// grant.
+// A canceled request for a persistent lock must not leave an orphan lock, whether the context is
+// canceled while the request waits, while its grant is in flight, or after the grant.
 func TestCanceledContextLeavesNoOrphanLock(t *testing.T) {
 	onViews(t, func(t *testing.T, dir string) {
 		path := dir + "/a"

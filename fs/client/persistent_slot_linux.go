@@ -57,7 +57,8 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 		return nil, err
 	}
 
-	// Make the slot persistent only if it is still our turn, or the host could end up with two.
+	// Make the slot persistent only if we still hold DIR/.queue.HOST. Otherwise the host could end
+	// up with two slots.
 	turn.checkLoss()
 	if turn.Err() != nil {
 		err = errTurnLost
@@ -125,7 +126,7 @@ func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, 
 }
 
 // adoptOwnSlot adopts the orphaned slot that this host has left in dir. If a process on this host
-// still holds it, the error is EAGAIN and slot is its number.
+// still holds the slot, it returns the slot's number and EAGAIN.
 func adoptOwnSlot(dir string, flags ioc.Flags) (l *HeldLock, slot int, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -34,8 +34,8 @@ type watch struct {
 	onEvent func(events uint32)
 }
 
-// pollFailed are the events that signal a lost lock or a refused request. A watch always reports
-// them.
+// pollFailed is the set of epoll events that signal a lost lock or a refused request. A watch
+// always reports these events.
 const pollFailed = unix.EPOLLERR | unix.EPOLLHUP
 
 // newWatch creates a watch for a descriptor. The caller must call stop before closing the
@@ -56,8 +56,8 @@ func newWatch(fd int, onEvent func(events uint32)) (*watch, error) {
 	return w, nil
 }
 
-// arm requests one call to onEvent when any of the events occurs, or immediately if one is already
-// pending.
+// arm enables the watch for one notification: onEvent is called once when any of the given events
+// occurs, or immediately if one is already pending.
 func (w *watch) arm(events uint32) error {
 	e := unix.EpollEvent{Events: events | unix.EPOLLONESHOT}
 	e.Fd, e.Pad = int32(uint32(w.number)), int32(uint32(w.number>>32))

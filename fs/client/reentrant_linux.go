@@ -35,13 +35,13 @@ type reentrantKey struct{}
 // the context no longer carries the lock.
 //
 // Goroutines with unrelated contexts exclude each other, as with Lock. Goroutines that share a
-// context join a PW or EX lock one at a time. The function that gave them the context is not
-// excluded, so it must wait for them before it touches what the lock protects.
+// context join a PW or EX lock one at a time. They do not exclude the function that gave them the
+// context, so that function must wait for them before it touches what the lock protects.
 //
-// To be joined, the lock's mode must cover the requested one, as EX covers PR. Otherwise the error
-// matches ErrDeadlock. If the lock has been lost, the error matches ErrLost. The only flag that
-// affects a join is ioc.NoQueue, and ioc.Persistent and ioc.Adopt are rejected. On error, the
-// returned context is ctx itself.
+// A call can join a lock only if the lock's mode covers the requested mode, as EX covers PR.
+// Otherwise the error matches ErrDeadlock. If the lock has been lost, the error matches ErrLost.
+// The only flag that affects a join is ioc.NoQueue; ioc.Persistent and ioc.Adopt are rejected. On
+// error, the returned context is ctx itself.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
 		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
@@ -65,8 +65,8 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 	return ctx, r, nil
 }
 
-// Reentrant lets LockReentrant join a lock that came from another function, such as Inherited or
-// Campaign. From then on, use the returned lock instead of l.
+// Reentrant wraps a lock that came from another function, such as Inherited or Campaign, so that
+// calls to LockReentrant can join it. From then on, use the returned lock instead of l.
 func (l *HeldLock) Reentrant(ctx context.Context) (context.Context, *ReentrantLock) {
 	return newShare(ctx, l, l.Unlock)
 }
@@ -116,8 +116,8 @@ func (r *ReentrantLock) Blocked() <-chan struct{} { return r.lock.Blocked() }
 // Err returns an error that matches ErrLost if the lock has been lost. See [HeldLock.Err].
 func (r *ReentrantLock) Err() error { return r.lock.Err() }
 
-// Valid reports whether the value is valid, that is, was not left behind by a failed writer. See
-// [HeldLock.Valid].
+// Valid reports whether the lock file's value is valid, meaning that it was not left behind by a
+// failed writer. See [HeldLock.Valid].
 func (r *ReentrantLock) Valid() bool { return r.lock.Valid() }
 
 // Value returns the contents of the lock file. See [HeldLock.Value].
@@ -138,8 +138,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter joins this share until leave is called. If the share has been unlocked in the meantime, it
-// returns nil, nil.
+// enter lets a nested call join the lock through this share, until the returned function is called.
+// If the share has been unlocked in the meantime, it returns a nil function and no error.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -159,8 +159,9 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn waits until no other call has joined this share. For modes weaker than PW it does not
-// wait, because two locks in such a mode are compatible.
+// takeTurn makes the calls that join this share run one at a time, by waiting until the previous
+// one has left. For modes weaker than PW it does not wait, because two locks in such a mode are
+// compatible.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

@@ -61,8 +61,8 @@ func release(fd int) {
 	unix.Close(fd)
 }
 
-// isStillAtPath reports whether the path file still refers to the open file fd. In the posix view,
-// a locked file can be removed and replaced.
+// isStillAtPath reports whether a path still refers to the file that is open as fd. In the posix
+// view, a locked file can be removed and replaced.
 func isStillAtPath(fd int, file string) bool {
 	var open, named unix.Stat_t
 	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
@@ -126,8 +126,8 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollResult are the epoll events that signal a grant: the value has become readable or, for NL, a
-// Granted notice is queued.
+// pollResult is the set of epoll events that signal a grant: either the value has become readable
+// or, for an NL lock, a Granted notice is queued.
 const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting means that a request has been neither granted nor refused yet.

@@ -92,7 +92,8 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, erro
 		if err != nil {
 			return nil, err
 		}
-		// Waiting for a slot inherited from the parent process would never finish.
+		// Skip the slots inherited from the parent process, because a wait for one would never
+		// finish.
 		order := withoutSlots(slotOrder(dir, n), inherited)
 		if len(order) == 0 && flags&ioc.NoQueue == 0 {
 			return nil, unix.EDEADLK
@@ -168,7 +169,7 @@ func slotCount(dir string) (int, error) {
 }
 
 // slotOrder returns the slots in the order in which to request them. Each host starts at a
-// different slot, whose lock it is then likely to have cached.
+// different slot, so that it is likely to have the lock on its first choice cached.
 func slotOrder(dir string, n int) []int {
 	sum := fnv.New32a()
 	host, _ := os.Hostname()
@@ -180,7 +181,7 @@ func slotOrder(dir string, n int) []int {
 	return order
 }
 
-// withoutSlots returns a copy of order without the slots in some.
+// withoutSlots returns a copy of a slot order from which the given slots have been removed.
 func withoutSlots(order, some []int) []int {
 	sorted := slices.Sorted(slices.Values(some))
 	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool {
@@ -189,9 +190,9 @@ func withoutSlots(order, some []int) []int {
 	})
 }
 
-// inheritedSlots returns the slots in dir that this process holds through descriptors inherited
-// from, for example, an enclosing `lockfs run`. Those are recognized by lacking FD_CLOEXEC, which
-// this package sets on its own descriptors.
+// inheritedSlots returns the slots in dir that this process holds through inherited descriptors,
+// for example from an enclosing `lockfs run`. It recognizes such descriptors because they lack
+// FD_CLOEXEC, which this package sets on its own descriptors.
 func inheritedSlots(dir string) (slots []int) {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {
 		dir = real

@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// queuePlaceTTL is the TTL of the lock at the head of the queue, and of a granted slot until
-	// the process confirms it. A slow process that loses such a lock requests it again.
+	// queuePlaceTTL is the TTL of the lock on DIR/.queue. A granted slot has the same TTL until the
+	// process confirms the slot. A slow process that loses either lock requests it again.
 	queuePlaceTTL = 3 * time.Second
-	// groupInterval is how long the search waits for the slots that it has requested before it
-	// requests more. A free slot is granted sooner than that, so the other files need not be
-	// created, and other hosts keep their cached locks on them.
+	// groupInterval is how long the search waits for one group of slot requests before it requests
+	// more slots. A free slot is granted within this time, so the files of the other slots need not
+	// be created, and other hosts keep their cached locks on them.
 	groupInterval = 10 * time.Millisecond
 )
 
@@ -105,8 +105,9 @@ func (s *slotSearch) checkSize() error {
 	return err
 }
 
-// requestGroup requests up to size more free slots or, once none are left, all busy slots. It
-// returns a slot that is granted immediately, or nil.
+// requestGroup requests the next group of free slots, up to the given size. Once no free slots are
+// left to request, it requests all busy slots. If a slot is granted immediately, it returns that
+// slot's lock, and otherwise nil.
 func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
 	group := s.busySlots
 	if len(s.freeSlots) > 0 {
@@ -154,7 +155,7 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 	}
 }
 
-// await watches a waiting request, and sends its events to s.results.
+// await starts watching a slot request that is waiting, and sends its epoll events to s.results.
 func (s *slotSearch) await(slot, fd int) error {
 	w, err := newWatch(fd, func(events uint32) { s.results <- slotResult{slot, events} })
 	if err != nil {
@@ -211,9 +212,9 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 
 func (s *slotSearch) path(slot int) string { return filepath.Join(s.dir, strconv.Itoa(slot)) }
 
-// shouldRetry reports whether to request a slot, or the head of the queue, again: either the file
-// was removed or renamed, or the grant's TTL expired before this process could act on it, as can
-// happen during a slow reload.
+// shouldRetry reports whether the lock on a slot or on DIR/.queue should be requested again after
+// an error. That is the case if the file was removed or renamed, or if the lock's TTL expired
+// before this process could act on the grant, as can happen during a slow reload.
 func shouldRetry(err error) bool { return errors.Is(err, unix.ESTALE) || errors.Is(err, unix.EIO) }
 
 // refusalError returns the error for a refused request, or nil if a try-lock merely found the slot
@@ -258,9 +259,9 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 	}
 }
 
-// renew extends the TTL of the queue lock, once a third of it has passed. Errors are harmless: if
-// the lock is lost, the next process in the queue also starts requesting slots, but behind this
-// one.
+// renew extends the TTL of the queue lock once a third of the TTL has passed. Errors are harmless:
+// if the lock is lost, the next process in the queue starts requesting slots too, but its requests
+// queue behind ours.
 func (p *queuePlace) renew() {
 	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})

@@ -7,9 +7,9 @@ import (
 	"strconv"
 )
 
-// taskOf returns the ioc.Request.Task for a call, which tells the daemon which goroutine a request
-// belongs to. It is the task of the innermost reentrant lock in ctx, or else the calling
-// goroutine's ID.
+// taskOf returns the value for ioc.Request.Task, which tells the daemon which goroutine a request
+// belongs to. If ctx carries reentrant locks, the result is the task of the innermost one.
+// Otherwise it is the calling goroutine's ID.
 func taskOf(ctx context.Context) uint32 {
 	for share := innermostShare(ctx); share != nil; share = share.outer {
 		if !share.isUnlocked.Load() {

@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// appendToBoth appends one byte to the value of a, and stores the result in both a and b.
+// appendToBoth appends one byte to the value of the file "a", and stores the result in both "a" and
+// "b".
 func appendToBoth(tx *client.Tx) error {
 	value, err := tx.Get("a")
 	tx.Set("a", append(value, 'x'))

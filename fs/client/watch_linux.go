@@ -90,7 +90,7 @@ func openEvents(path string) (*eventStream, error) {
 }
 
 // eventsFile returns the file from which to read the events for path. If that file also reports
-// other paths, it returns a filter too.
+// events for other paths, eventsFile also returns a filter that drops those events.
 func eventsFile(path string) (name string, only *subtree, err error) {
 	if path, err = lockfile.Abs(path); err != nil {
 		return "", nil, err
@@ -169,8 +169,8 @@ func (s *eventStream) next(ctx context.Context) (string, error) {
 	}
 }
 
-// read appends the available bytes to s.buffered. If there are none, it returns EAGAIN, and s.ready
-// receives a value once there are.
+// read appends the available bytes to s.buffered. If no bytes are available, it returns EAGAIN, and
+// s.ready is signaled when some arrive.
 func (s *eventStream) read() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

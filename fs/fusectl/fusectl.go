@@ -17,7 +17,7 @@ import (
 )
 
 // OpenAbortSwitch opens a connection's abort file. The first write to the file aborts the
-// connection, after which all waiting requests fail with ECONNABORTED, and reads of the device with
+// connection: all waiting requests then fail with ECONNABORTED, and reads of the device fail with
 // ENODEV. The open file never affects a later connection with the same number. Only root and the
 // user who mounted the file system may open it.
 func OpenAbortSwitch(number uint32) (*os.File, error) {
@@ -64,8 +64,9 @@ func IsIdle(number uint32) bool {
 	return n == len(text) && string(text[:]) == "0\n"
 }
 
-// openDir opens the root of fusectl. If that is not mounted in its usual place, openDir creates a
-// detached mount that no other process sees, which requires root.
+// openDir opens the root directory of the fusectl file system. If fusectl is not mounted in its
+// usual place, openDir creates a detached mount that no other process sees, which requires root
+// privileges.
 func openDir() (dir int, err error) {
 	var st unix.Statfs_t
 	const path, magic = "/sys/fs/fuse/connections", 0x65735543

@@ -15,7 +15,7 @@ type Alone struct {
 	Alone bool // in: true makes the declaration, false withdraws it
 }
 
-// DecodeAlone decodes and validates an Alone of AloneSize bytes.
+// DecodeAlone decodes and validates the argument of CmdAlone. b must have AloneSize bytes.
 func DecodeAlone(b []byte) (Alone, error) {
 	if err := expect(b, AloneSize, "alone"); err != nil {
 		return Alone{}, err

@@ -101,8 +101,8 @@ func ActAlone(fd int, alone bool) error {
 }
 
 // ReadEntries returns one batch of lock descriptions from an open directory below .lockfs/held or
-// .lockfs/waiting. Pass 0 as next in the first call, and then the Next of the previous result. See
-// [Entries].
+// .lockfs/waiting. For the next argument, pass 0 in the first call, and the Next field of the
+// previous result in each later call. See [Entries].
 func ReadEntries(fd int, next uint32) (Entries, error) {
 	b := make([]byte, ValueSize)
 	Entries{Next: next}.Encode(b)
@@ -112,8 +112,8 @@ func ReadEntries(fd int, next uint32) (Entries, error) {
 	return DecodeEntries(b)
 }
 
-// LeaseOf returns the time left on the lease of the descriptor's host. A nonzero grace also sets
-// the holder's grace period; see [Lease].
+// LeaseOf returns the time left on the lease of the host that serves the descriptor. If grace is
+// not 0, the call also sets the holder's grace period; see [Lease].
 func LeaseOf(fd int, grace time.Duration) (Lease, error) {
 	b := make([]byte, LeaseSize)
 	Lease{Grace: grace}.Encode(b)
@@ -167,8 +167,8 @@ func GetValue(fd int) (Value, error) {
 	}
 }
 
-// getOnce reads all pieces of the value. same is false if a commit changed the value partway
-// through.
+// getOnce makes one attempt to read all pieces of the value. It returns false if a commit changed
+// the value partway through.
 func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 	for {
 		Value{Offset: uint64(len(whole.Data))}.Encode(b)
@@ -206,8 +206,8 @@ func SetValue(fd int, data []byte) (generation uint64, err error) {
 	return v.Generation, err
 }
 
-// Commit stores the values of an Update atomically. An error caused by one particular file is a
-// *FileError.
+// Commit atomically stores all values in the given update. If one particular file causes it to
+// fail, the error is a *FileError.
 func Commit(fd int, u Update) error {
 	encoding := u.Encode()
 	if len(encoding) > MaxUpdateSize {

@@ -4,20 +4,20 @@ package ioc
 // .lockfs/waiting. One call returns the contents of many lock description files, whereas reading
 // them individually costs more than ten FUSE requests each.
 //
-// Successive calls iterate over the directory's entries as they were when it was opened. They
-// describe each entry that is a lock, and all locks below each entry that represents a file in the
-// tree. The daemon may skip any entry, such as one with very many locks; the caller must then read
-// it in the ordinary way.
+// Successive calls iterate over the directory's entries as they were when it was opened. If an
+// entry is a lock, the result describes that lock. If it represents a file in the tree, the result
+// describes all locks below the entry. The daemon may skip any entry, such as one with very many
+// locks; the caller must then read that entry in the ordinary way.
 //
 // The error is ENOTTY for other descriptors, and before version 0.4.
 type Entries struct {
 	Next uint32 // in: 0, then the previous result's Next; out: 0 after the last entry
-	// Text (out) has, for each lock, a line `entry=PATH` with a path relative to the directory,
-	// followed by the contents of that file.
+	// Text (out) describes each lock with a line `entry=PATH`, followed by the contents of the file
+	// at PATH. The path is relative to the open directory.
 	Text string
 }
 
-// DecodeEntries decodes and validates an Entries of ValueSize bytes.
+// DecodeEntries decodes and validates the argument of CmdEntries. b must have ValueSize bytes.
 func DecodeEntries(b []byte) (Entries, error) {
 	if err := expect(b, ValueSize, "entries"); err != nil {
 		return Entries{}, err

@@ -38,7 +38,7 @@ type Info struct {
 	Path       string // from the root of the tree, starting with "/"; ENAMETOOLONG beyond MaxPath
 }
 
-// DecodeInfo decodes and validates an Info of TextSize bytes.
+// DecodeInfo decodes and validates the argument of CmdInfo. b must have TextSize bytes.
 func DecodeInfo(b []byte) (Info, error) {
 	if err := expect(b, TextSize, "info"); err != nil {
 		return Info{}, err
@@ -75,7 +75,8 @@ func (i Info) Encode(b []byte) {
 	}
 }
 
-// Verdict is the result of CmdCheck. Only Stands means that the sequencer is valid.
+// Verdict is the result of checking a sequencer with CmdCheck. The sequencer is valid only if the
+// verdict is [Stands].
 type Verdict uint32
 
 const (
@@ -97,13 +98,14 @@ const (
 // EINVAL if the sequencer is malformed, and EIO without a quorum.
 type Check struct {
 	Verdict Verdict // out
-	// Token (out) is the lock's token for CmdSequencer, and the resource's highest known token for
-	// CmdCheck.
+	// Token (out) is a fencing token. CmdSequencer returns the token of the descriptor's lock, and
+	// CmdCheck returns the highest token known for the resource.
 	Token uint64
 	Text  string // the sequencer: out for CmdSequencer, in for CmdCheck
 }
 
-// DecodeCheck decodes and validates a Check of TextSize bytes.
+// DecodeCheck decodes and validates the argument of CmdSequencer or CmdCheck. b must have TextSize
+// bytes.
 func DecodeCheck(b []byte) (Check, error) {
 	if err := expect(b, TextSize, "check"); err != nil {
 		return Check{}, err

@@ -79,7 +79,7 @@ func malformed(what string, args ...any) error {
 
 var order = binary.NativeEndian
 
-// expect checks the length of a payload.
+// expect returns an error unless the payload has exactly the given size.
 func expect(b []byte, size int, name string) error {
 	if len(b) != size {
 		return malformed("%s has %d bytes, want %d", name, len(b), size)
@@ -87,8 +87,8 @@ func expect(b []byte, size int, name string) error {
 	return nil
 }
 
-// text returns the n bytes that follow the head-byte header of b, and ignores the rest. name is for
-// the error message.
+// text returns the n bytes of text that follow a struct's header, and ignores the rest of b. head
+// is the size of the header in bytes, and name identifies the text in error messages.
 func text(b []byte, head int, n uint32, name string) (string, error) {
 	if uint64(n) > uint64(len(b)-head) {
 		return "", malformed("%s text of %d bytes, at most %d", name, n, len(b)-head)
@@ -96,8 +96,8 @@ func text(b []byte, head int, n uint32, name string) (string, error) {
 	return string(b[head : head+int(n)]), nil
 }
 
-// putText writes s after the head-byte header of b, truncating it if necessary, and zeroes the
-// rest. It returns the number of bytes written.
+// putText writes s after a struct's header, whose size in bytes is head. It truncates s if
+// necessary, zeroes the rest of b, and returns the number of bytes written.
 func putText(b []byte, head int, s string) uint32 {
 	n := copy(b[head:], s)
 	clear(b[head+n:])

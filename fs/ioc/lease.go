@@ -27,7 +27,7 @@ type Lease struct {
 	State      State         // out: Held, LostLock, or Unlocked for all other states
 }
 
-// DecodeLease decodes and validates a Lease of LeaseSize bytes.
+// DecodeLease decodes and validates the argument of CmdLease. b must have LeaseSize bytes.
 func DecodeLease(b []byte) (Lease, error) {
 	if err := expect(b, LeaseSize, "lease"); err != nil {
 		return Lease{}, err

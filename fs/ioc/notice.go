@@ -51,7 +51,7 @@ type Notice struct {
 	Line   string // the notice as it appears in name@events, without the newline
 }
 
-// DecodeNotice decodes and validates a Notice of TextSize bytes.
+// DecodeNotice decodes and validates the argument of CmdNotice. b must have TextSize bytes.
 func DecodeNotice(b []byte) (Notice, error) {
 	if err := expect(b, TextSize, "notice"); err != nil {
 		return Notice{}, err

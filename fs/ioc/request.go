@@ -18,11 +18,11 @@ const (
 	NoBAST                      // no blocking notices for this lock
 	NoDlckWt                    // deadlock detection ignores that this request waits
 	NoDlckBlk                   // deadlock detection ignores that this lock blocks others
-	// Async returns immediately. poll(2) and a notice report the grant, or a Failed notice the
-	// error.
+	// Async makes the call return immediately. A later grant is reported through poll(2) and a
+	// notice, and a failure through a Failed notice.
 	Async
-	// Persistent makes the lock an orphan lock when its descriptor is closed, instead of releasing
-	// it. The lock remains persistent across conversions.
+	// Persistent turns the lock into an orphan lock when its descriptor is closed, instead of
+	// releasing it. The lock remains persistent across conversions.
 	Persistent
 	// Adopt takes over an orphan lock of the requested mode, without waiting. The error is ENOENT
 	// if there is none, and EAGAIN if it has a different mode.
@@ -43,25 +43,26 @@ const (
 // MaxMode is the highest mode number, EX.
 const MaxMode = 6
 
-// Forever, as the TTL of a conversion, removes the lock's TTL.
+// Forever is a special TTL. Passing it in a conversion removes the lock's TTL.
 const Forever time.Duration = math.MaxInt64
 
 // Request is the argument of CmdRequest, which takes a lock on a descriptor that has none, and of
 // CmdConvert, which changes the mode of an existing lock.
 type Request struct {
-	// Mode is the requested mode (1 to 6) on input, and the mode held on output, which can differ
-	// with AltPR or AltCW. While an Async request or conversion waits, it is 0 or the old mode.
+	// Mode is the requested mode (1 to 6) on input. On output, it is the mode held, which can
+	// differ from the requested one if AltPR or AltCW is set. It is 0 while an Async request waits,
+	// and the old mode while an Async conversion waits.
 	Mode  uint32
 	Flags Flags         // in
 	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0 waits forever
-	// TTL (in) is how long after the grant the lock is lost. 0 means never or, for a conversion,
-	// leaves the TTL unchanged.
+	// TTL (in) limits how long the lock lasts after it is granted. A TTL of 0 means no limit for a
+	// new lock, and leaves the TTL unchanged in a conversion.
 	TTL time.Duration
 
-	// Task (in) identifies the requester of a new lock within its process, such as a goroutine.
+	// Task (in) identifies which part of a process, such as a goroutine, is requesting a new lock.
 	// Normally, a process's locks do not block its own requests for directories above them or files
-	// below them; between two different tasks, they do. 0 means the whole process. Daemons before
-	// version 0.4 reject any other value with EINVAL.
+	// below them. They do block such requests from a different task. Task 0 stands for the whole
+	// process. Daemons before version 0.4 reject any other value with EINVAL.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant
@@ -69,8 +70,8 @@ type Request struct {
 	Valid      bool   // out: false if a holder of PW or EX died and no value was committed since
 }
 
-// DecodeRequest decodes a Request of RequestSize bytes, and validates everything that does not
-// depend on the descriptor.
+// DecodeRequest decodes the argument of CmdRequest or CmdConvert, and validates everything that
+// does not depend on the descriptor. b must have RequestSize bytes.
 func DecodeRequest(b []byte) (Request, error) {
 	if err := expect(b, RequestSize, "request"); err != nil {
 		return Request{}, err
@@ -135,7 +136,7 @@ type Token struct {
 	Mode  uint32 // out
 }
 
-// DecodeToken decodes and validates a Token of TokenSize bytes.
+// DecodeToken decodes and validates a Token struct. b must have TokenSize bytes.
 func DecodeToken(b []byte) (Token, error) {
 	if err := expect(b, TokenSize, "token"); err != nil {
 		return Token{}, err

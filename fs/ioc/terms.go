@@ -13,22 +13,22 @@ type TermsOp uint32
 
 const (
 	// SetTerms makes the descriptor's lock persistent with the given Time, Note and Key, or
-	// replaces the options of an existing hold. The lock keeps its token. The error is EPERM for a
-	// key on a fenced lock.
+	// replaces the options of an existing hold. The lock keeps its token. Setting a key on a fenced
+	// lock fails with EPERM.
 	SetTerms TermsOp = iota + 1
 	// CheckKey returns the status of the keyed lock that has the given Key.
 	CheckKey
-	// Reclaim attaches an orphan lock to a descriptor that has no lock: the keyed lock with the
-	// given Key, or a hold if Key is 0. The lock stays persistent, so call EndPersistence before
-	// releasing it. The error is EAGAIN while a session still holds the lock, and during a lock
-	// delay.
+	// Reclaim attaches an orphan lock to a descriptor that has no lock. It selects the keyed lock
+	// with the given Key, or a hold if Key is 0. The lock stays persistent, so call EndPersistence
+	// before releasing it. The error is EAGAIN while a session still holds the lock, and during a
+	// lock delay.
 	Reclaim
 	// ReclaimLocalHold is like Reclaim, but only for a hold that was created on this host.
 	ReclaimLocalHold
 )
 
-// HasOwner must be set in Terms.Flags if the Note names an owner. It makes daemons before version
-// 0.7, which would ignore the owner, fail with EINVAL.
+// HasOwner must be set in Terms.Flags if the Note names an owner. Daemons before version 0.7 would
+// ignore the owner, and this flag makes them fail with EINVAL instead.
 const HasOwner Flags = 1 << 31
 
 // KeyStatus is a set of flags that describe the state of a keyed lock.
@@ -65,7 +65,7 @@ type Terms struct {
 	SessionTTL time.Duration // out
 }
 
-// DecodeTerms decodes and validates a Terms of TermsSize bytes.
+// DecodeTerms decodes and validates the argument of CmdTerms. b must have TermsSize bytes.
 func DecodeTerms(b []byte) (Terms, error) {
 	if err := expect(b, TermsSize, "terms"); err != nil {
 		return Terms{}, err

@@ -45,7 +45,8 @@ type FileUpdate struct {
 	Generation uint64
 }
 
-// The sizes of struct lockfs_update and struct lockfs_update_file, and the flags of the latter.
+// These constants describe the encoding of an Update: the sizes of the C structs lockfs_update and
+// lockfs_update_file, and the flags in lockfs_update_file.
 const (
 	updateHead     = 8
 	fileUpdateHead = 16
@@ -77,7 +78,8 @@ func (u Update) Encode() []byte {
 	return b
 }
 
-// DecodeUpdate decodes and validates the result of Update.Encode. The values alias b.
+// DecodeUpdate decodes and validates the result of Update.Encode. The decoded values share memory
+// with b.
 func DecodeUpdate(b []byte) (Update, error) {
 	if len(b) < updateHead {
 		return Update{}, malformed("update of %d bytes", len(b))

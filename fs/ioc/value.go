@@ -15,14 +15,16 @@ package ioc
 type Value struct {
 	Offset uint64 // in
 	// Generation is the value's generation on output. As input to CmdValueSet, it is an arbitrary
-	// tag that must be the same in all pieces, to distinguish them from those of other threads.
+	// tag that must be the same in all pieces of one value, so that the daemon can tell them from
+	// pieces that other threads send.
 	Generation uint64
 	Size       uint32 // size of the whole value; out for get, in for set
 	Valid      bool   // out
 	Data       []byte // this piece; out for get, in for set
 }
 
-// DecodeValue decodes and validates a Value of ValueSize bytes. Data aliases b.
+// DecodeValue decodes and validates a Value struct. b must have ValueSize bytes, and the decoded
+// Data shares memory with it.
 func DecodeValue(b []byte) (Value, error) {
 	if err := expect(b, ValueSize, "value"); err != nil {
 		return Value{}, err

@@ -1,5 +1,5 @@
-// Package lease tells a lock holder by when it must have stopped its work. It detects that deadline
-// without any reply from the daemon, because the daemon may be hung.
+// Package lease gives a lock holder the deadline by which it must have stopped its work. It detects
+// that the deadline has arrived without needing a reply from the daemon, which may be hung.
 //
 //	last renewal ──────────────────────┬─ grace ─┬─ 2.5% ─┬─ 2.5% ─┬─► another host gets the lock
 //	                           Await returns  deadline  lease ends  session ends

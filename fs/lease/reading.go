@@ -12,8 +12,8 @@ import (
 
 // Time limits and intervals, as divisors of the session TTL.
 const (
-	// GraceDivisor limits a grace period to TTL/5. The rest is needed for renewals and for electing
-	// a new leader.
+	// GraceDivisor limits a grace period to a fifth of the session TTL. The rest of the TTL is
+	// needed for renewals and for electing a new leader.
 	GraceDivisor    = 5
 	marginDivisor   = 40  // the deadline is TTL/40 before the lease expires
 	pollDivisor     = 10  // the daemon is polled every TTL/10
@@ -24,8 +24,9 @@ const (
 // TTL allows it.
 const DefaultGrace = 2 * time.Second
 
-// assumedTTL determines the polling interval for a daemon that is too old to report its lease.
-// Polling continues because a reload may replace it with a newer one.
+// assumedTTL is the session TTL that is assumed for a daemon that is too old to report its lease.
+// It determines the polling interval. Such a daemon is still polled, because a reload may replace
+// it with a newer version.
 const assumedTTL = 10 * time.Second
 
 // A Reading is the result of one lease query. Its points in time are on the boottime clock.
@@ -56,8 +57,9 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 	}
 }
 
-// ReadingOf converts the daemon's reply to a Reading. asked must have been read from the clock
-// before the query was sent, so that a slow reply errs towards an early deadline.
+// ReadingOf converts the daemon's reply to a Reading. The asked argument is the time of the query.
+// It must be read from the clock before the query is sent, so that a slow reply makes the deadline
+// earlier rather than later.
 func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 	return Reading{asked, asked + l.Left - l.SessionTTL/marginDivisor, l.SessionTTL, l.Session, l.State}
 }
@@ -65,8 +67,9 @@ func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 // PollInterval returns how often to query the lease to keep the deadline up to date.
 func (r Reading) PollInterval() time.Duration { return r.SessionTTL / pollDivisor }
 
-// AllowsGrace reports whether a grace period is short enough for the session TTL. The grace period
-// starts that long before the deadline, and must not start during an ordinary leader failover.
+// AllowsGrace reports whether a grace period is short enough for the session TTL. A longer grace
+// period would start so far ahead of the deadline that an ordinary leader failover could trigger
+// it.
 func (r Reading) AllowsGrace(grace time.Duration) bool { return grace <= r.SessionTTL/GraceDivisor }
 
 // DefaultGrace returns the constant DefaultGrace, or the longest allowed grace period if that is

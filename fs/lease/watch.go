@@ -20,12 +20,13 @@ type Watch struct {
 	Lead func(Reading) time.Duration
 }
 
-// Await polls the lease, starting from the reading first, until the deadline is only Lead away or
-// ctx is done. It returns the reading with the latest deadline, along with ErrNotRenewed or the
-// cause of ctx. A call to Read may still be running when it returns.
+// Await polls the lease, starting from the given reading, until the deadline is near (see
+// Watch.Lead) or ctx is done. It returns the reading with the latest deadline, along with either
+// ErrNotRenewed or the context's cause. A call to Read may still be running when it returns.
 //
-// A process that was stopped or delayed may simply have missed renewals. Before giving up, it
-// therefore waits for a reply for as long as it was late, up to a tenth of the session TTL.
+// A process that was stopped or delayed may simply have missed the news of a renewal. Before giving
+// up, it therefore waits for one more reply. The wait is as long as the process was delayed, up to
+// a tenth of the session TTL.
 func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 	timer, err := boottime.NewTimer()
 	if err != nil {
@@ -74,8 +75,8 @@ type countdown struct {
 	extensions    int           // number of extensions since the deadline last moved
 }
 
-// maxExtensions limits how often a process that keeps being stopped may extend its wait for a
-// reply.
+// maxExtensions limits how many times a process may wait past its deadline for the daemon's reply
+// because the process itself was stopped or delayed.
 const maxExtensions = 3
 
 func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
@@ -90,8 +91,8 @@ func (c *countdown) update(r Reading) {
 	}
 }
 
-// advance moves the countdown to now. It returns when to call it next, whether a poll is due, and
-// whether time is up.
+// advance moves the countdown to the current time. It returns when to call advance next, whether it
+// is time to poll the lease, and whether it is time to give up.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
 	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
@@ -110,8 +111,9 @@ func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isO
 	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// extraWait returns how long a process that is running late waits for a reply. As long as it can
-// still stop its work within the lease, the wait is shortened to leave time for that.
+// extraWait returns how much longer to wait for the daemon's reply if this process has been
+// delayed. If the process can still stop its work before the lease expires, the wait is shortened
+// to leave time for stopping.
 func (c *countdown) extraWait(now, late time.Duration) time.Duration {
 	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {

@@ -18,8 +18,8 @@ type span [2]time.Duration
 
 func (s span) has(t time.Duration) bool { return s[0] <= t && t < s[1] }
 
-// A history is a simulated scenario for a holder with a 2 s lead, on a host that renews its session
-// every 2 s.
+// A history is a simulated scenario of outages and pauses. In each, the holder gives up 2 s before
+// its deadline, and the host renews its session every 2 s.
 type history struct {
 	outage        span // no renewal is applied
 	daemonStopped span
@@ -27,8 +27,8 @@ type history struct {
 	oldDaemon     span
 }
 
-// reading returns the reply to a lease query that was sent at asked and that the daemon handles at
-// now.
+// reading returns the reply to a lease query, given the time at which the query was sent and the
+// time at which the daemon handles it.
 func (h history) reading(asked, now time.Duration) Reading {
 	if h.oldDaemon.has(now) {
 		return Reading{PolledAt: asked, Deadline: boottime.Never, SessionTTL: assumedTTL}
@@ -40,8 +40,8 @@ func (h history) reading(asked, now time.Duration) Reading {
 	return Reading{PolledAt: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
 }
 
-// play runs the scenario, in which a reply takes 3 ms. It returns when the holder gives up, or 0 if
-// it does not within 100 s.
+// play runs the scenario, in which a reply takes 3 ms. It returns the time at which the holder
+// gives up, or 0 if the holder is still running after 100 s.
 func (h history) play() time.Duration {
 	c := newCountdown(h.reading(0, 0), Reading.DefaultGrace)
 	var wakeAt, asked time.Duration

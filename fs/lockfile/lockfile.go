@@ -38,9 +38,9 @@ func Abs(path string) (string, error) {
 	return filepath.Join(dir, rest), err
 }
 
-// Of returns the absolute path of the file that must be locked to lock path. For a file, that is
-// the path itself. For a directory, it is the directory's .lock file, which in the posix view is
-// found below .lockfs/tree.
+// Of returns the absolute path of the lock file for a file or directory. A file is its own lock
+// file. For a directory, the result is the directory's .lock file, which in the posix view is found
+// below .lockfs/tree.
 func Of(path string) (string, error) {
 	abs, err := Abs(path)
 	if err != nil {
@@ -82,7 +82,7 @@ func Open(path string, flags int) (int, error) {
 		return -1, err
 	}
 	fd, err = open(path, flags|unix.O_CREAT)
-	// We may not create the file, but another process may have just done so.
+	// We are not allowed to create the file, but another process may have just created it.
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 		if fd, existing := OpenExisting(path, flags); existing == nil {
 			return fd, nil
@@ -95,9 +95,9 @@ func Open(path string, flags int) (int, error) {
 }
 
 // CheckCreation returns an error if path must not be created, because it is outside a lockfs mount
-// or the host's lease has expired. Without a lease, creating it would hold the kernel's directory
-// lock until the call times out, and other processes would queue behind it, where neither a timeout
-// nor a signal can interrupt them.
+// or the host's lease has expired. Without a lease, the creation would hold the kernel's directory
+// lock until it timed out. Other processes would queue for that lock, and neither a timeout nor a
+// signal could interrupt them.
 func CheckCreation(path string) error {
 	// Ignore other errors, such as those for a directory that the caller cannot read.
 	if err := CheckMounted(parentOf(path)); errors.Is(err, ErrNotMounted) || errors.Is(err, unix.EIO) {
@@ -119,8 +119,8 @@ func OpenExisting(path string, flags int) (int, error) {
 }
 
 // open calls open(2), retrying if a signal interrupts it or the file is removed between the lookup
-// and the open. It avoids package os, whose files are registered with the Go runtime's poller,
-// where a hung daemon would stall the whole program.
+// and the open. It avoids package os, which registers files with the Go runtime's poller. A hung
+// daemon would block that poller, and with it the whole program.
 func open(path string, flags int) (int, error) {
 	for {
 		fd, err := unix.Open(path, flags|unix.O_RDONLY|unix.O_NOCTTY|unix.O_CLOEXEC, 0o666)

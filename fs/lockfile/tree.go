@@ -35,8 +35,9 @@ func Mounts() ([]mountinfo.Mount, error) {
 	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != mountinfo.LockfsType }), err
 }
 
-// WholeMount returns m if it covers the whole tree. If m is a bind mount of part of the tree, it
-// returns the first of mounts that covers the whole tree of the same FUSE connection, if any.
+// WholeMount finds a mount that shows the whole tree of m's file system. That is m itself, unless m
+// is a bind mount of part of the tree. In that case, it is the first mount in the list that has the
+// same FUSE connection and shows the whole tree, if there is one.
 func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mount, exists bool) {
 	if m.Root == "/" {
 		return m, true
@@ -49,7 +50,8 @@ func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mo
 	return mountinfo.Mount{}, false
 }
 
-// A Tree locates a directory within a mount of the whole lock tree.
+// A Tree gives the location of a directory within a mount that shows the whole lock tree, including
+// .lockfs.
 type Tree struct {
 	Point string // the mount point
 	Path  string // the directory's path from the root of the tree, starting with "/"
