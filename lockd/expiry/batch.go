@@ -20,8 +20,9 @@ type BatchID struct {
 	Count     uint64 // sequence number within that tracker, starting at 1
 }
 
-// Receipt confirms that the log entry at Index was created after Batch was sent, and therefore also
-// after all earlier batches from the same tracker.
+// A Receipt tells the sender of a batch of renewals which log entry followed it. It confirms that
+// the entry at Index was created after Batch was sent, and therefore also after all earlier batches
+// from the same tracker.
 type Receipt struct {
 	Batch BatchID
 	Index uint64
@@ -30,7 +31,7 @@ type Receipt struct {
 // Sender identifies a follower that sends batches to this host. The caller chooses the values.
 type Sender uint64
 
-// Delivery is a receipt that must be sent to a follower.
+// A Delivery pairs a receipt with the follower that it must be sent to.
 type Delivery struct {
 	Sender  Sender
 	Receipt Receipt
@@ -42,7 +43,8 @@ type Renewal struct {
 	Stamp   int64
 }
 
-// batches remembers which renewals went into which batch of this tracker.
+// batches holds a tracker's next batch of renewals, and remembers what went into earlier batches so
+// that their receipts can be passed on.
 type batches struct {
 	count           uint64          // sequence number of the last batch
 	sessions        map[uint64]bool // sessions to renew in the next batch
@@ -65,8 +67,9 @@ type ownRenewal struct {
 	index uint64 // log index from the batch's receipt; 0: no receipt yet
 }
 
-// Limits on the follower batches and own renewals that are remembered while they await a receipt.
-// Beyond these, the oldest are dropped, because their hosts have sent newer ones by then.
+// Limits on how many followers' batches, and how many of this host's renewals, are remembered while
+// they await a receipt. Beyond a limit the oldest are dropped, because their hosts have sent newer
+// ones by then.
 const (
 	maxFollowerBatches = 1 << 12
 	maxOwnRenewals     = 16
@@ -74,7 +77,7 @@ const (
 
 // RenewOwn queues a renewal of this host's own session; view is the host's current state. If the
 // format level supports batches, TakeLeases returns the renewal once it has taken effect. Otherwise
-// its stamp comes back in a SessionRenewed change.
+// the host learns that it has taken effect from a SessionRenewed change, which carries its stamp.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -129,8 +132,8 @@ func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 }
 
 // encodeBatch stores the leader's next batch in op. It lists either the sessions to renew or those
-// to skip, whichever are fewer. A session that is opened later has an ID above AllUpTo, so the
-// command never renews it by accident.
+// to skip, whichever are fewer. In the second form, op renews only session IDs up to op.AllUpTo, so
+// it cannot accidentally renew a session that is opened later.
 func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	b := &t.batches
 	for id := range t.sessions {
@@ -182,17 +185,17 @@ func (t *Tracker) TakeDeliveries() []Delivery {
 	return all
 }
 
-// TakeLeases returns this host's renewals that have taken effect, so that its lease may be measured
-// from their stamps. view is the state that the host acts on. Call it after HandleChanges and
-// AddReceipt.
+// TakeLeases returns this host's renewals that have taken effect. The host may measure its lease
+// from the time at which it sent any of them. view is the host's current state. Call TakeLeases
+// after HandleChanges and AddReceipt.
 func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
 	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
 		if own.index == 0 || own.index > view.Index() {
 			return false
 		}
 
-		// A receipt only dates the entry. The state must also show that this entry or a later one
-		// renewed the session.
+		// A receipt proves only that the entry was created after the renewal was sent. The state
+		// must also show that this entry or a later one renewed the session.
 		if s, lives := view.Session(own.Session); lives && s.Renewed >= own.index {
 			leases = append(leases, own.Renewal)
 		}

@@ -30,9 +30,10 @@
 //
 // # Batches
 //
-// A stamp is the time, on its own clock, at which a host sent a renewal. An entry that carries one
-// stamp per host grows with the cluster, and is sent to every host. From format level 3, each host
-// therefore keeps its stamps, and the entry only says "renew all sessions except these":
+// A stamp is the time at which a host sent a renewal, according to that host's clock. An entry that
+// carries one stamp per host grows with the cluster, and is sent to every host. From format level
+// 3, each host therefore keeps its stamps, and the entry only says "renew all sessions except
+// these":
 //
 //	host ── Batch 7 ──► relay ── Batch 31 ──► leader ── Renew, batch 5 ──► log: entry 900
 //	     ◄─ 7: 900 ────       ◄─ 31: 900 ────        ◄─ BatchRenewed ─────

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// This file is where the leader expires a session that its host has not renewed in time. Every host
-// then applies the command in lockd/state/session_teardown.go.
+// In this file, the leader proposes to expire the sessions that were not renewed in time. The code
+// with which every host then applies that command is in lockd/state/session_teardown.go.
 
 // ExpiredSession describes a session that TakeDue proposes to expire.
 type ExpiredSession struct {

@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Bounds on the interval between two AdvanceClock commands. Each command loses the time that it
-// takes to commit, so they should be rare. But a restart of all hosts loses the time since the last
-// one, so they cannot be too rare.
+// Bounds on the interval between two AdvanceClock commands. The state's clock does not count the
+// time that such a command takes to commit, so the commands should be rare. But if all hosts
+// restart, the time since the last command is not counted either, so they must not be too rare.
 const (
 	minStepPause = int64(200 * time.Millisecond)
 	maxStepPause = int64(time.Minute)
@@ -26,7 +26,8 @@ type stateClock struct {
 	lastStep   int64 // when this host last proposed AdvanceClock
 }
 
-// ExportClock returns the state's clock, and when this host first saw that value.
+// ExportClock returns the reading of the state's clock and the time at which this host first saw
+// that reading, for use in a handover.
 func (t *Tracker) ExportClock() (value time.Duration, at int64) {
 	return t.stateClock.value, t.stateClock.appliedAt
 }

@@ -21,16 +21,16 @@ const (
 	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
 
-// The pause between two entries of a deferred deadlock search equals the time that the previous one
-// took to apply, clamped to these limits. Searches thus leave at least half of the time to other
-// entries.
+// A deferred deadlock search continues over several log entries. The pause before each of them
+// equals the time that the previous one took to apply, clamped to these limits. Searches thus leave
+// at least half of the time to other entries.
 const (
 	minSearchPause = int64(50 * time.Millisecond)
 	maxSearchPause = int64(2 * time.Second)
 )
 
-// deferredWorkPause is the pause between two entries of deferred work, which lets other entries be
-// applied.
+// deferredWorkPause is how long the leader waits between two log entries that continue deferred
+// work, so that other entries can be applied in between.
 const deferredWorkPause = int64(2 * time.Millisecond)
 
 // Tracker tracks pending renewals and, on the leader, the expiry time of every session. Each host
@@ -51,8 +51,8 @@ type Tracker struct {
 	batches        batches
 	stateClock     stateClock
 
-	// These are derived from sessions and the pending renewals. Caching them keeps the cost of an
-	// entry that affects no session independent of the number of hosts.
+	// These fields are derived from the sessions and the pending renewals. They are cached so that
+	// an entry that affects no session can be handled without iterating over all hosts.
 	firstExpiry int64         // the earliest expiresAt of any session
 	shortestTTL time.Duration // among the sessions with a pending renewal
 }
@@ -65,8 +65,8 @@ type session struct {
 	host      string
 }
 
-// New returns a tracker for a host that is not the leader. clock identifies the tracker's clock. It
-// must be unique in the cluster, even across restarts.
+// New returns a tracker for a host that is not the leader. clock is an ID for the clock that the
+// tracker's times come from. It must be unique in the cluster, even across restarts.
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
@@ -246,9 +246,9 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 	return at, at != math.MaxInt64
 }
 
-// renewalsDue returns when the pending renewals should be proposed. That is 1/100 of their shortest
-// TTL after the first one arrived, but at least 1/10 of that TTL (1/40 with batches) after the
-// previous renewal entry.
+// renewalsDue returns when the pending renewals should be proposed. The leader collects renewals
+// for 1/100 of the shortest TTL among them, starting when the first one arrives. It also waits
+// until 1/10 of that TTL (1/40 with batches) has passed since the previous renewal entry.
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {

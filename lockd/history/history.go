@@ -25,7 +25,7 @@ const (
 	fileName    = "history"
 	oldFileName = "history.old" // the previous file, after rotation
 
-	// maxSize limits each of the two files.
+	// maxSize is the size limit, in bytes, of each of the two history files.
 	maxSize = 16 << 20
 )
 

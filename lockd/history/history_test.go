@@ -92,7 +92,8 @@ func TestRead(t *testing.T) {
 	}
 }
 
-// After several rotations, the files are within their limit and still have the newest lines.
+// TestSizeIsBounded checks that after several rotations, the history files are within their size
+// limit and still contain the newest lines.
 func TestSizeIsBounded(t *testing.T) {
 	dir := t.TempDir()
 	l := open(t, dir)

@@ -67,7 +67,8 @@ func (l *Log) Read(q Query) (a Result, err error) {
 type reader struct {
 	since []byte
 	path  []byte // see pathWord
-	// while reading lines before since: the grant line of each held lock, by process and path
+	// the "granted" line of each lock that is still held, by process and path; maintained only
+	// while reading the lines before the query's start time
 	held         map[string][]byte
 	first        []byte
 	hasAddedHeld bool // the lines in held have been added to the result
@@ -145,8 +146,8 @@ func fieldValue(notice []byte, key string) []byte {
 	return value
 }
 
-// addHeldLocks adds the grants of the locks held at the query's start time to the result. Only the
-// first call has an effect.
+// addHeldLocks adds to the result the "granted" line of each lock that was held at the query's
+// start time. Only the first call has an effect.
 func (r *reader) addHeldLocks() {
 	if r.hasAddedHeld {
 		return

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// The attributes that accompany [Attribute]. They are separate because the record must stay small
-// enough for version 0.6 to parse.
+// The extended attributes that hold a job's history and output. They are separate from [Attribute]
+// because the record there must stay small enough for version 0.6 to parse.
 const (
 	HistoryAttribute = Attribute + "-history" // finished runs, as a JSON array, newest first
 	OutputAttribute  = Attribute + "-output"  // see [Output]
@@ -67,7 +67,7 @@ func (r Run) isValid() bool {
 // A History lists the runs of a job, newest first.
 //
 // A run adds itself to the history after recording its end. If it cannot, the next run adds it
-// before replacing the record. Until then, readers add the record's run themselves.
+// before replacing the [Record]. Until then, readers derive the missing run from the Record.
 type History []Run
 
 // ParseHistory parses the output of [History.Text]. Empty input yields an empty history.
@@ -87,7 +87,8 @@ func (h History) IsNewest(r Run) bool {
 	return len(h) > 0 && h[0].Token == r.Token && h[0].Start.equal(r.Start)
 }
 
-// With returns a history whose newest run is r. It ignores the zero Run.
+// With returns the history with r as its newest run. If r is the zero Run, the history is
+// unchanged.
 func (h History) With(r Run) History {
 	if r.StartTime.IsZero() || h.IsNewest(r) {
 		return h
@@ -115,8 +116,8 @@ func (f File) Runs() (History, error) {
 	return h.With(f.Status().LastRun), err
 }
 
-// Output is the tail of a run's output. It is stored in an attribute as one line of JSON for the
-// run, followed by the raw bytes.
+// Output is the tail of a run's output. It is stored in an extended attribute, as one line of JSON
+// that describes the run, followed by the raw bytes.
 type Output struct {
 	Run   Run
 	Bytes []byte // at most MaxOutput

@@ -18,7 +18,7 @@ const Attribute = state.XattrJob
 // MaxText is the maximum size of a record in bytes. It also limits how much of a value is parsed.
 const MaxText = 1024
 
-// timeLayout is RFC 3339, with a numeric offset for UTC too.
+// timeLayout is RFC 3339, except that UTC is written as "+00:00" rather than "Z".
 const timeLayout = "2006-01-02T15:04:05-07:00"
 
 // A Start says when and where a job was started. The zero value means never.
@@ -67,12 +67,12 @@ func (s Start) Value() []byte {
 type Record struct {
 	Period string `json:"period"` // as given on the command line
 	Start
-	// Previous is the start time that was in the value before this run, or the zero time if the
-	// value was empty. It lets the record be matched to the value even if the run failed before
-	// writing it. It is nil once a run that did write the value has ended.
+	// Previous is the start time that the file's value contained before this run, or the zero time
+	// if the value was empty. It lets readers match the record to the value even if the run failed
+	// before updating the value. It is set to nil at the end of a run that did update the value.
 	Previous *time.Time `json:"previous,omitempty"`
 	// Token is the fencing token of the run's lock. It distinguishes that lock from later ones, and
-	// the run from a retry in the same second. Version 0.6 does not record it.
+	// distinguishes the run from a retry in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
 
@@ -131,8 +131,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
-// describes reports whether the record is consistent with a value that contains s: either the run
-// wrote s, or s is what it found and it never wrote the value.
+// describes reports whether the record is consistent with s, the start that is stored in the file's
+// value. It is if the recorded run wrote s, or if the run found s there and never replaced it.
 func (r Record) describes(s Start) bool {
 	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

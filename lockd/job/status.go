@@ -39,8 +39,9 @@ type File struct {
 	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
 }
 
-// A Status is a job's record, reconciled with the file's value. If the record does not describe the
-// start in the value, the status has the value's start, with no period and no end.
+// A Status is what is known about a job's last run, based on both its record and its file's value.
+// If the two describe different runs, the status takes its start from the value, and has no period
+// and no end.
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue
@@ -49,13 +50,13 @@ type Status struct {
 	LastRun Run
 }
 
-// outcomeWithoutEnd returns the outcome of r's run, assuming that it has not recorded an end. start
-// is the start in the file's value.
+// outcomeWithoutEnd returns the outcome of the run that r describes, assuming that the run has not
+// recorded its end. The start argument is the start that is stored in the file's value.
 func (f File) outcomeWithoutEnd(r Record, start Start) State {
 	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
-	// The invalid mark proves an interruption only after the run has written the value; before
-	// that, it may be left from an earlier holder. An outage also sets it, although a command under
-	// a keyed lock keeps running.
+	// An invalid value proves that the run was interrupted only if the run has written the value;
+	// otherwise an earlier holder may have left the mark. An outage also marks the value invalid,
+	// even though a command under a keyed lock keeps running.
 	isMarkConclusive := r.equal(start) && !f.IsKeyed
 	switch {
 	case mayHoldLock && (!f.IsInvalid || !isMarkConclusive):
@@ -89,8 +90,8 @@ func (f File) Status() Status {
 	if s.Outcome == OK {
 		s.postponeOverdue(r.End) // version 0.6 counts from the start
 	}
-	// A run with an unknown outcome may have succeeded. Without this, a job that version 0.5 runs
-	// every night would become overdue.
+	// A run with an unknown outcome may have succeeded. Without this rule, a job would become
+	// overdue even though version 0.5 runs it every night.
 	if ok && s.Outcome == Unknown {
 		s.postponeOverdue(start.StartTime)
 		if r.End.IsZero() {

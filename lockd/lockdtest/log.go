@@ -214,8 +214,8 @@ func (m *Member) Attach(h *lockd.Host) {
 	m.log.members = append(m.log.members, m)
 }
 
-// Replace connects h in place of the current host, as in a reload. h receives all undelivered and
-// future entries.
+// Replace connects the new host h in place of the current one, as in a reload. The new host
+// receives all undelivered and future entries.
 func (m *Member) Replace(h *lockd.Host) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

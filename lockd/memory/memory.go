@@ -5,9 +5,9 @@
 // Code that needs more memory for a program first asks the [Ledger]. If the ledger refuses, the
 // program gets ENOMEM or loses its oldest notices. Sizes are conservative estimates.
 //
-// The owner of a value or directory determines its size, but a reader is charged for it while it
-// has read only part of it. Root has no per-user limit, so hundreds of such reads by root can
-// exhaust the memory of all users.
+// The size of a value or directory is up to its owner, but the memory is charged to any user who
+// has read only part of it so far. Root has no per-user limit, so hundreds of such partial reads by
+// root can exhaust the memory of all users.
 //
 // The Go API of this package has no compatibility promise.
 package memory
@@ -47,8 +47,8 @@ const (
 	MaxCredit Credit = 32 << 20
 )
 
-// Kind classifies charges by their cause. Kinds that other users can inflict on a user have tighter
-// limits.
+// Kind classifies memory charges by their cause. A kind of charge that one user can cause for
+// another, such as unread notices, has tighter limits.
 type Kind uint8
 
 const (
@@ -139,18 +139,18 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// Restore calls charge, which should re-create the previous daemon's charges after a reload. TrySet
-// and Share refuse nothing in the meantime: because of root's reserve, charges that fit in their
-// original order might not fit in another.
+// Restore runs the charge function, which should re-create the previous daemon's charges after a
+// reload. While it runs, TrySet and Share do not enforce the limits. This is necessary because,
+// with root's reserve, charges that fit in their original order might not fit in another.
 func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
 	charge()
 }
 
-// hasCapacityForKind reports whether a charge of a kind that other users can cause may grow by more
-// bytes. Each such kind is limited to a quarter of the user's limit and a third of the total, and
-// may not use root's reserve.
+// hasCapacityForKind reports whether the charge c may grow by the given number of bytes. It applies
+// to the kinds of charge that one user can cause for another. Each such kind is limited to a
+// quarter of the user's limit and a third of the total, and may not use root's reserve.
 func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {
@@ -206,8 +206,9 @@ type Share struct {
 	bytes int
 }
 
-// Share makes s refer to value, and releases whatever s referred to before. value must not be
-// modified; nil only releases. After ErrLimit, s refers to nothing.
+// Share makes s refer to the given value, and releases whatever s referred to before. The value
+// must not be modified afterward. Pass a nil value to just release s. If Share returns ErrLimit, s
+// refers to nothing.
 func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 	next := Share{}
 	if len(value) > 0 {

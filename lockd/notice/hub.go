@@ -38,8 +38,8 @@ func (h *Hub) Subscribe(f Filter) *Subscription {
 	return s
 }
 
-// Publish delivers n to the matching subscriptions. If there may be any, it first calls complete,
-// which fills in the fields that are expensive to compute.
+// Publish delivers n to the matching subscriptions. If any subscription might match, it first calls
+// the complete function, which fills in the fields that are expensive to compute.
 func (h *Hub) Publish(n *Notice, complete func(*Notice)) {
 	subs := h.find(n)
 	if len(subs) == 0 {
@@ -104,8 +104,9 @@ func (h *Hub) find(n *Notice) (found []*Subscription) {
 	return found
 }
 
-// Resources returns the sorted inode numbers of all subscribed resources. If there are more than
-// state.MaxWatches, or a subscription covers the whole tree, it returns just the root.
+// Resources returns the sorted inode numbers of all resources that have a subscription. It returns
+// just the root if there are more than state.MaxWatches of them, or if a subscription covers the
+// whole tree.
 func (h *Hub) Resources() []uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -26,8 +26,8 @@ type Pacer struct {
 	paidUntil time.Time // when the work so far would end if none of its pauses were waived
 }
 
-// PauseAfter returns how long to pause after a batch of work that started at began and has just
-// finished.
+// PauseAfter returns how long to pause after a batch of work that has just finished, given the time
+// at which it began.
 func (p *Pacer) PauseAfter(began time.Time) time.Duration {
 	now := time.Now()
 	owed := max(p.paidUntil.Sub(began), 0) + (slowdown-1)*now.Sub(began)
@@ -52,8 +52,8 @@ type Turn struct {
 	pacer     Pacer
 }
 
-// A WaitFunc waits for a turn. It either receives from free and returns true, or gives up and
-// returns false.
+// A WaitFunc blocks until a request gets its turn. It must either receive from the free channel and
+// return true, or give up and return false.
 type WaitFunc func(free <-chan struct{}) bool
 
 // IsTaken reports whether a request by uid would have to wait for its turn.
@@ -62,8 +62,8 @@ func (t *Turns) IsTaken(uid uint32) bool {
 	return isKnown && len(turn.(*Turn).free) == 0
 }
 
-// Enter acquires uid's turn; the caller must release it with Leave. If the turn is taken, Enter
-// calls wait, and returns nil if that gives up.
+// Enter acquires a user's turn; the caller must release it with Leave. If the turn is taken, Enter
+// calls the wait function, and returns nil if that function gives up.
 func (t *Turns) Enter(uid uint32, wait WaitFunc) *Turn {
 	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
 	turn := stored.(*Turn)
@@ -88,8 +88,8 @@ func (t *Turn) await(wait WaitFunc) bool {
 // WaiterCount returns the number of requests that wait for the turn.
 func (t *Turn) WaiterCount() int { return int(t.waiterCount.Load()) }
 
-// Leave releases the turn to the user's next request: immediately, or after the Pacer's pause if
-// isPaced is true. It does not block.
+// Leave passes the turn to the user's next request. If isPaced is true, that request is admitted
+// only after the pause that the Pacer computes. Leave itself does not block.
 func (t *Turn) Leave(isPaced bool) {
 	admit := func() { t.free <- struct{}{} }
 	if !isPaced {

@@ -9,10 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Reading one descriptor takes a few microseconds, and any user's processes can have millions. A
-// scan therefore reads all descriptors of a process only within these limits. In the remaining
-// processes it checks only the descriptor numbers that the opener uses, because an inherited
-// descriptor keeps its number.
+// Limits on a scan of all processes' descriptors. Reading one descriptor takes a few microseconds,
+// and any user's processes can have millions. A scan therefore reads a process in full only while
+// it stays within these limits. In the remaining processes it checks only the descriptor numbers
+// that the opener uses, because an inherited descriptor keeps its number.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15
@@ -44,8 +44,9 @@ func scanDescriptors() *descriptorScan {
 	return s
 }
 
-// readMore reads skipped processes, up to another maxReadOfScan descriptors in total, and reports
-// whether it read any. It is the last resort before a lock is declared stuck.
+// readMore reads the descriptors of processes that the scan has skipped, and reports whether it
+// read any. All calls together read at most maxReadOfScan extra descriptors. It is the last resort
+// before a lock is declared stuck.
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
@@ -78,9 +79,9 @@ func (s *descriptorScan) add(pid uint32) {
 	}
 }
 
-// heirsOf returns the processes that may share the open file d. The opener may have closed its copy
-// and reopened the file, so every descendant that has the file open counts. isKnown is false if the
-// opener does not have the file open.
+// heirsOf returns the processes that may share the open file d. The process that opened it may have
+// closed its copy and reopened the file, so the result includes every descendant that has the file
+// open. isKnown is false if the opener no longer has the file open.
 func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	opener := d.holderProcess()
 	if i := slices.Index(s.unread, opener); i >= 0 {
@@ -106,8 +107,8 @@ func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	return heirs, len(theirs) > 0
 }
 
-// pipeEnds returns the processes that have pipe open for writing if forWriting is true, and for
-// reading otherwise.
+// pipeEnds returns the processes that have the given pipe open: its writers if forWriting is true,
+// and otherwise its readers.
 func (s *descriptorScan) pipeEnds(pipe File, forWriting bool) (pids []uint32) {
 	for pid, fds := range s.byFile[pipe] {
 		if slices.ContainsFunc(fds, func(fd uint32) bool {

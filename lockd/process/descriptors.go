@@ -8,13 +8,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxComparisons limits the descriptor pairs that matchAmong compares. Above it, only descriptors
-// with equal numbers are compared, unless one of the processes has just one.
+// maxComparisons limits how many pairs of descriptors matchAmong compares. If there are more pairs,
+// it compares only descriptors with equal numbers, unless one of the two processes has just one
+// descriptor.
 const maxComparisons = 4096
 
-// matchAmong returns those of fds, descriptors of process pid, that share an open file description
-// with any of theirs, the opener's sorted descriptors of the same file. sure is false unless the
-// opener has exactly one, because otherwise any of them could be the one that holds the lock.
+// matchAmong finds the descriptors that the process pid shares with the opener of a file. fds and
+// theirs are the process's and the opener's descriptors of that file, and theirs must be sorted. It
+// returns the elements of fds that share an open file description with one of the opener's. sure is
+// true only if the opener has exactly one descriptor, because otherwise it is unknown which of them
+// holds the lock.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	comparesAll := min(len(fds), len(theirs)) == 1 || len(fds)*len(theirs) <= maxComparisons
 	for _, ours := range fds {
@@ -27,7 +30,8 @@ func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same 
 	return same, len(theirs) == 1
 }
 
-// subtractDescriptors returns fds without the elements of some, which must be a subsequence of fds.
+// subtractDescriptors returns the elements of fds that are not in the second list, which must be a
+// subsequence of fds.
 func subtractDescriptors(fds, some []uint32) (rest []uint32) {
 	for _, fd := range fds {
 		if len(some) > 0 && some[0] == fd {
@@ -50,8 +54,8 @@ func sameOpenFile(pidA, fdA, pidB, fdB uint32) bool {
 }
 
 // liveThread returns a thread through which a process's descriptors can be accessed. The main
-// thread has none after it calls pthread_exit(3), even though other threads keep running. If all
-// threads are exiting, liveThread returns pid.
+// thread is not always suitable: it has no descriptors after it calls pthread_exit(3), even though
+// other threads keep running. If all threads are exiting, liveThread returns pid.
 func liveThread(pid uint32) uint32 {
 	if hasMemory(pid) { // a thread gives up its memory before its descriptors
 		return pid
@@ -70,8 +74,8 @@ func sameMemory(pidA, pidB uint32) bool {
 	return errno == 0 && r == 0
 }
 
-// descriptorsOf returns a process's descriptors of file. It returns nil if there are none, or if
-// the process has exited or cannot be inspected.
+// descriptorsOf returns the descriptors with which a process has the given file open. It returns
+// nil if there are none, or if the process has exited or cannot be inspected.
 func descriptorsOf(pid uint32, file File) []uint32 { return readDescriptors(pid)[file] }
 
 // readDescriptors returns a process's descriptors, grouped by inode.

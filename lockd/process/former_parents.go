@@ -7,17 +7,20 @@ import "slices"
 // remembers where these descriptors came from. A "former parent" is the opener from which a
 // detached heir inherited a descriptor.
 
-// origin is an opener's descriptor that was found to be shared with a detached heir.
+// An origin records where a detached heir's descriptor came from: the process that opened it, and
+// the descriptor's number in that process.
 type origin struct{ pid, fd uint32 }
 
-// Limits on the origins cache: the most recent origins kept per file, and the number of files.
+// Limits on the cache of origins: how many of the most recent origins it keeps per file, and how
+// many files it covers.
 const (
 	maxOrigins     = 32
 	maxOriginFiles = 1024
 )
 
-// noteOrigin caches which of theirs, the opener's descriptors of file, shares an open file with
-// this process's descriptor fd.
+// noteOrigin caches where this process's descriptor fd was inherited from. theirs lists the
+// opener's descriptors of the same file, and noteOrigin records the one that shares an open file
+// description with fd.
 func (o *Owner) noteOrigin(file File, fd, opener uint32, theirs []uint32) {
 	i := slices.IndexFunc(theirs, func(their uint32) bool { return sameOpenFile(o.pid, fd, opener, their) })
 	if i < 0 {
@@ -43,9 +46,10 @@ func (t *InheritanceCache) originsOf(file File) []origin {
 	return t.origins[file]
 }
 
-// AddFormerParents extends Lineage with the non-ancestors from which the process inherited a
-// descriptor. It considers only openers that an earlier CompareWithAll has found, and verifies that
-// the process shares that exact descriptor with them.
+// AddFormerParents adds to the result of Lineage any process from which this one inherited a
+// descriptor, but that is not one of its ancestors. It considers only openers that were found after
+// an earlier call to CompareWithAll, and verifies that the process shares that exact descriptor
+// with them.
 func (o *Owner) AddFormerParents() {
 
 	left := fewDescriptors

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// TestFindHeir lets a process exit while it has a file open. Its child has inherited the
-// descriptor, and an unrelated process has opened the same file independently.
+// TestFindHeir checks that after a file's opener exits, FindHeir returns the child that inherited
+// the descriptor, rather than an unrelated process that opened the same file independently.
 func TestFindHeir(t *testing.T) {
 	path, file := newFile(t)
 	stranger := start(t, "sh", `exec 9<>"$1"; echo ready; read x`, path)

@@ -15,7 +15,7 @@ import (
 // of this daemon.
 var ErrGone = errors.New("no such process")
 
-// maxCmdline is the number of bytes that are kept of a command line.
+// maxCmdline is the length, in bytes, to which a command line is truncated.
 const maxCmdline = 4096
 
 // Info describes a thread for listings.
@@ -27,8 +27,8 @@ type Info struct {
 	HasPendingKill bool          // SIGKILL is pending, so it dies when its system call returns
 }
 
-// ReadInfo returns what listings show about a thread, except for its user and command line. It
-// takes about 6 µs.
+// ReadInfo returns the details of a thread that appear in listings, except for its user and command
+// line. It takes about 6 µs.
 func ReadInfo(tid uint32) (Info, error) {
 	if tid == 0 {
 		return Info{}, ErrGone
@@ -90,9 +90,9 @@ func Parent(pid uint32) uint32 {
 // high 32 bits and the group ID in its low 32 bits.
 var recentGroups [1024]atomic.Uint64
 
-// isInGroup reports whether thread tid exists and belongs to thread group tgid. tgkill(2) with
-// signal 0 checks exactly that: ESRCH means no; EPERM means yes, although this process may not
-// signal it.
+// isInGroup reports whether thread tid exists and belongs to thread group tgid. It calls tgkill(2)
+// with signal 0, which fails with ESRCH if there is no such thread in the group. EPERM means that
+// the thread is there, but this process may not signal it.
 func isInGroup(tgid, tid uint32) bool {
 	if tgid == 0 || tid == 0 {
 		return false
@@ -101,8 +101,8 @@ func isInGroup(tgid, tid uint32) bool {
 	return err == nil || err == unix.EPERM
 }
 
-// InOtherNamespace reports whether a caller is outside the PID namespace of this daemon. The kernel
-// then reports 0 as its ID, and nothing can be looked up for it.
+// InOtherNamespace reports whether the thread that sent a FUSE request is outside this daemon's PID
+// namespace. The kernel reports such a thread's ID as 0, so nothing can be looked up about it.
 func InOtherNamespace(tid uint32) bool { return tid == 0 }
 
 // Groups returns the supplementary groups of a thread.
@@ -132,9 +132,9 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or "" if it has exited. For a WatcherThread it returns the
-// name of the process instead, because Go reuses threads and this one may have requested a lock
-// before it was renamed.
+// Comm returns the name of a thread, or "" if it has exited. For a thread named WatcherThread, it
+// returns the name of the process instead, because Go reuses threads and this one may have
+// requested a lock before it was renamed.
 func Comm(tid uint32) string {
 	comm := readComm(tid)
 	if comm == WatcherThread {

@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// InheritanceCache finds the open files that processes have inherited. Reading a process's
-// descriptors costs about 3 µs each, so for a process with many descriptors, the cache reads them
-// once and keeps only those that may be inherited. A file that was opened after the process started
-// cannot be. The zero value works, but caches no descriptors.
+// InheritanceCache finds the open files that processes have inherited. Reading a descriptor costs
+// about 3 µs, so if a process has many, the cache reads them once and keeps only those that may be
+// inherited. A file that was opened after the process started cannot have been inherited. The zero
+// value works, but caches no descriptors.
 type InheritanceCache struct {
 	// OpenFiles returns the open files of an inode that the daemon serves, including when each was
 	// opened. If it is nil, descriptors are reread on every call.
@@ -38,7 +38,8 @@ type processFiles struct {
 }
 
 const (
-	// An inode with more open files than this stays in the cache without being compared to each.
+	// If an inode has more open files than this, a process's descriptors of it are cached as
+	// possibly inherited, without being compared with each open file.
 	maxComparedFiles = 32
 	// A process with at most this many descriptors is not cached, but reread every time.
 	fewDescriptors = 64
@@ -46,9 +47,10 @@ const (
 	maxProcesses = 1024
 )
 
-// inheritedFiles returns the descriptors that a process may have inherited. For a process with few
-// descriptors, that is all of them. If many is true, they come from the cache and may be stale, so
-// the caller must verify each one before relying on it. The caller must not modify the map.
+// inheritedFiles returns the descriptors that a process may have inherited. If the process has few
+// descriptors, it returns all of them. Otherwise the result many is true, and the descriptors come
+// from the cache. They may then be stale, so the caller must verify each one before relying on it.
+// The caller must not modify the map.
 func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[File][]uint32, many bool) {
 	if t.OpenFiles == nil {
 		return t.readFiles(pid), false
@@ -74,9 +76,9 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 	return p.files, p.isPartial
 }
 
-// isOtherOpenFile reports whether fds, a process's descriptors of d's inode, are certainly not the
-// open file d. This keeps the cache empty for a process that has independently opened the same
-// files as another one.
+// isOtherOpenFile reports whether a process's descriptors fds, which refer to the same inode as d,
+// are certain not to be the open file d. This check keeps the cache empty for a process that has
+// independently opened the same files as another one.
 func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
 	opener := d.holderProcess()
 	if len(fds) != 1 || opener == 0 {
@@ -143,8 +145,9 @@ func (t *InheritanceCache) stillRefersTo(pid, fd uint32, file File) bool {
 // kernel's clock and ours.
 const startMargin = 2 * clockTick
 
-// startedBefore reports whether a process that started at start, in clock ticks, definitely started
-// before opened. It returns false if opened is 0, which means unknown.
+// startedBefore reports whether a process definitely started before a file was opened. The
+// process's start time is in clock ticks. It returns false if opened is 0, which means that the
+// time is unknown.
 func startedBefore(start uint64, opened time.Duration) bool {
 	return opened != 0 && time.Duration(start)*clockTick+startMargin < opened
 }

@@ -56,8 +56,9 @@ func TestInheritanceOfManyDescriptors(t *testing.T) {
 	}
 }
 
-// A parent and its child have each opened the same 200 files. None of them counts as inherited, and
-// the parent's descriptors are not reread for each query.
+// TestIndependentlyOpenedFilesAreNotInherited checks that when a parent and its child have each
+// opened the same 200 files, none of the files counts as inherited, and the parent's descriptors
+// are not reread for each query.
 func TestIndependentlyOpenedFilesAreNotInherited(t *testing.T) {
 	const count = 200
 	dir := t.TempDir()
@@ -95,8 +96,9 @@ func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
 	}
 }
 
-// TestHeirAmongManyReaders queries many processes that have opened a file independently, and then
-// the parent, whose descriptor the child has inherited under another number.
+// TestHeirAmongManyReaders checks that Owner.Has stops reading the descriptors of unrelated
+// processes after the first few. It must still recognize a descriptor that was inherited from the
+// parent and moved to another number.
 func TestHeirAmongManyReaders(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<"$1"; bash -c 'exec 7<&9 9<&-; echo $$; read x'; true`, path)

@@ -10,17 +10,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A lockfs process tells the daemon which job it is running through the name of an idle thread.
-// This needs no descriptor, so it works before the first request, and also after the daemon is
-// replaced.
+// A lockfs process tells the daemon which job it is running by putting the job's name into the name
+// of an idle thread. This method needs no descriptor, so it works before the first request, and
+// also after the daemon is replaced.
 
-// WatcherThread is the name of an idle thread with which a lockfs run process signals that it is
-// only watching its command.
+// WatcherThread is a thread name. A `lockfs run` process gives it to an idle thread to tell the
+// daemon that the process is only watching its command.
 const WatcherThread = "lockfs-watcher"
 
 const (
 	jobMark = "/" // prefix of the thread name, which leaves 14 bytes for the job name
-	// maxJobThreads limits the threads that JobOf inspects. The named thread is among the first.
+	// maxJobThreads limits how many threads JobOf inspects. The thread that carries the job name is
+	// one of the first that the process starts.
 	maxJobThreads = 16
 )
 

@@ -9,8 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openCalls are the system calls that open a file, by architecture and number, with the index of
-// their flags argument.
+// openCalls lists the system calls that open a file. For each architecture, it maps the call's
+// number to the index of its flags argument.
 var openCalls = map[string]map[uint64]int{
 	// the last three belong to 32-bit programs
 	"amd64": {2: 1, 85: creat, 257: 2, 5: 1, 8: creat, 295: 2},
@@ -27,8 +27,9 @@ const lowestAddress = 1 << 16
 
 // OpenFlags returns the flags of the open(2) call that a thread is in. The kernel does not pass
 // them to the file system when it looks up a name or creates a file. known is false if the thread
-// is in another system call, in openat2(2), which passes its flags in memory, or in none, like an
-// io_uring(7) worker. It is also false if the daemon lacks permission to inspect the thread.
+// is in a different system call, including openat2(2), which passes its flags in memory. It is also
+// false if the thread is not in a system call at all, like an io_uring(7) worker, or if the daemon
+// lacks permission to inspect it.
 func OpenFlags(tid uint32) (flags int, known bool) {
 	if tid == 0 {
 		return 0, false

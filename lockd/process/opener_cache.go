@@ -21,9 +21,9 @@ type openerFiles struct {
 // bursts, one for each of its locks that another process is waiting for.
 const openerCacheTTL = 2 * time.Second
 
-// openerDescriptors returns the opener's descriptors of file, for comparison with a possible heir
-// that started at heirStart, in clock ticks. The heir can have inherited only what was open by
-// then, so any snapshot taken after that time is recent enough.
+// openerDescriptors returns the opener's descriptors of the given file, for comparison with those
+// of a possible heir. heirStart is when the heir started, in clock ticks. The heir can have
+// inherited only what was open by then, so any snapshot taken after that time is recent enough.
 func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart uint64) []uint32 {
 	if t.OpenFiles == nil {
 		return t.readFiles(opener)[file]
@@ -42,8 +42,8 @@ func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart
 	return o.files[file]
 }
 
-// openerOf returns an opener's cache entry, creating one that expires after openerCacheTTL if
-// necessary.
+// openerOf returns an opener's cache entry, creating it if necessary. A new entry expires after
+// openerCacheTTL.
 func (t *InheritanceCache) openerOf(pid uint32) *openerFiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()

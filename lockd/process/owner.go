@@ -12,8 +12,8 @@ type File struct {
 	Dev, Ino uint64
 }
 
-// Descriptor identifies an open file by its inode and by a thread whose process has it, usually the
-// one that opened it.
+// Descriptor identifies an open file by its inode and by a thread of a process that has it open.
+// That is usually the thread that opened it.
 type Descriptor struct {
 	Opener         uint32
 	FallbackThread uint32 // used once Opener has exited; 0: unknown
@@ -21,7 +21,8 @@ type Descriptor struct {
 	Opened         time.Duration // time of the open since boot; 0: unknown
 }
 
-// holderProcess returns a process that is known to have the descriptor, or 0 if none is left.
+// holderProcess returns a process that is known to have the descriptor, or 0 if no such process is
+// left.
 func (d Descriptor) holderProcess() uint32 {
 	for _, tid := range [...]uint32{d.Opener, d.FallbackThread} {
 		if pid := Tgid(tid); pid != 0 && !hasExited(pid) {
@@ -54,27 +55,29 @@ type Owner struct {
 	isReadAgain bool
 	// when the process started, in clock ticks since boot; 0: not read yet
 	startTick uint64
-	// Has compares with all openers until cache.lookups reaches this; see CompareWithAll
+	// Has compares descriptors with every opener until cache.lookups reaches this value; see
+	// CompareWithAll
 	fullScanLimit uint64
 }
 
-// Owner returns an Owner for the process of a thread. requestFile is the file whose descriptor the
-// thread is using for its request, or zero if it has none yet. If that is the process's only
-// descriptor of the file, all other open files of that inode belong to other processes and need not
-// be compared.
+// Owner returns an Owner for the process that a thread belongs to. requestFile is the file on which
+// the thread is making its request, or zero if it has no descriptor for it yet. If the process has
+// no other descriptor of that file, then all other open files of the same inode belong to other
+// processes, and need not be compared.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
 
 // Has reports whether the open file d belongs to the process: either one of its threads opened it,
 // or it inherited the open file, as determined by kcmp(2). For most unrelated processes this takes
-// less than 1 µs. Once it has inspected fewOpeners other processes, it inspects only those for
+// less than 1 µs. After inspecting a few other processes (fewOpeners), Has inspects only those for
 // which isLikelyHeir is true, unless CompareWithAll was called.
 //
 // The kernel does not say which processes have an open file. The opener therefore counts as the
-// holder until the lock is released, even if it has closed its copy. If it opened the same name
-// several times, a child that shares one of those descriptors counts as the holder of all that were
-// opened before the child started, or up to 20 ms later.
+// holder until the lock is released, even if it has closed its copy. If the opener has opened the
+// same name several times, its descriptors cannot be told apart. A child that shares one of them
+// then counts as the holder of all those that were opened before the child started, or up to 20 ms
+// later.
 //
 // Once Opener and FallbackThread have exited or closed the file, there is nothing to compare with,
 // so Has returns false even for their heirs. (The daemon could identify the open file only by
@@ -105,8 +108,9 @@ func (o *Owner) Has(d Descriptor) bool {
 	return has
 }
 
-// hasInherited reports whether the process shares an open file of d's inode with d's opener.
-// isOnlyOne is true if the opener is known to have just one descriptor of that inode.
+// hasInherited reports whether the process has a descriptor of d's inode that it shares with the
+// process that opened d. isOnlyOne is true if the opener is known to have just one descriptor of
+// that inode.
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
@@ -144,20 +148,22 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	return len(matched) > 0, sure
 }
 
-// fewOpeners is the number of other processes whose descriptors Has reads without any hint that
-// they share one with this process.
+// fewOpeners limits how many other processes Owner.Has inspects unconditionally. Beyond that, it
+// reads a process's descriptors only if there is a hint that one of them was inherited.
 const fewOpeners = 8
 
-// maxFullScanLookups limits the number of descriptors read on behalf of CompareWithAll.
+// maxFullScanLookups limits how many descriptors Owner.Has may read in its exhaustive search after
+// a call to CompareWithAll.
 const maxFullScanLookups = 1 << 15
 
-// CompareWithAll lets Has inspect more than fewOpeners other processes. Has can then recognize an
-// inherited descriptor even if the process is detached from its opener and has moved the descriptor
-// to another number.
+// CompareWithAll lifts the limit (fewOpeners) on how many other processes Has inspects. Has can
+// then recognize an inherited descriptor even if the process is detached from its opener and has
+// moved the descriptor to another number.
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
-// isLikelyHeir reports whether d's opener is an ancestor of the process, or shares one of fds with
-// it under the same number. It takes a few microseconds.
+// isLikelyHeir is a quick test, taking a few microseconds, of whether the process may have
+// inherited d. It returns true if d's opener is an ancestor of the process, or if the two share one
+// of the descriptors in fds under the same number.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
 		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
@@ -172,7 +178,7 @@ func (o *Owner) isOfLineage(thread uint32) bool {
 	return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) })
 }
 
-// holderOf returns d.holderProcess(), cached across all descriptors with the same opener.
+// holderOf is like d.holderProcess, but caches the result for all descriptors with the same opener.
 func (o *Owner) holderOf(d Descriptor) uint32 {
 	threads := [2]uint32{d.Opener, d.FallbackThread}
 	pid, isKnown := o.holders[threads]
@@ -230,9 +236,9 @@ func (o *Owner) HasAllFiles() bool {
 	return !o.isPartial
 }
 
-// Files yields each file that the process has open, with its number of descriptors. It skips the
-// request's file if the request uses its only descriptor. For a process with many descriptors, it
-// yields only the files that may be inherited.
+// Files yields each file that the process has open, along with how many descriptors refer to it. It
+// skips the file on which the request is made, unless the process has another descriptor for it.
+// For a process with many descriptors, it yields only the files that may be inherited.
 func (o *Owner) Files() iter.Seq2[File, int] {
 	if o.pid != 0 {
 		o.readFiles()
@@ -261,8 +267,9 @@ func (o *Owner) readFiles() {
 	}
 }
 
-// keepUnmatched records that fds are the descriptors of file that have not been matched to an
-// opener yet. A single remaining descriptor of requestFile is the request's own, and is dropped.
+// keepUnmatched records which of the process's descriptors of a file have not been matched to an
+// opener yet. If the file is the one on which the request is made and only one descriptor remains,
+// that is the request's own descriptor, so it is dropped.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	if len(fds) == 1 && file == o.requestFile {
 		fds = nil
@@ -273,8 +280,8 @@ func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	o.unmatched[file] = fds
 }
 
-// unmatchedOf returns the process's descriptors of file that have not been matched to an opener
-// yet.
+// unmatchedOf returns those of the process's descriptors of a file that have not been matched to an
+// opener yet.
 func (o *Owner) unmatchedOf(file File) []uint32 {
 	if fds, ok := o.unmatched[file]; ok {
 		return fds

@@ -226,7 +226,8 @@ func TestGroups(t *testing.T) {
 	}
 }
 
-// This test inspects zombies, which look the same in /proc as a process that is dying.
+// TestIsDyingOfSignal checks that IsDyingOfSignal tells death by a signal from a normal exit. It
+// inspects zombies, which look the same in /proc as processes that are still dying.
 func TestIsDyingOfSignal(t *testing.T) {
 	tests := []struct {
 		name, script string
@@ -354,8 +355,8 @@ func startTime(t *testing.T, pid uint32) time.Duration {
 	return info.Started
 }
 
-// TestOwnerIgnoresRequestFile checks that the descriptor on which a process makes its request
-// causes no comparison with other holders of the file.
+// TestOwnerIgnoresRequestFile checks that when a process's only descriptor of a file is the one on
+// which it makes its request, Owner does not compare it with those of the file's other holders.
 func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
@@ -389,7 +390,8 @@ func TestOwnerThreads(t *testing.T) {
 	}
 }
 
-// knownThreads is a fake Waits. A nil function counts as returning false.
+// knownThreads is a fake implementation of the Waits interface. A nil function is treated as
+// returning false.
 type knownThreads struct{ waits, alone func(tid uint32) bool }
 
 func canRelease(d []Descriptor, k knownThreads) bool {
@@ -400,8 +402,8 @@ func canRelease(d []Descriptor, k knownThreads) bool {
 func (k knownThreads) WaitOf(tid uint32) Wait         { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
 func (k knownThreads) IsSoleReleaser(tid uint32) bool { return k.alone != nil && k.alone(tid) }
 
-// TestCanRelease checks which arrangements of processes count as stuck. Blocking on a FIFO without
-// a writer stands in for a request to the daemon.
+// TestCanRelease checks whether a lock counts as stuck for various arrangements of processes. To
+// simulate waiting for the daemon, a process blocks on a FIFO that has no writer.
 func TestCanRelease(t *testing.T) {
 	const crowd = `ulimit -n 4096; for _ in {1..1100}; do exec {n}</dev/null; done; `
 	tests := []struct {
@@ -505,7 +507,8 @@ func TestScanSkipsProcessesWithManyDescriptorsButFindsHeirs(t *testing.T) {
 	}
 }
 
-// TestCanReleaseCountsAllThreads inspects the test process itself, whose other threads are waiting
+// TestCanReleaseCountsAllThreads checks that a lock is not stuck while another thread of its
+// process can make progress. It inspects the test process itself, whose other threads are waiting
 // neither for the daemon nor for a child.
 func TestCanReleaseCountsAllThreads(t *testing.T) {
 	runtime.LockOSThread()

@@ -12,17 +12,17 @@ import (
 // pathBuffer holds a NUL-terminated /proc path on the caller's stack, to avoid allocation.
 type pathBuffer [48]byte
 
-// format stores "/proc/TID" followed by name, and returns it as a C string. name must start with a
-// slash and be at most 20 bytes long.
+// format writes the path "/proc/TID" followed by name into the buffer, and returns it as a C
+// string. name must start with a slash and be at most 20 bytes long.
 func (p *pathBuffer) format(tid uint32, name string) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	p[len(path)+copy(p[len(path):], name)] = 0
 	return &p[0]
 }
 
-// formatStat stores "/proc/TID/task/TID/stat" and returns it as a C string. It avoids
-// /proc/TID/stat, for which the kernel sums the times of all the process's threads, at a cost
-// proportional to their number.
+// formatStat writes the path "/proc/TID/task/TID/stat" into the buffer, and returns it as a C
+// string. The shorter /proc/TID/stat is avoided because the kernel sums the times of all the
+// process's threads for it, at a cost proportional to their number.
 func (p *pathBuffer) formatStat(tid uint32) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	path = strconv.AppendUint(append(path, "/task/"...), uint64(tid), 10)
@@ -36,9 +36,10 @@ func threadPath(tgid, tid uint32, file string) string {
 }
 
 // readFile reads a small /proc file into buf with a single read(2), without allocating. The read
-// must not be a raw system call: reading stat blocks while the process is in execve(2), whose
-// closes may be waiting for this daemon. A raw call would keep its Go processor meanwhile, and the
-// next garbage collection would stall all goroutines.
+// must not be a raw system call, because it can block: reading the stat file waits while the
+// process is in execve(2), which may itself be waiting for this daemon to close a descriptor. A raw
+// call would keep its Go processor all that time, and the next garbage collection would stall all
+// goroutines.
 func readFile(path *byte, buf []byte) (int, error) {
 	fd, err := rawOpen(unix.AT_FDCWD, path)
 	if err != nil {
@@ -52,8 +53,9 @@ func readFile(path *byte, buf []byte) (int, error) {
 	return int(n), nil
 }
 
-// ReadFileAt reads a whole file of /proc or of a cgroup. A relative name is resolved in the open
-// directory dir. After an error, it returns what it has read so far. A missing file is [ErrGone].
+// ReadFileAt reads a whole file in /proc or in a cgroup. A relative name is resolved in the open
+// directory dir. After an error, it returns what it has read so far. If the file is missing, the
+// error is [ErrGone].
 func ReadFileAt(dir int, name string) ([]byte, error) {
 	path := append([]byte(name), 0)
 	return readAll(dir, &path[0], make([]byte, 2048))
@@ -86,7 +88,7 @@ func readAll(dir int, path *byte, buf []byte) ([]byte, error) {
 	}
 }
 
-// rawOpen opens a file of /proc for reading.
+// rawOpen opens a file in /proc for reading.
 func rawOpen(dir int, path *byte) (uintptr, error) {
 	fd, _, errno := syscall.RawSyscall6(syscall.SYS_OPENAT, uintptr(dir), uintptr(unsafe.Pointer(path)),
 		syscall.O_RDONLY|syscall.O_CLOEXEC, 0, 0, 0)
@@ -96,7 +98,7 @@ func rawOpen(dir int, path *byte) (uintptr, error) {
 	return fd, nil
 }
 
-// rawClose closes a file of /proc. That cannot fail, since nothing was written.
+// rawClose closes a file in /proc. Closing cannot fail, because nothing was written.
 func rawClose(fd uintptr) { _, _, _ = syscall.RawSyscall(syscall.SYS_CLOSE, fd, 0, 0) }
 
 // errorOf maps the errors that indicate a missing process to ErrGone, and returns others unchanged.
@@ -107,8 +109,8 @@ func errorOf(errno syscall.Errno) error {
 	return errno
 }
 
-// ReadNumbersAt returns the names in a directory of /proc that are numbers. A relative name is
-// resolved in the open directory dir.
+// ReadNumbersAt lists a directory in /proc and returns its numeric entry names, such as PIDs or
+// descriptor numbers. A relative name is resolved in the open directory dir.
 func ReadNumbersAt(dir int, name string) ([]uint32, error) {
 	fd, err := unix.Openat(dir, name, unix.O_RDONLY|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -118,7 +120,7 @@ func ReadNumbersAt(dir int, name string) ([]uint32, error) {
 	return readDirNumbers(fd)
 }
 
-// readDirNumbers returns the remaining entries of an open directory that are numbers.
+// readDirNumbers reads the rest of an open directory and returns its numeric entry names.
 func readDirNumbers(fd int) ([]uint32, error) {
 	var numbers []uint32
 	buf := make([]byte, 8192)
@@ -137,8 +139,8 @@ func readDirNumbers(fd int) ([]uint32, error) {
 	}
 }
 
-// appendNumbers appends the names that are numbers from a block of directory entries (struct
-// linux_dirent64).
+// appendNumbers parses a block of directory entries (struct linux_dirent64), and appends their
+// numeric names to the slice. It skips all other names.
 func appendNumbers(numbers []uint32, block []byte) []uint32 {
 	const nameOffset = 19
 	for len(block) > nameOffset {
@@ -155,7 +157,7 @@ func appendNumbers(numbers []uint32, block []byte) []uint32 {
 	return numbers
 }
 
-// readStatusField returns the first number of a line of /proc/TID/status.
+// readStatusField returns the first number on the line of /proc/TID/status that has the given name.
 func readStatusField(tid uint32, name string) (uint32, error) {
 	var path pathBuffer
 	var buf [4096]byte
@@ -185,7 +187,7 @@ func FindField(text []byte, name string) ([]byte, bool) {
 	return nil, false
 }
 
-// ParseNumbers returns the decimal numbers in a list that is separated by white space.
+// ParseNumbers parses a whitespace-separated list of decimal numbers.
 func ParseNumbers(text []byte) (numbers []uint32) {
 	for word, rest := nextWord(text); len(word) > 0; word, rest = nextWord(rest) {
 		if n, ok := parseNumber(word); ok {

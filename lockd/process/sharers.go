@@ -24,7 +24,7 @@ func ReadReferences(pid uint32) map[File][]Reference {
 	return all
 }
 
-// IsAmong reports whether r shares its open file description with any of others.
+// IsAmong reports whether r shares its open file description with any of the given descriptors.
 func (r Reference) IsAmong(others []Reference) bool {
 	return slices.ContainsFunc(others, func(o Reference) bool { return sameOpenFile(r.PID, r.FD, o.PID, o.FD) })
 }
@@ -46,16 +46,17 @@ func List() []uint32 {
 // read /proc.
 func Exists(pid uint32) bool { return isInGroup(pid, pid) }
 
-// MayHaveStartedSince reports whether a process exists and may have started after since, a time
-// since boot. Only such a process can have inherited a descriptor that was opened at that time.
+// MayHaveStartedSince reports whether a process exists and may have started after the given time,
+// which is measured from boot. Only such a process can have inherited a descriptor that was opened
+// at that time.
 func MayHaveStartedSince(pid uint32, since time.Duration) bool {
 	var st stat
 	return st.read(pid) == nil && !startedBefore(st.start, since)
 }
 
-// FindSharers returns the other processes that have inherited a descriptor of file from the known
-// processes. opened is when the file was opened, as a time since boot. It inspects every process on
-// the host, at about 10 µs each.
+// FindSharers returns the other processes that have inherited a descriptor of the given file from
+// one of the known processes. opened is the time at which the file was opened, measured from boot.
+// FindSharers inspects every process on the host, at about 10 µs each.
 func FindSharers(known []uint32, file File, opened time.Duration) (pids []uint32) {
 	var theirs []Reference
 	for _, pid := range known {

@@ -6,8 +6,8 @@ import "time"
 func HasOpen(pid uint32, file File) bool { return len(descriptorsOf(pid, file)) > 0 }
 
 // FindSharingAncestors returns the chain of ancestors through which a process may have inherited a
-// descriptor of file that was opened at the given time since boot. Each of them has the file open
-// and started after that time.
+// descriptor of the given file. opened is the time at which the file was opened, measured from
+// boot. Each ancestor in the chain has the file open and started after that time.
 func FindSharingAncestors(pid uint32, file File, opened time.Duration) (pids []uint32) {
 	var st stat
 	if opened == 0 || st.read(pid) != nil {

@@ -28,10 +28,10 @@ func IsDyingOfSignal(tid uint32) bool {
 	return st.flags&pfSignaled != 0 && st.exitCode&sigMask != 0
 }
 
-// hasMemory reports whether a thread has an address space. Calling move_pages(2) with no pages
-// tells us at a tenth of the cost of /proc: it fails with EINVAL if there is none (see
-// find_mm_struct in the kernel's mm/migrate.c). If that call is forbidden or unavailable, hasMemory
-// checks the size at the start of /proc/TID/statm.
+// hasMemory reports whether a thread has an address space. It calls move_pages(2) with an empty
+// list of pages, which fails with EINVAL if the thread has no address space (see find_mm_struct in
+// the kernel's mm/migrate.c). That is ten times cheaper than reading /proc. If the call is
+// forbidden or unavailable, hasMemory checks the size at the start of /proc/TID/statm instead.
 func hasMemory(tid uint32) bool {
 	switch _, _, errno := syscall.RawSyscall6(syscall.SYS_MOVE_PAGES, uintptr(tid), 0, 0, 0, 0, 0); errno {
 	case 0:

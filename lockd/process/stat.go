@@ -33,7 +33,7 @@ const (
 	fieldExitCode = 52
 )
 
-// statSize is greater than the size of /proc/TID/stat.
+// statSize is the size of a buffer that is large enough for /proc/TID/stat.
 const statSize = 1024
 
 // read fills st with the status of a thread, without allocating.
@@ -51,7 +51,8 @@ func (st *stat) readPath(path *byte) error {
 	return st.parse(buf[:n])
 }
 
-// parse parses the fields after the last ')'. The name before it may contain any bytes.
+// parse parses the text of /proc/TID/stat. It starts after the last ')', because the thread name
+// before it may contain any bytes.
 func (st *stat) parse(text []byte) error {
 	end := bytes.LastIndexByte(text, ')')
 	if end < 0 {
@@ -94,7 +95,8 @@ func (st *stat) parse(text []byte) error {
 	return nil
 }
 
-// parseComm returns the name in /proc/TID/stat, which may contain parentheses.
+// parseComm extracts the thread name from the text of /proc/TID/stat. The name may itself contain
+// parentheses.
 func parseComm(text []byte) []byte {
 	begin, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
 	if begin < 0 || end < begin {

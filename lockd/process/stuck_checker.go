@@ -11,8 +11,8 @@ import (
 // A lock is stuck if nothing that could release it can make progress:
 //
 //   - A lock can be released if any thread of a process that has its descriptor can make progress.
-//   - A thread can make progress unless it is waiting for the daemon, a child or a pipe. It also
-//     can if its process has a timer.
+//   - A thread can make progress unless it is waiting for the daemon, a child or a pipe. Even then,
+//     it can make progress if its process has a timer.
 //   - A wait for the daemon finishes if all the locks that block it can be released.
 //   - A wait for children finishes if one of them can make progress, and a wait on a pipe finishes
 //     if a process at the other end can.
@@ -65,10 +65,11 @@ type StuckQuery struct {
 // use. It is not safe for concurrent use.
 type StuckChecker struct{ scan *descriptorScan }
 
-// IsStuck reports whether all of q's descriptors are stuck. The /proc files are not read
-// atomically, so the result is reliable only if a second call, with Since set after the first,
-// returns the same value of sleeps. That shows that none of the threads has run in between. The
-// goroutine that reads the FUSE device must not call IsStuck (see the package comment).
+// IsStuck reports whether the locks of all of q's descriptors are stuck, meaning that nothing that
+// could release them can make progress. The /proc files are not read atomically, so the caller must
+// confirm the result with a second call, setting q.Since to a time after the first. If both calls
+// return the same sleeps count, none of the threads has run in between, and the result is reliable.
+// The goroutine that reads the FUSE device must not call IsStuck (see the package comment).
 func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	for s := (stuckCheck{StuckQuery: q, machine: m, releasable: map[any]bool{}}); ; {
 		s.seen, s.sleeps = map[any]bool{}, 0
@@ -96,7 +97,8 @@ type stuckCheck struct {
 	seen, releasable map[any]bool
 	sleeps           uint64 // a hash of how often each thread has gone to sleep
 
-	// whether the result depends on other processes' descriptors, and on their pipes
+	// whether the result depends on the descriptors of other processes, and whether it depends on
+	// their pipes
 	usesScan, usesPipes bool
 }
 
@@ -104,9 +106,9 @@ func all[T any](list []T, holds func(T) bool) bool {
 	return !slices.ContainsFunc(list, func(x T) bool { return !holds(x) })
 }
 
-// evaluateOnce reports whether the process or descriptor key is stuck, calling isStuck at most once
-// per pass. A key that is still being evaluated counts as stuck; IsStuck repeats the pass if that
-// turns out to be wrong.
+// evaluateOnce reports whether key, a process or a descriptor, is stuck. It calls the isStuck
+// function at most once per key in each pass. A key that is still being evaluated counts as stuck;
+// StuckChecker.IsStuck repeats the pass if that turns out to be wrong.
 func (s *stuckCheck) evaluateOnce(key any, isStuck func() bool) bool {
 	if !s.releasable[key] && !s.seen[key] {
 		s.seen[key] = true
@@ -203,8 +205,9 @@ func processPath(pid uint32, file string) string {
 
 func hasSignal(set uint64, sig unix.Signal) bool { return set&(1<<(sig-1)) != 0 }
 
-// catchesAll reports whether a process seems to handle every signal, in which case its handlers
-// reveal nothing. Go programs do this, and so does bash when it is interactive or has an EXIT trap.
+// catchesAll reports whether a process seems to handle every signal. If so, its handlers do not
+// reveal which signals it actually expects. Go programs handle every signal, and so does bash when
+// it is interactive or has an EXIT trap.
 func (st *stat) catchesAll() bool { return hasSignal(st.caught, unix.SIGVTALRM) }
 
 // hasTimer reports whether a process may have a timer running. /proc does not show alarm(2) timers,
@@ -251,8 +254,8 @@ func awaitedChildren(pid, tid uint32) []uint32 {
 	return childrenOf(pid)
 }
 
-// awaitedPipe returns the pipe that a thread is blocked reading or writing, or the zero File. A
-// FIFO does not count, because any process could open it.
+// awaitedPipe returns the pipe on which a thread is blocked in a read or write, or the zero File if
+// there is none. A FIFO does not count, because any process could open it.
 func awaitedPipe(tid uint32) (pipe File, isRead bool) {
 	nr, fd, _ := readSystemCall(tid)
 	path, target := processPath(tid, "/fd/"+strconv.FormatUint(fd, 10)), make([]byte, len("pipe:"))

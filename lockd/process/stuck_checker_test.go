@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Between two of the shell's commands, its only child is the one that is waiting for the daemon.
-// That must not make the shell look stuck.
+// TestBusyShellWithAWaitingChildIsNotStuck checks that a shell that keeps running commands never
+// looks stuck, even though between two commands its only child is one that is waiting for the
+// daemon.
 func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)
@@ -20,7 +21,8 @@ func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	}
 }
 
-// The shell starts another child after its children have been listed, and then waits again.
+// TestShellThatWakesDuringTheSearchIsNotStuck checks that a shell does not count as stuck if it
+// wakes up after its children have been listed, starts another child, and then waits again.
 func TestShellThatWakesDuringTheSearchIsNotStuck(t *testing.T) {
 	c := start(t, "bash", `trap : USR1; for _ in 1 2; do sleep 1000 & echo $!; wait; done`)
 	awaitChild := func() uint32 {

@@ -43,8 +43,8 @@ func IsAddingWatch(tid uint32) bool {
 	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
-// sleepDelay is how long to wait for a thread to go to sleep after it has sent a FUSE request, and
-// sleepPoll is the polling interval.
+// sleepDelay is how long to wait for a thread to go to sleep after it has sent a FUSE request.
+// sleepPoll is how often to check during that time.
 const (
 	sleepDelay = 20 * time.Millisecond
 	sleepPoll  = 50 * time.Microsecond
@@ -67,8 +67,8 @@ func readCallerSyscall(tid uint32) (words [][]byte) {
 	}
 }
 
-// readSystemCall returns the number and the first two arguments of the system call that blocks a
-// thread. The number is -1 if there is none or it cannot be read.
+// readSystemCall returns the number and the first two arguments of the system call in which a
+// thread is blocked. The number is -1 if the thread is not in a system call or cannot be inspected.
 func readSystemCall(tid uint32) (nr int64, first, second uint64) {
 	// may block on exec_update_lock
 	text, err := os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/syscall")

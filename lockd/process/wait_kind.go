@@ -19,8 +19,8 @@ const (
 	waitPipe // in read(2) or write(2), perhaps of a pipe
 )
 
-// waitKindByCall maps the numbers of system calls to what a thread waits for in them, by
-// architecture. A clone(2) that blocks is a vfork(2).
+// waitKindByCall maps a system call number to what a thread that is blocked in that call is waiting
+// for. There is one map per architecture. A clone(2) that blocks is a vfork(2).
 var waitKindByCall = map[string]map[int64]waitKind{
 	"amd64": {
 		61: waitChild, 247: waitChild, // wait4, waitid
@@ -31,7 +31,8 @@ var waitKindByCall = map[string]map[int64]waitKind{
 	"arm64": {260: waitChild, 95: waitChild, 220: waitVfork, 435: waitVfork, 133: waitSignal, 63: waitPipe, 64: waitPipe, 65: waitPipe, 66: waitPipe},
 }
 
-// waitKindByFunction maps kernel functions to what a thread that sleeps in them waits for.
+// waitKindByFunction maps the name of a kernel function to what a thread that is sleeping in that
+// function is waiting for.
 var waitKindByFunction = map[string]waitKind{
 	"do_wait": waitChild, "kernel_clone": waitVfork, "_do_fork": waitVfork, "wait_for_vfork_done": waitVfork,
 	"sigsuspend": waitSignal, "__do_sys_pause": waitSignal, "__x64_sys_pause": waitSignal,

@@ -43,8 +43,9 @@ type Use struct {
 	ByUser uint64 // by the user that asks for more
 }
 
-// Check returns nil if uid may use more units on top of used. A request for zero always succeeds,
-// even if the limit was lowered below the current use.
+// Check returns nil if a user may consume the given number of additional units, on top of the
+// current use. A request for zero units always succeeds, even if the limit was lowered below the
+// current use.
 func (l Limit) Check(uid uint32, used Use, more uint64) error {
 	switch {
 	case more == 0:
@@ -87,10 +88,11 @@ func (c *Counter) Of(uid uint32) int { return c.byUser[uid] }
 // Users yields the users with a nonzero count, in no particular order.
 func (c *Counter) Users() iter.Seq[uint32] { return maps.Keys(c.byUser) }
 
-// ByUser returns a copy of the counts that are not 0.
+// ByUser returns a copy of the per-user counts, omitting users whose count is 0.
 func (c *Counter) ByUser() map[uint32]int { return maps.Clone(c.byUser) }
 
-// Check returns nil if l allows uid to use more units on top of the current counts.
+// Check returns nil if the limit allows a user to consume the given number of additional units, on
+// top of the current counts.
 func (c *Counter) Check(l Limit, uid uint32, more int) error {
 	return l.Check(uid, Use{Total: uint64(c.total), ByUser: uint64(c.byUser[uid])}, uint64(more))
 }

@@ -20,7 +20,8 @@ type List[T any] struct {
 // First returns the first element, or nil if the list is empty.
 func (l *List[T]) First() *T { return l.first }
 
-// PushBack appends x, which must not be in the list. e is the field of x that this list uses.
+// PushBack appends x, which must not already be in the list. e must point to the Links field in x
+// that this list uses.
 func (l *List[T]) PushBack(x *T, e *Links[T]) {
 	e.prev, e.next = l.last, nil
 	if l.last != nil {
@@ -31,8 +32,9 @@ func (l *List[T]) PushBack(x *T, e *Links[T]) {
 	l.last = e
 }
 
-// Remove removes the element with the links e, which must be in the list. linksOf returns the same
-// field of any element. It is an argument, not part of the type, so that the compiler can inline it.
+// Remove removes an element, which must be in the list. e points to the element's Links field, and
+// linksOf returns the corresponding field of any other element. linksOf is an argument, rather than
+// part of the type, so that the compiler can inline it.
 func (l *List[T]) Remove(e *Links[T], linksOf func(*T) *Links[T]) {
 	if e.prev != nil {
 		e.prev.next = e.next

@@ -65,8 +65,8 @@ func (c *Command[L]) Finish(res Result, err error) {
 	c.done = nil
 }
 
-// Result returns the result of a finished command. If the state refused the command, the error is
-// the result's code.
+// Result returns the result of a finished command. If the state refused the command, the result's
+// code is also returned as the error.
 func (c *Command[L]) Result() (Result, error) {
 	if c.err != nil {
 		return c.result, c.err

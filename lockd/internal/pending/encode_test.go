@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// An entry assembled from separately encoded commands must equal one from state.EncodeEntry.
+// TestEncode checks that a log entry assembled from separately encoded commands is identical to the
+// one that state.EncodeEntry produces.
 func TestEncode(t *testing.T) {
 	cmds := []*statepb.Command{
 		{Session: 1, Seq: 1, TimeUnixNs: 5, Op: &statepb.Command_Barrier{Barrier: &statepb.Barrier{}}},

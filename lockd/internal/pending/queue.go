@@ -12,19 +12,19 @@ const (
 	maxBytes    = 512 << 10
 )
 
-// Limits on the entries in flight, that is, proposed but not yet committed. Every host pays more
-// for an entry than for the commands in it, so commands are batched. With one entry in flight, the
-// next is proposed once as many commands are waiting as are in flight. With usualEntries in flight,
-// the next is proposed only once maxCommands are waiting. There are never more than maxEntries,
-// because session renewals share the log.
+// Limits on the entries in flight, that is, proposed but not yet committed. An entry costs every
+// host more than the commands in it do, so commands are batched. While one entry is in flight, the
+// next is proposed once the waiting commands are as numerous as those in flight. While usualEntries
+// entries are in flight, the next is proposed only once maxCommands commands are waiting. No more
+// than maxEntries entries are ever in flight, because session renewals share the log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
 )
 
-// maxInFlightCommands is the number of proposed commands without a result at which further entries
-// are held back. A host may apply entries more slowly than they commit, and its renewals would
-// queue up behind them.
+// maxInFlightCommands limits the proposed commands that have no result yet; once it is reached, no
+// further entry is proposed. A host may apply entries more slowly than they commit, and without
+// this limit its renewals would queue up behind them.
 const maxInFlightCommands = maxEntries * maxCommands
 
 // The backoff after a failed proposal starts at minPause and doubles up to maxPause.
@@ -103,7 +103,7 @@ func (q *Queue[L]) Replace(old, c *Command[L]) {
 }
 
 // HasResult reports whether the result of the command with sequence number seq has arrived. It
-// returns true for 0.
+// returns true if seq is 0.
 func (q *Queue[L]) HasResult(seq uint64) bool { return len(q.list) == 0 || q.list[0].Seq > seq }
 
 // TakeCompleted removes and returns the oldest command if its sequence number is seq. Otherwise it

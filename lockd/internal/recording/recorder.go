@@ -110,8 +110,8 @@ func (r *Recorder) Note(e Event) {
 	}
 }
 
-// addUse starts a lockUse for key. If the process is new in this interval, its name is read once Mu
-// has been released.
+// addUse starts recording a process's activity on a resource in the current interval. If this is
+// the process's first event in the interval, its name is read later, after Mu has been released.
 func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
@@ -164,8 +164,8 @@ func (r *Recorder) takeLines() []byte {
 	return lines
 }
 
-// takeUses drains the buffered events and returns them as history lines in time order, dropping
-// those that exceed their user's share. The caller must hold Mu.
+// takeUses drains the buffered events and returns them as history lines in time order. It drops the
+// lines of users who have used up their share of the history. The caller must hold Mu.
 func (r *Recorder) takeUses() (lines []byte) {
 	type record struct {
 		*notice.Notice

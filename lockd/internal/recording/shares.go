@@ -15,7 +15,7 @@ const (
 	// maxRecordedPath limits the length of an escaped path in a history line, in bytes.
 	maxRecordedPath = 1024
 
-	// maxUses limits how many process and resource pairs are recorded for one user per
+	// maxUses limits how many (process, resource) pairs are recorded for one user per
 	// recordInterval, so that a program that locks a hundred thousand files cannot push everything
 	// else out of the history. maxSharedUses limits the total for all users except root.
 	maxUses       = 1000
@@ -50,7 +50,8 @@ type userShares struct {
 	fullAt     map[uint32]int64 // when each user's token bucket is full again, on Recorder.Now's clock
 }
 
-// admitUse counts a new process and resource pair for uid, or returns false if a limit is reached.
+// admitUse counts a new (process, resource) pair against a user's limit for the current interval.
+// It returns false if the pair would exceed a limit and must not be recorded.
 func (s *userShares) admitUse(uid uint32) bool {
 	if s.uses[uid] >= maxUses || uid != quota.Root && s.sharedUses >= maxSharedUses {
 		return false
@@ -65,8 +66,8 @@ func (s *userShares) admitUse(uid uint32) bool {
 	return true
 }
 
-// admitBytes charges a line to uid's token bucket, or returns false if too little is left. Root has
-// no limit.
+// admitBytes charges the size of a history line to a user's token bucket. It returns false if the
+// bucket has too few bytes left. Root has no limit.
 func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	if uid == quota.Root {
 		return true

@@ -5,7 +5,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// catchUpSoon schedules catchUp for shortly after the host can receive log entries again.
+// catchUpSoon schedules a call to catchUp, to run shortly after the host is next able to receive
+// log entries.
 func (h *host) catchUpSoon() {
 	if h.catchUpScheduled || !h.up {
 		return
@@ -152,7 +153,8 @@ func (h *host) rejoin() {
 	h.openSession()
 }
 
-// commandAnswered completes all pending commands up to the sequence number of the result c.
+// commandAnswered handles the command result c. It completes the pending command with that sequence
+// number, and all earlier ones.
 func (h *host) commandAnswered(c state.Change) {
 	for len(h.unacked) > 0 && h.unacked[0].cmd.Seq <= c.Seq {
 		p := h.unacked[0]

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkBlockingNotices checks that every holder that blocks a request has received a blocking
-// notice for the requested mode since it was last granted. This covers local requests and the
-// remote request behind a recall.
+// checkBlockingNotices checks that whenever a lock blocks a request, its holder has received a
+// blocking notice for the requested mode since the lock was last granted. It covers both local
+// requests and the remote request that caused a recall.
 func (h *host) checkBlockingNotices() {
 	var held, waiting []*lock
 	for l := range h.table.AllLocks() {

@@ -107,8 +107,8 @@ func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	return 0, 0, 0
 }
 
-// modeAt returns k's mode at a resource on its path: the granted mode at its own resource, and the
-// intent at an ancestor.
+// modeAt returns the mode that k holds at a resource on its path: the granted mode at k's own
+// resource, or the corresponding intent at an ancestor.
 func (k *lock) modeAt(ino uint64) queue.Mode {
 	if ino == k.Ino {
 		return k.Mode
@@ -129,9 +129,9 @@ func (s *sim) checkToken(k *lock) {
 	s.tokens[k.Ino] = grantedToken{k.Token, k}
 }
 
-// checkValue checks that a holder of PR or stronger sees the newest value. A lock does not exclude
-// every rename or link, so the generation may be behind if the host has not applied one of those
-// yet.
+// checkValue checks that a holder of PR or stronger sees the newest value. The generation that it
+// sees may be out of date if its host has not yet applied a rename or link of the file, because a
+// lock does not prevent all such operations.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
@@ -189,8 +189,9 @@ func (s *sim) startDraining() {
 	}
 }
 
-// checkNoWaits checks that no process is waiting after the drain. One that is must be either in an
-// undetected deadlock, or waiting although nothing blocks it.
+// checkNoWaits checks that no process is still waiting at the end of a run, after all faults have
+// been healed. Such a process would be in an undetected deadlock, or waiting although nothing
+// blocks it.
 func (s *sim) checkNoWaits() {
 	var all, stuck []*lock
 	for _, h := range s.hosts {
@@ -254,12 +255,13 @@ func (s *sim) traceLocks(inos []uint64) {
 	}
 }
 
-// isExcludedBy reports whether the lock o blocks the request of k, as their hosts see the tree.
+// isExcludedBy reports whether the lock o blocks k's request. It takes each lock's path from the
+// view of that lock's own host.
 func (k *lock) isExcludedBy(o *lock) bool {
 	return k.isExcludedAt(o, k.proc.h.view.Ancestors(nil, k.Ino), o.proc.h.view.Ancestors(nil, o.Ino))
 }
 
-// isExcludedAt reports whether o blocks k's request, given k's path and o's path (other).
+// isExcludedAt is like isExcludedBy, but with explicit paths: path is k's, and other is o's.
 func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	for _, ino := range path {
 		want := k.Wanted.Intent()
@@ -273,9 +275,10 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	return false
 }
 
-// isBehind reports whether k's request is blocked by the intents that the waiting request o
-// acquired on its way down. It is not if o would retreat, which o does only for a conversion or
-// another host, and only if its owner holds no lock there.
+// isBehind reports whether k's request is blocked by an intent that another waiting request, o,
+// holds on a directory. The intent does not count if o would give it up (retreat). o retreats only
+// for a conversion or for another host's request, and only if its owner holds no lock at or below
+// that directory.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false

@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// scheduleFaults injects faults into the host at random times, until the simulation drains.
+// scheduleFaults injects faults into the host at random times, until the simulation enters its
+// final, fault-free phase (see startDraining).
 func (h *host) scheduleFaults() {
 	s, c := h.s, &h.s.cfg
 	rate := c.crash + c.cut + c.pause + c.holdLog + c.takeOver + c.slow
@@ -165,8 +166,8 @@ func (s *sim) scheduleDepositions() {
 	})
 }
 
-// schedule calls do after d, unless the daemon has restarted by then. If the host is paused, the
-// call is delayed until it resumes.
+// schedule runs the function do after a delay of d, unless the daemon has restarted by then. If the
+// host is paused, the call is postponed until it resumes.
 func (h *host) schedule(d int64, do func()) {
 	life := h.life
 	h.s.schedule(d, func() { h.runInLife(life, do) })
@@ -182,8 +183,8 @@ func (h *host) runInLife(life int, do func()) {
 	}
 }
 
-// send sends a message to the host that this host, or its chain of relays, believes to be the
-// leader.
+// send sends a message to the presumed leader: the host that this host, or its chain of relays,
+// believes to be leading.
 func (h *host) send(deliver func(to *host)) {
 	if h.isRelayed() {
 		h.sendTo(h.upstream(), func(to *host) { to.send(deliver) })

@@ -15,7 +15,8 @@ import (
 // running while the daemon is stopped. Only the guard kills it: shortly after being asked to, or at
 // the end of the lease.
 
-// writer is a simulated process that writes under a fenced lock.
+// writer simulates a process that works under a fenced lock. It never checks the lock, and keeps
+// writing until it is stopped or killed.
 type writer struct {
 	lock   *lock
 	mode   queue.Mode
@@ -66,8 +67,8 @@ func (k *lock) startWriting() {
 	}
 }
 
-// excludes reports whether two writers must not run concurrently. Two files with the same path
-// count as one.
+// excludes reports whether two writers' locks conflict, so that the writers must not run
+// concurrently. Different files that had the same path are treated as the same file.
 func (w *writer) excludes(next *writer) bool {
 	if w.lock.Ino == next.lock.Ino || w.name == next.name && w.name != "" {
 		return !queue.Compatible(w.mode, next.mode)
@@ -92,9 +93,9 @@ func (s *sim) checkGuarded(k *lock) {
 	}
 }
 
-// endFencedHolder takes a fenced lock away from its holder, as happens on revocation, when its TTL
-// expires or when its process dies. The guard needs some time to kill the writer, and a substitute
-// keeps the lock until then.
+// endFencedHolder takes a fenced lock away from its holder, as happens when the lock is revoked,
+// its TTL expires or its process dies. The guard needs some time to kill the writer, and a
+// substitute keeps the lock until then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++

@@ -30,7 +30,8 @@ func (h *host) setHandingOver(on bool) {
 	h.flush()
 }
 
-// checkPause fails if k's request was granted although it should be paused.
+// checkPause fails the test if k's request was granted while its host had paused grants for a
+// reload.
 func (k *lock) checkPause() {
 	if h := k.proc.h; h.isHandingOver && k.isPausable {
 		h.s.failf("%s: %v is granted while the table is paused", h.name, k)

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// In runs with persistent locks, some locks get hold options, which makes them holds or keyed locks
-// with a job.
+// In runs with persistent locks, some of those locks get hold options. Each such lock becomes
+// either a hold, or a keyed lock under which a simulated job runs.
 
 // A job is a command under `lockfs run --max-outage`. It survives the loss of its lock and a crash
 // of its daemon, and keeps running until its deadline.
@@ -41,7 +41,8 @@ func (k *lock) setTerms() {
 	h.table.Persist(&k.Lock, terms)
 }
 
-// attachJob lets a job continue under a lock that was just granted.
+// attachJob associates a newly granted lock with its job, and checks that the lock has the fencing
+// token that the job started with.
 func (k *lock) attachJob() {
 	j, h := k.job, k.proc.h
 	if k.Token != j.token {
@@ -64,8 +65,9 @@ func (h *host) extendDeadlines() {
 	}
 }
 
-// mayReclaim reports whether the process should adopt a keyed orphan lock on behalf of its job. If
-// not, it occasionally tries to revoke the lock, as an operator might.
+// mayReclaim reports whether the process should adopt a keyed orphan lock, so that the job that ran
+// under it can continue. If not, the process occasionally tries to revoke the lock, as an operator
+// might.
 func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
 	s := p.h.s
 	switch j := s.jobs[orphan.Key()-1]; {
@@ -88,8 +90,8 @@ func (k *lock) stopJob() {
 	}
 }
 
-// checkTerms checks the hold options after an entry: a keyed lock never disappears before its job's
-// deadline, except by force, and a hold never expires early.
+// checkTerms checks that an entry has respected all hold options: a keyed lock must not disappear
+// before its job's deadline unless it is revoked by force, and a hold must not expire early.
 func (s *sim) checkTerms(before, after *state.View, changes []state.Change) {
 	for _, j := range s.jobs {
 		if j.isWorking() && after.FindKeyedLock(j.ino, j.key) == nil {

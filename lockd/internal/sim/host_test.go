@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// host is a simulated host: a simple version of lockd.Host around a lock table.
+// host simulates one host. It is a simplified version of lockd.Host, built around a real lock
+// table.
 type host struct {
 	s            *sim
 	id           int
@@ -144,7 +145,7 @@ func (h *host) newTable() {
 	h.table.Tick(h.localTime())
 }
 
-// repeat calls do at random intervals that average d, until the daemon crashes.
+// repeat runs the function do at random intervals, with mean d, until the daemon crashes.
 func (h *host) repeat(d int64, do func()) {
 	var again func()
 	again = func() {
@@ -207,7 +208,8 @@ func (h *host) tickIfDue() {
 	}
 }
 
-// extendLease extends the lease as lockd does, measuring it from the local time from.
+// extendLease extends the lease as lockd does. from is the local time at which the extended lease
+// starts.
 func (h *host) extendLease(from int64) {
 	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
 		h.leaseEnd, h.guardedLease.end = end, end
@@ -223,7 +225,7 @@ func (h *host) propose(cmd *statepb.Command, done func(state.Change, bool)) {
 	h.unacked = append(h.unacked, &pendingCommand{cmd, h.s.now, done})
 }
 
-// sendFrom sends all pending commands whose sequence number is at least from, in one entry.
+// sendFrom sends the pending commands in one entry, starting at the given sequence number.
 func (h *host) sendFrom(from uint64) {
 	var cmds []*statepb.Command
 	for _, p := range h.unacked {
@@ -245,7 +247,7 @@ func (h *host) resend() {
 	}
 }
 
-// flush processes the output of the table until there is none.
+// flush processes the table's proposals and events until it produces no more.
 func (h *host) flush() {
 	before := h.seq
 	h.needsCheck = h.needsCheck || h.table.HasOutput()
@@ -264,7 +266,7 @@ func (h *host) flush() {
 	}
 }
 
-// deliverEvent passes an event of the table to the process concerned.
+// deliverEvent passes an event from the lock table to the process that it concerns.
 func (h *host) deliverEvent(e table.Event) {
 	if e.Lock == nil {
 		h.s.tracef("%s: %v", h.name, e.Kind)

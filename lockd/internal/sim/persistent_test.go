@@ -59,8 +59,8 @@ func revokeCommand(p *state.PersistentLock) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 }
 
-// revokeLeftLocks periodically revokes orphan locks during the drain, as an operator would, so that
-// all waiters can finish. Locks with hold options must expire on their own.
+// revokeLeftLocks periodically revokes orphan locks in the final phase of a run, as an operator
+// would, so that all waiters can finish. Locks with hold options must expire on their own.
 func (s *sim) revokeLeftLocks() {
 	for _, h := range s.hosts {
 		if !h.up || h.session == 0 || s.now < h.pausedUntil {

@@ -26,7 +26,7 @@ type proc struct {
 	awaitsAnswer bool         // it is waiting for a command's result
 }
 
-// lock is one open descriptor.
+// lock simulates one open descriptor of a process, with its lock or request.
 type lock struct {
 	table.Lock
 	proc         *proc
@@ -205,8 +205,8 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// findOwn returns the potential conflicts of k's request that belong to the same process. Every
-// second process uses a ProcessIndex.
+// findOwn returns the other locks of k's process that could conflict with k's request. Half of the
+// processes keep their held locks in a ProcessIndex, so that both forms of OwnLocks are tested.
 func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
@@ -262,7 +262,8 @@ func (k *lock) cancel() {
 	k.waitEnded()
 }
 
-// waitEnded releases the locks of the process if the simulation is draining.
+// waitEnded is called when k's request stops waiting. In the final phase of a run, the process then
+// releases all its locks.
 func (k *lock) waitEnded() {
 	if k.proc.h.s.draining {
 		k.proc.releaseLocks()
@@ -565,8 +566,8 @@ func (h *host) namesFile(n *state.Node) bool {
 	return false
 }
 
-// removeNode removes one of n's names. An unlink in the posix view needs no Pin, because the file's
-// locks survive it, except for slots.
+// removeNode removes one of n's names. An unlink in the posix mount view does not need Table.Pin,
+// because the file's locks survive the unlink. Slots are the exception.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -590,7 +591,8 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 	})
 }
 
-// removeAgain retries a posix unlink after other hosts' locks have been recalled.
+// removeAgain retries an unlink in the posix mount view, after the first attempt has recalled other
+// hosts' locks.
 func (p *proc) removeAgain(ino uint64) {
 	n := p.h.view.Node(ino)
 	if p.waitingLock != nil || p.awaitsAnswer || p.h.session == 0 || n == nil || p.h.s.draining {
@@ -601,7 +603,8 @@ func (p *proc) removeAgain(ino uint64) {
 	p.h.flush()
 }
 
-// moveNode moves a node into another directory. With posix, its locks move along.
+// moveNode moves a node into another directory. If posix is true, the rename is made as in the
+// posix mount view, where the node's locks move with it.
 func (p *proc) moveNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -623,8 +626,8 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	})
 }
 
-// replaceFile renames a file over another one. A rename in the posix view needs no Pin, because the
-// replaced file's locks survive it, except for slots.
+// replaceFile renames a file over another one. A rename in the posix mount view does not need
+// Table.Pin, because the replaced file's locks survive the rename. Slots are the exception.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

@@ -119,8 +119,8 @@ func (r *raft) electLeader() {
 
 func (r *raft) fsyncTime() int64 { return 50_000 + r.s.randomTime(300_000) }
 
-// appendEntry appends an entry on behalf of h, which believes that it is the leader. If it is not,
-// the entry is dropped.
+// appendEntry appends an entry on behalf of h, which believes that it is the leader. If h is
+// mistaken, the entry is dropped.
 func (r *raft) appendEntry(h *host, entry []byte) {
 	if r.leader != h || h.leadsTerm != r.term {
 		r.s.Stale++
@@ -142,8 +142,8 @@ func (r *raft) commit(n int) {
 	}
 }
 
-// commitEntry adds an entry to the log, checks its changes, and lets the hosts apply it. since is
-// when a leader appended it.
+// commitEntry adds an entry to the log, checks its changes, and lets the hosts apply it. The since
+// argument is the time at which a leader appended the entry.
 func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	s := r.s
 	r.log = append(r.log, entry)
@@ -200,7 +200,7 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	return changes
 }
 
-// digestEvery is the number of entries after which the digests of all hosts are compared.
+// digestEvery sets how often the hosts' state digests are compared: once every this many entries.
 const digestEvery = 8
 
 func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
@@ -222,7 +222,8 @@ func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	}
 }
 
-// mayComeLate reports whether cmd's lock may legitimately be gone by the time cmd is applied.
+// mayComeLate reports whether the lock that cmd refers to may legitimately be gone by the time cmd
+// is applied.
 func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	if release := cmd.GetRelease(); release != nil {
 		n := r.view.Node(release.Ino)
@@ -231,8 +232,8 @@ func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	return cmd.GetInUse() != nil || cmd.GetSetRemovable() != nil
 }
 
-// checkSessionEnd checks that no lease outlives its session, by the clock of its host, even if the
-// host is stopped.
+// checkSessionEnd checks that when a session ends, its host's lease has already expired by that
+// host's own clock, even if the host is stopped.
 func (r *raft) checkSessionEnd(c *state.Change) {
 	s := r.s
 	if c.Reason == state.ReasonExpired {
@@ -247,8 +248,8 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 	}
 }
 
-// checkLockDelay checks that the one-second lock delay of /slow lasted its full time, even if the
-// leader, and with it the clock, changed.
+// checkLockDelay checks that the one-second lock delay of /slow lasted the full second, even if a
+// new leader with a different clock took over in the meantime.
 func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
 	s.Delays++
@@ -270,7 +271,8 @@ func (r *raft) compareHost(h *host, index uint64, changes []state.Change) {
 	}
 }
 
-// rereadSnapshot writes a snapshot of a view and returns the state that is read from it.
+// rereadSnapshot writes a view to a snapshot, reads the snapshot back, and returns the resulting
+// state.
 func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	var b bytes.Buffer
 	if _, err := v.WriteTo(&b); err != nil {
@@ -286,8 +288,8 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	return s.withSteps(st)
 }
 
-// withSteps gives some runs such a small step budget per entry that session teardown is split over
-// several entries and commands have to be resent.
+// withSteps lowers the state's step budget per entry in a quarter of the runs. The budget is then
+// so small that session teardown is split over several entries and commands have to be resent.
 func (s *sim) withSteps(st *state.State) *state.State {
 	if s.seed%4 == 2 {
 		st.SetStepsPerEntry(300)
@@ -325,8 +327,8 @@ func (h *host) stepDown() {
 	}
 }
 
-// startLeading starts the host's tracker as leader, once the host has applied the first entry of
-// its term.
+// startLeading tells the host's expiry tracker that the host is the leader, once the host has
+// applied the first entry of its term.
 func (h *host) startLeading() {
 	if h.leadsTerm == 0 || h.isLeading || h.barrier == 0 || h.view.Index() < h.barrier {
 		return

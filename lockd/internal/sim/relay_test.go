@@ -17,8 +17,8 @@ const (
 	relayFanout  = 2
 )
 
-// link is the connection of a host to its relay. Messages down the link keep their order, but may
-// be lost.
+// link is the connection between a host and its relay. Messages from the relay to the host arrive
+// in order, but may be lost.
 type link struct {
 	relay       *host
 	relayLife   int
@@ -60,8 +60,8 @@ func (h *host) upstream() *host {
 	return h.link.relay
 }
 
-// tendLinks sends heartbeats to the followers, checks the host's own relay, and searches for one if
-// it has none.
+// tendLinks sends heartbeats to the host's followers and checks that its own relay is still usable.
+// If the host has no relay, it searches for one.
 func (h *host) tendLinks() {
 	for _, f := range h.followers() {
 		h.sendFeed(f)

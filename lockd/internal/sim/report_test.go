@@ -155,12 +155,13 @@ func (h *host) answerSuspicions() {
 	h.answers = answered
 }
 
-// answeredRounds holds the last round of a suspicion in which the host replied "stuck", and the
-// last in which it replied at all.
+// answeredRounds records how far a host has replied to one suspected deadlock: the last round in
+// which it replied "stuck", and the last round in which it replied at all.
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether this host's links in a suspected cycle still exist. free has a bit set
-// for each link whose holder is not waiting, and so could still release its lock.
+// checkLinks reports whether this host's waits and locks in a suspected cycle still exist. The
+// result free is a bit mask of the cycle's links whose holder is not waiting, and so could still
+// release its lock.
 func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
@@ -210,7 +211,8 @@ func (h *host) cancelVictim(c *state.Change) {
 	}
 }
 
-// suspectedCycle records the cycle behind a suspicion, for checkVictim.
+// suspectedCycle records a wait cycle at the time it was suspected, so that checkVictim can later
+// verify the choice of victim.
 type suspectedCycle struct {
 	links   []state.CycleLink
 	existed bool // the whole cycle existed when it was suspected last

@@ -71,7 +71,7 @@ func runSeed(t *testing.T, seed uint64, verbose bool) *sim {
 	return s
 }
 
-// failure is the panic value of a broken invariant.
+// failure is the value with which the simulation panics when an invariant is broken.
 type failure string
 
 func (s *sim) failf(format string, args ...any) { panic(failure(fmt.Sprintf(format, args...))) }

@@ -20,7 +20,8 @@ const (
 type sim struct {
 	seed uint64
 	rng  *rand.Rand
-	// a separate source for the hosts' versions, so that they do not perturb the rest of the run
+	// a separate random source for choosing the hosts' versions, so that those choices do not
+	// perturb the rest of the run
 	versions  *rand.Rand
 	now       int64
 	events    agenda
@@ -120,7 +121,7 @@ func newSim(seed uint64) *sim {
 	return s
 }
 
-// schedule calls do after the time d.
+// schedule runs the function do after a delay of d in simulated time.
 func (s *sim) schedule(d int64, do func()) {
 	s.serial++
 	heap.Push(&s.events, event{s.now + max(d, 0), s.serial, do})
@@ -158,7 +159,7 @@ func (s *sim) run() {
 	s.checkFinalState()
 }
 
-// runUntil runs the events up to a time, with a check after each.
+// runUntil runs events until the given time, and checks the invariants after each one.
 func (s *sim) runUntil(end int64) {
 	for len(s.events) > 0 && s.events[0].at <= end {
 		e := heap.Pop(&s.events).(event)

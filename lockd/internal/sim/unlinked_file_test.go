@@ -48,8 +48,9 @@ func (p *proc) lockOpenFile() {
 	})
 }
 
-// noteRemoval records an unlinked file that the session retains, and keeps a copy of a file that
-// has been deleted.
+// noteRemoval handles the removal of a file. If the session retains the unlinked file, the host
+// records that. If the file has been deleted, the host keeps a copy, from which lockOpenFile can
+// re-create it.
 func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)
@@ -65,8 +66,8 @@ func (h *host) noteRemoval(c *state.Change) {
 	}
 }
 
-// checkOutlivesName checks that no local process holds a lock that protects the name of a file that
-// another host has just unlinked.
+// checkOutlivesName is called after another host has unlinked a file. It checks that no local
+// process holds a lock that should have prevented the unlink.
 func (h *host) checkOutlivesName(ino uint64) {
 	for l := range h.table.LocksOf(ino) {
 		if l.Mode != queue.None && !l.OutlivesName {

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Processes run as root or one of two other users, who own the files, persistent locks and byte
-// ranges that they create. In some runs, non-root users may own only a few files.
+// Each process runs as root or as one of two other users. A user owns the files, persistent locks
+// and byte ranges that their processes create. In some runs, non-root users may own only a few
+// files.
 
 var users = []uint32{0, 1000, 1001}
 

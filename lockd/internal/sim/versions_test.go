@@ -6,11 +6,12 @@ import (
 )
 
 // Half of the runs start at the newest format level. The rest start at the first level, with hosts
-// that run an old version that supports no other: all hosts in one quarter of the runs, and some of
-// them in the last quarter. Each such host is upgraded at a random time, or never. The leader
-// raises the level at a random moment, once all hosts support the next one.
+// on an old version that supports only that level. In half of those runs all hosts are old, and in
+// the others only some are. Each old host is upgraded at a random time, or never. The leader raises
+// the level at a random moment, once all hosts support the next one.
 
-// startVersions either starts the cluster at the newest format level, or schedules gradual raises.
+// startVersions either starts the cluster at the newest format level, or schedules the level to be
+// raised gradually during the run.
 func (s *sim) startVersions() {
 	if s.seed%4 < 2 {
 		s.raft.commitCommand(raiseCommand(state.NewestLevel))
@@ -46,8 +47,8 @@ func raiseCommand(level uint32) *statepb.Command {
 	return &statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}}
 }
 
-// scheduleRaise makes the leader raise the level at a random time, and tries again until it has the
-// newest one.
+// scheduleRaise makes the leader try to raise the format level at random times, until the cluster
+// is at the newest level.
 func (s *sim) scheduleRaise() {
 	s.schedule(int64(s.versions.ExpFloat64()*float64(200*ms)), func() {
 		if s.raft.view.Level() == state.NewestLevel {
@@ -71,7 +72,7 @@ func (s *sim) raiseLevel() {
 	}
 }
 
-// checkLevel checks that the host's version supports the format level that it has applied.
+// checkLevel checks that the host has not applied a format level that its version does not support.
 func (h *host) checkLevel() {
 	if level := h.view.Level(); level > h.reads {
 		h.s.failf("%s has applied format level %d, and its program reads level %d only", h.name, level, h.reads)

@@ -8,8 +8,8 @@ import (
 	"runtime/metrics"
 )
 
-// bytesPerStep converts allocated memory to steps, because copying a long slice runs no
-// instrumented code.
+// bytesPerStep is how many bytes of allocated memory count as one step. Allocations are counted
+// because copying a long slice runs no instrumented code, and would otherwise appear to be free.
 const bytesPerStep = 64
 
 // countSteps returns the cost of f in steps: the instrumented code blocks that it executes, plus a
@@ -35,8 +35,9 @@ func allocatedBytes() uint64 {
 	return sample[0].Value.Uint64()
 }
 
-// The layout of Go's counter data, version 1: a header, the header of a segment, two tables, and
-// then for each function the number of its counters, two IDs and the counters.
+// The layout of Go's coverage counter data, version 1. The data consists of a file header, a
+// segment header, two tables, and one record per function. A record contains the number of
+// counters, two IDs, and the counters themselves.
 const (
 	versionOffset = 4
 	flavorOffset  = 24

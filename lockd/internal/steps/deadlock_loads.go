@@ -11,8 +11,9 @@ import (
 
 // In the workloads in this file, every waiting request is part of a deadlock.
 
-// crowdInDeadlock makes many readers of a file wait for its directory, while another user has a
-// separate deadlock. The host confirms all suspicions until each user has one waiter left.
+// crowdInDeadlock is a workload in which many readers of a file deadlock by waiting for its
+// directory, while another user has a separate deadlock. The host confirms every suspected deadlock
+// until each user has only one waiter left.
 func crowdInDeadlock(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -53,8 +54,8 @@ func crowdsInRing(count int) func(*cluster, int) {
 // ringOfProcesses makes many processes form one cycle, each waiting for the next one's lock.
 func ringOfProcesses(c *cluster, size int) { crowdsInRing(size)(c, size) }
 
-// familiesInDeadlock makes the children of many processes wait for the directory that contains the
-// locks they inherited.
+// familiesInDeadlock is a workload in which the children of many processes each wait for the
+// directory that contains the locks they inherited.
 func familiesInDeadlock(c *cluster, size int) {
 	const children, locks = 20, 16
 	host := c.open("host")
@@ -73,8 +74,8 @@ func familiesInDeadlock(c *cluster, size int) {
 	}
 }
 
-// reportDeadlocks reports waits of multithreaded processes, so the host denies the first
-// suspicions.
+// reportDeadlocks reports deadlocked waits. It then denies the first suspicions, as a host would if
+// the waiting processes had other threads that could still release their locks.
 func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	const first = 16
 	c.reportInBurst(host, waits[:first])
@@ -83,7 +84,7 @@ func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	c.denyFewSuspicions(host)
 }
 
-// breakDeadlocks confirms suspicions until none is left.
+// breakDeadlocks confirms suspected deadlocks until none is left.
 func (c *cluster) breakDeadlocks(host uint64) {
 	const answersAtOnce = 64
 	c.expected = state.NotFound // breaking one deadlock may resolve several suspicions

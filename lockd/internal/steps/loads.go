@@ -56,15 +56,15 @@ var loads = map[string]load{
 	"table-with-leaving":    {run: tableWithPendingOrphans, limit: 60_000, shortSize: 2000},
 }
 
-// The number of reports that a host puts into one command.
+// How many reports a host puts into one command.
 const (
 	waitsPerReport       = 64
 	locksPerReport       = 256
 	withdrawalsPerReport = 1024
 )
 
-// waitsOfOneProcess makes one process queue many requests for a file that another host is also
-// waiting for, and then exit.
+// waitsOfOneProcess is a workload in which one process queues many requests for a file and then
+// exits. Another host is waiting for the same file.
 func waitsOfOneProcess(c *cluster, size int) {
 	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
 	file := c.makeFiles(holder, state.Root, 1)[0]
@@ -90,8 +90,8 @@ func waitsForDirectory(c *cluster, size int) {
 	c.expire(host)
 }
 
-// sessionWithLocks expires a session that has many reported locks with lock delays, and then lets
-// the delays run out.
+// sessionWithLocks is a workload that expires a session with many reported locks. Each lock has a
+// lock delay, which the workload then lets run out.
 func sessionWithLocks(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -147,8 +147,8 @@ func rangesOfOneFile(c *cluster, size int) {
 	c.send(host, each(2*size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
 }
 
-// crowdForOneRange has readers hold one byte, with writers and more readers queued behind them.
-// Each unlocks in turn.
+// crowdForOneRange is a workload in which many readers hold a byte-range lock on the same byte,
+// with writers and more readers queued behind them. They all unlock it, one after another.
 func crowdForOneRange(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -160,8 +160,9 @@ func crowdForOneRange(c *cluster, size int) {
 	c.send(host, each(size, func(i int) *statepb.Command { return unlockRanges(file, i+1) })...)
 }
 
-// moves fills a directory with locked files, and moves it down and back up once per 100 files.
-// Another host then tries to move it, which recalls the locks.
+// moves is a workload that fills a directory with locked files. It then moves the directory into
+// another one and back, once for every 100 files. Finally another host tries to move the directory,
+// which recalls the locks.
 func moves(c *cluster, size int) {
 	host, other := c.open("host"), c.open("other")
 	dirs := c.makeDirectories(host, 2)
@@ -173,8 +174,9 @@ func moves(c *cluster, size int) {
 	c.send(other, move(dirs[0], state.Root, dirs[1]))
 }
 
-// semaphores turns many directories into semaphores. It then moves as many other directories in the
-// posix mount view, where each move must check whether the directory contains a semaphore.
+// semaphores is a workload that turns many directories into semaphores. It then moves an equal
+// number of other directories in the posix mount view, where each move must check whether the
+// directory contains a semaphore.
 func semaphores(c *cluster, size int) {
 	host := c.open("host")
 	dirs := c.makeDirectories(host, 2*size+1)
@@ -189,8 +191,8 @@ func semaphores(c *cluster, size int) {
 	})...)
 }
 
-// hosts makes many hosts join and lock one file each in the root directory. Then all their sessions
-// expire simultaneously.
+// hosts is a workload in which many hosts join, and each locks one file in the root directory. Then
+// all their sessions expire simultaneously.
 func hosts(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 {
 		name := fmt.Sprint("host", i)
@@ -203,8 +205,8 @@ func hosts(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// hostsInQueue has half of the hosts hold a file in PR while the rest wait for EX. Each releases
-// the file in turn.
+// hostsInQueue is a workload in which half of the hosts hold a file in PR while the rest wait for
+// EX. They all release the file, one after another.
 func hostsInQueue(c *cluster, size int) {
 	sessions := each(size, func(i int) uint64 { return c.open(fmt.Sprint("host", i)) })
 	file := c.makeFiles(sessions[0], state.Root, 1)[0]
@@ -245,7 +247,7 @@ func (c *cluster) expire(sessions ...uint64) {
 	})...)
 }
 
-// makeFiles creates files, which the session holds in EX.
+// makeFiles creates count files in dir, each locked in EX by the given session.
 func (c *cluster) makeFiles(session, dir uint64, count int) []uint64 {
 	return c.makeNodes(session, dir, count, false)
 }

@@ -33,8 +33,8 @@ func main() {
 	fmt.Println(c.totalSteps, c.mostSearchSteps, c.mostSteps)
 }
 
-// cluster plays the role of the hosts and their leader: it assigns sequence numbers, resends
-// commands, and continues deferred work.
+// cluster drives the replicated state in place of real hosts and their leader: it assigns sequence
+// numbers, resends commands, and continues deferred work.
 type cluster struct {
 	state *state.State
 	index uint64
@@ -49,8 +49,9 @@ type cluster struct {
 // commandsPerEntry is the largest number of commands that a host puts into an entry.
 const commandsPerEntry = 1024
 
-// send applies commands for a session (0 for none), followed by all the deferred work that they
-// cause. It returns the changes that the commands produced.
+// send applies commands on behalf of a session, or without a session if session is 0. It then
+// applies all the deferred work that they cause, and returns the changes that the commands
+// produced.
 func (c *cluster) send(session uint64, cmds ...*statepb.Command) (changes []state.Change) {
 	for _, cmd := range cmds {
 		cmd.Session = session

@@ -11,9 +11,9 @@ import (
 // In the workloads in this file, every waiting request may block another, so each one triggers a
 // deadlock search.
 
-// queueBehindReaders makes many processes wait for a file that has as many readers, while another
-// request waits for the directory. Finally, one reader closes a cycle by waiting for a lock of the
-// last process.
+// queueBehindReaders is a workload in which many processes wait for a file that an equal number of
+// readers hold, while another request waits for its directory. Finally, one reader creates a
+// deadlock by waiting for a lock that the last of those processes holds.
 func queueBehindReaders(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -26,9 +26,9 @@ func queueBehindReaders(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
-// heirsAboveTheirLocks makes many processes wait for a directory in which they have all inherited
-// the same locks. Finally, another holder in that directory closes a cycle by waiting for a lock of
-// the last process.
+// heirsAboveTheirLocks is a workload in which many processes inherit the same locks, and then wait
+// for the directory that contains them. Finally, another process with a lock in that directory
+// creates a deadlock by waiting for a lock that the last heir holds.
 func heirsAboveTheirLocks(c *cluster, size int) {
 	const parent, reader, firstHeir, locks = 1, 2, 3, 4
 	host := c.open("host")
@@ -47,8 +47,8 @@ func heirsAboveTheirLocks(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
-// queueAboveOwnLocks makes one process queue many requests for a directory in which it holds as
-// many locks.
+// queueAboveOwnLocks is a workload in which one process locks many files in a directory, and then
+// queues an equal number of requests for the directory itself.
 func queueAboveOwnLocks(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)

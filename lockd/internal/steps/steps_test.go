@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// maxEntrySteps is the most that one entry may cost, regardless of the size of the state.
+	// maxEntrySteps is the maximum number of steps that applying one entry may take, regardless of
+	// the size of the state.
 	maxEntrySteps = 12_000_000
 
 	// maxSearchSteps is the limit for an entry that continues deadlock searches. It is higher
@@ -23,7 +24,7 @@ const (
 	// maxGrowth limits the factor by which the steps may grow when a workload grows tenfold.
 	maxGrowth = 15
 
-	// defaultShortSize is the largest size of a load unless LOCKFS_LIMITS is set.
+	// defaultShortSize caps the size of each workload, unless LOCKFS_LIMITS is set.
 	defaultShortSize = 10_000
 )
 

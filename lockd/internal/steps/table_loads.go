@@ -11,10 +11,11 @@ import (
 )
 
 // The workloads in this file exercise one host's lock table. Each sets up a crowd of waiting
-// requests, and then performs as many operations that should each touch only a few of them.
+// requests, and then performs an equally large number of operations. Each operation should touch
+// only a few of the requests.
 
-// tableWithOwners makes each of many processes wait for a directory in which it holds a file, and
-// then convert and release that file.
+// tableWithOwners is a workload with many processes, each of which locks a file and then waits for
+// the file's directory. While waiting, each converts and releases its lock on the file.
 func tableWithOwners(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		var own []*table.Lock
@@ -34,8 +35,9 @@ func tableWithOwners(c *cluster, size int) {
 	})
 }
 
-// tableWithProcessIndex has a process with many indexed locks request their directory as many
-// times, blocked by another process's lock. It then releases the locks.
+// tableWithProcessIndex is a workload in which one process holds many locks in a ProcessIndex, and
+// makes an equal number of requests for their directory. Another process's lock blocks those
+// requests. The first process then releases its locks.
 func tableWithProcessIndex(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir, tally := h.makeNode(state.Root), new(table.ProcessIndex)
@@ -57,7 +59,8 @@ func tableWithProcessIndex(c *cluster, size int) {
 	})
 }
 
-// tableWithMoves moves locked files and pins unused ones while an unrelated crowd is waiting.
+// tableWithMoves is a workload that moves locked files, and calls Pin on unlocked ones, while many
+// unrelated requests are waiting.
 func tableWithMoves(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -77,8 +80,8 @@ func tableWithMoves(c *cluster, size int) {
 	})
 }
 
-// tableWithConversion releases, one by one, the locks that block the conversion of their directory,
-// while an unrelated crowd is waiting.
+// tableWithConversion is a workload in which many locks in a directory block a conversion of the
+// directory's lock. They are released one by one, while many unrelated requests are waiting.
 func tableWithConversion(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -95,8 +98,8 @@ func tableWithConversion(c *cluster, size int) {
 	})
 }
 
-// tableWithOwnWait queues a crowd while an unrelated process, which holds a lock itself, is
-// waiting.
+// tableWithOwnWait is a workload that queues many requests while an unrelated process is both
+// holding one lock and waiting for another.
 func tableWithOwnWait(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -106,8 +109,9 @@ func tableWithOwnWait(c *cluster, size int) {
 	})
 }
 
-// tableWithOneWriter queues readers ahead of and behind a writer while the host lock is missing,
-// and then grants those ahead of it.
+// tableWithOneWriter is a workload that queues many readers, one writer and many more readers
+// before the host has the lock. Once the host lock arrives, the readers ahead of the writer are
+// granted.
 func tableWithOneWriter(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		file := h.makeNode(state.Root)
@@ -127,7 +131,8 @@ func tableWithOneWriter(c *cluster, size int) {
 	})
 }
 
-// tableWithConverters makes many CR holders wait to convert to PW, which is not a deadlock.
+// tableWithConverters is a workload in which many holders of CR wait to convert to PW. These
+// conversions do not deadlock.
 func tableWithConverters(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		file := h.makeNode(state.Root)
@@ -140,8 +145,8 @@ func tableWithConverters(c *cluster, size int) {
 	})
 }
 
-// tableWithNullLocks queues many requests for a directory that contains one blocking lock and as
-// many NL locks, which do not block.
+// tableWithNullLocks is a workload that queues many requests for a directory. Only one lock in the
+// directory blocks them, but the directory also contains many NL locks, which do not.
 func tableWithNullLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -156,8 +161,9 @@ func tableWithNullLocks(c *cluster, size int) {
 	})
 }
 
-// tableWithRetreats has many processes each lock a directory in which another process is waiting
-// for their file, which forces a retreat. An unrelated crowd is waiting throughout.
+// tableWithRetreats is a workload that forces many waiting requests to give up their intents (see
+// Table.wouldRetreat). In each round, a process holds a file that another process is waiting for,
+// and then locks the file's directory. Many unrelated requests are waiting throughout.
 func tableWithRetreats(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -173,8 +179,8 @@ func tableWithRetreats(c *cluster, size int) {
 	})
 }
 
-// tableWithUpgrades makes readers below a PR-locked directory wait to convert to EX, interleaved
-// with as many requests for the directory.
+// tableWithUpgrades is a workload in which a directory is locked in PR, and many readers of its
+// files wait to convert to EX. Each conversion is followed by a new request for the directory.
 func tableWithUpgrades(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -204,8 +210,8 @@ func tableWithBusyOwner(c *cluster, size int) {
 	})
 }
 
-// tableWithBusyDirectory moves a directory with many locks back and forth, and changes its
-// attribute.
+// tableWithBusyDirectory is a workload that moves a directory containing many locks back and forth,
+// and changes the directory's ephemeral attribute.
 func tableWithBusyDirectory(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		from, to := h.makeNode(state.Root), h.makeNode(state.Root)
@@ -225,8 +231,8 @@ func tableWithBusyDirectory(c *cluster, size int) {
 	})
 }
 
-// tableWithTryLocks ticks the table many times while one try-lock and an unrelated crowd are
-// waiting.
+// tableWithTryLocks is a workload that calls Tick many times while one try-lock and many unrelated
+// requests are waiting.
 func tableWithTryLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -238,9 +244,9 @@ func tableWithTryLocks(c *cluster, size int) {
 	})
 }
 
-// tableWithPendingOrphans closes persistent locks below a directory that their process holds, and
-// at which as many requests are waiting. They become orphans when the process releases the
-// directory.
+// tableWithPendingOrphans is a workload in which a process locks a directory, and then takes and
+// closes many persistent locks in it. An equal number of requests are waiting at the directory. The
+// closed locks become orphans only when the process releases the directory.
 func tableWithPendingOrphans(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -287,8 +293,8 @@ func tableWithImpatientWriter(c *cluster, size int) {
 	})
 }
 
-// tableWithNullReaders queues many requests for a directory whose only file has one PR lock and as
-// many NL locks.
+// tableWithNullReaders is a workload that queues many requests for a directory. The directory's
+// only file has one PR lock, which blocks them, and many NL locks, which do not.
 func tableWithNullReaders(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)

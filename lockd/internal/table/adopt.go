@@ -52,7 +52,8 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 	t.propose(pending)
 }
 
-// maxAdoptions limits the adoptions in flight, so that resource.adoptions fits in 16 bits.
+// maxAdoptions limits how many adoptions of orphan locks may be in flight, so that
+// resource.adoptions fits in 16 bits.
 const maxAdoptions = 1<<16 - 1
 
 // checkAdoption returns the reason why l cannot adopt a lock on r right now, or 0 if it can. r is
@@ -110,8 +111,8 @@ func (t *Table) finishAdoption(g *unpersistedGrant, steps []commandStep, code st
 	t.announceGrant(l, false)
 }
 
-// refuseAdoptions refuses all adoptions in flight when the session ends. If the state has applied
-// one anyway, that lock becomes an orphan again.
+// refuseAdoptions is called when the session ends, and refuses all adoptions that are in flight. If
+// the state has already applied one of them, that lock becomes an orphan again.
 func (t *Table) refuseAdoptions() {
 	for _, pending := range t.pendingCommands {
 		if g := pending.grant; g != nil && g.isAdoption {

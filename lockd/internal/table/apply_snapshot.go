@@ -36,7 +36,7 @@ func (t *Table) RestoreView(v *state.View) {
 			t.restoreHostLock(h)
 		}
 	}
-	// The view still contains the raises that pending Cancel commands are about to withdraw.
+	// The view still contains the raises that our pending Cancel commands will withdraw.
 	for _, pending := range t.pendingCommands {
 		if r := t.resources[pending.command.GetCancel().GetIno()]; r != nil && r.host.pendingRaises == 0 {
 			r.host.raiseMode = queue.None
@@ -63,8 +63,9 @@ func (t *Table) RestoreView(v *state.View) {
 }
 
 // dropAppliedCommands removes the pending commands up to sequence number seq, which the state has
-// already applied. It returns those that a persistent grant is waiting for; the caller must still
-// subtract their steps from pendingLowers.
+// already applied. It returns the removed commands whose results are needed to grant a persistent
+// lock. For those commands, the caller must still decrement pendingLowers on each resource that
+// they affect.
 func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 	for len(t.pendingCommands) > 0 && t.pendingCommands[0].command.Seq != 0 && t.pendingCommands[0].command.Seq <= seq {
 		pending := t.pendingCommands[0]

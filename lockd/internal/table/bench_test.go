@@ -18,8 +18,8 @@ func (s fakeTree) Parent(ino uint64) (uint64, bool) { p, ok := s[ino]; return p,
 func (s fakeTree) Ephemeral(uint64) bool            { return false }
 func (s fakeTree) HasAskInUse() bool                { return true }
 
-// grantAll applies all of t's proposals as the state would if there were no other hosts, and
-// returns the resulting events.
+// grantAll applies all of the table's proposals, granting them as the state would if there were no
+// other hosts. It returns the resulting events.
 func grantAll(t *Table, seq *uint64) (events []Event) {
 	for {
 		out := t.TakeOutput()
@@ -45,8 +45,8 @@ func grantAll(t *Table, seq *uint64) (events []Event) {
 	}
 }
 
-// newCachedTable returns a table with a cached EX host lock on an inode depth levels below the
-// root, and an unused Lock for that inode.
+// newCachedTable returns a table that has a cached EX host lock on one inode, along with an unused
+// Lock for that inode. depth is how many levels below the root the inode is.
 func newCachedTable(tb testing.TB, depth int) (*Table, *Lock) {
 	tree := fakeTree{1: 0}
 	for i := range uint64(depth) {
@@ -83,8 +83,8 @@ func TestTryRequestAllocatesNothing(t *testing.T) {
 	}
 }
 
-// Idle locks above the limit are released in batches, and each batch waits for the results of the
-// previous one.
+// TestIdleLocksAreReleasedInBatches checks that idle host locks in excess of the limit are released
+// in batches, and that each batch waits for the results of the previous one.
 func TestIdleLocksAreReleasedInBatches(t *testing.T) {
 	const files, most = 2000, 100
 	tree := fakeTree{1: 0}
@@ -156,7 +156,8 @@ func BenchmarkConvert(b *testing.B) {
 	}
 }
 
-// BenchmarkHandOff measures the release of a lock for which another process of the host waits.
+// BenchmarkHandOff measures releasing a lock while another process on the same host is waiting for
+// it.
 func BenchmarkHandOff(b *testing.B) {
 	tab, first := newCachedTable(b, 2)
 	second := &Lock{Ino: first.Ino}
@@ -174,8 +175,8 @@ func BenchmarkHandOff(b *testing.B) {
 	}
 }
 
-// BenchmarkWaitReported measures the cost of another host reporting one more waiter for a directory
-// that has 10,000 locks below it.
+// BenchmarkWaitReported measures how long the table takes to process another host's report of a new
+// waiter, when the waiter wants a directory with 10,000 locks below it.
 func BenchmarkWaitReported(b *testing.B) {
 	const n = 10_000
 	tree := fakeTree{1: 0, 2: 1}

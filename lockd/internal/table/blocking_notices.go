@@ -8,15 +8,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file emits blocking notices (blocking ASTs in VMS): events that tell a lock which request it
-// is blocking.
+// This file emits blocking notices, which VMS calls blocking ASTs. Such a notice tells the holder
+// of a lock which request it is blocking.
 
-// maxRenotifiedBlockers limits repeated blocking notices. If no more than this many locks block a
-// request, they are notified of every such request. Otherwise they are notified only of the first
-// request in each mode.
+// maxRenotifiedBlockers limits repeated blocking notices. If at most this many locks block a
+// request, their holders always get a notice about it. If more do, the holders get a notice only
+// for the first waiting request in each mode.
 const maxRenotifiedBlockers = 64
 
-// notifyBlockers notifies the locks that block l at r.
+// notifyBlockers emits a Blocking event for the locks that block request l at resource r.
 func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	mode := l.modeAt(r)
 	isFirst := r.q.WantedCount(mode) == 1
@@ -44,8 +44,8 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	}
 }
 
-// noticeCandidateCount returns how many locks must be visited to find those that block a request
-// for mode at r.
+// noticeCandidateCount estimates the cost of sending blocking notices for a request at r in the
+// given mode. It returns how many locks would have to be visited.
 func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	looks := r.q.ConflictCount(mode)
 	if r.q.IntentCount(queue.CW) > 0 && !queue.Compatible(queue.CW, mode) {
@@ -54,9 +54,9 @@ func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	return looks
 }
 
-// notifyOfRecall notifies the locks that block another host's request at r. A directory may have
-// many locks below it, so those are notified only of the first request in each mode, not of the
-// requests queued behind it.
+// notifyOfRecall emits Blocking events for the locks that block another host's request at r. If r
+// is a directory, there may be many locks below it. Those locks are therefore notified only of the
+// first request in each mode, not of the requests queued behind it.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst {
@@ -92,18 +92,19 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 // another process takes over the lock.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
-// NotifyOfReportedWaits notifies l of the requests on other hosts that it blocks and that were
-// reported before it was granted. A recall alone identifies only the first of them. The caller
-// should wait a little after the grant, because the report of a finished wait is withdrawn with a
-// short delay.
+// NotifyOfReportedWaits emits Blocking events for the remote requests that l blocks and that were
+// reported before l was granted. It is needed because a recall identifies only the first such
+// request. The caller should wait a little after the grant, because a host takes a moment to
+// withdraw the report of a wait that has finished.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
 	}
 }
 
-// ReportedWaitsBlockedBy yields reports of requests on other hosts that l blocks, at its resource
-// or at an ancestor. It yields one report per resource and requested mode, along with that mode.
+// ReportedWaitsBlockedBy yields the reports of remote requests that l blocks, either at l's own
+// resource or at an ancestor. For each resource and requested mode, it yields the mode and one
+// report.
 func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.Mode, *state.Report] {
 	return func(yield func(queue.Mode, *state.Report) bool) {
 		for r, held := l.resource, l.Mode; r != nil && held > queue.NL; r, held = r.parent, l.Mode.Intent() {
@@ -116,9 +117,9 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked notifies a newly granted lock of the requests that it blocks. For each
-// resource on its path, these are the remote request behind the recall, if any, and the first local
-// request in each mode.
+// notifyFirstBlocked emits Blocking events for a newly granted lock. At each resource on the lock's
+// path, it considers the remote request that caused a recall, if any, and the first local request
+// in each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
@@ -129,8 +130,9 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	t.notifyFirstBlockedAbove(l)
 }
 
-// notifyFirstBlockedAbove notifies l of the requests that its intents block at the ancestors of its
-// resource: the remote request behind each recall, and the first local request in each mode.
+// notifyFirstBlockedAbove emits Blocking events for the requests that l's intents block. At each
+// ancestor of l's resource, it considers the remote request that caused a recall, if any, and the
+// first local request in each mode.
 func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {
@@ -146,7 +148,8 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	}
 }
 
-// notifyOfEachMode sends l a Blocking event for each request in blocked, all of which wait at r.
+// notifyOfEachMode emits a Blocking event for l about each of the given requests, all of which are
+// waiting at r.
 func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 	for _, w := range blocked {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(r), Waiter: w, Ino: r.ino})

@@ -55,7 +55,7 @@ func (u *cacheUsage) age(now int64) time.Duration {
 	return age
 }
 
-// count returns the total use count of the modes from the given one up to EX.
+// count returns the total number of uses in the given mode and all higher ones, up to EX.
 func (u *cacheUsage) count(from queue.Mode) (n int) {
 	for mode := from; mode <= queue.EX; mode++ {
 		n += int(*u.forMode(mode) & useCountMask)
@@ -69,8 +69,8 @@ func (u *cacheUsage) isWrittenOnce() bool {
 	return (*u.forMode(queue.PW)|*u.forMode(queue.EX))&valueWritten != 0 && u.count(queue.CR) == 1
 }
 
-// noteNeed records that r was needed in mode during the interval from since until now. The mode's
-// use count is reset if it had been unused for Config.IdleTimeout before that.
+// noteNeed records that r was needed in the given mode until now. since is when that need started.
+// If the mode had been unused for Config.IdleTimeout before then, its use count is reset.
 func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	m := r.usage.forMode(mode)
 	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
@@ -79,7 +79,8 @@ func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	*m = packTime(t.now) | *m&(useCountMask|valueWritten)
 }
 
-// countUse records the release of a lock or intent that had been held from the time since.
+// countUse counts one use of r in the given mode, when a lock or intent is released. since is when
+// it was acquired.
 func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 	t.noteNeed(r, mode, since)
 	if m := r.usage.forMode(mode); !m.isFrequent() {

@@ -9,9 +9,9 @@ import (
 // This file decides when the host gives up a host lock that it has cached: when another host
 // recalls it, when it is not worth caching, and when it has been idle for too long.
 
-// shouldLower reports whether the host lock, currently in mode has, should be lowered to use, the
-// mode that local locks need, to make way for another host. If waiting is true, next is the local
-// request that will be served next.
+// shouldLower reports whether r's host lock should be lowered to make way for another host. has is
+// the host lock's current mode, and use is the mode that local locks need, to which it would be
+// lowered. If waiting is true, next is the local request that will be served next.
 func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
 	if use == has {
 		return false
@@ -21,10 +21,10 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 		return !queue.Compatible(has, wanted) && queue.Compatible(use, wanted)
 	}
 
-	// Do not lower the host lock for a remote try-lock while a local conversion is waiting for it.
-	// The same command would request the mode again and get it, because conversions go first. If
-	// the try-lock is queued behind another request, that would repeat forever. Instead, the next
-	// Tick responds that the lock is in use.
+	// Do not lower the host lock for a remote try-lock while a local conversion needs that mode.
+	// The command that lowers it would also request the mode again, and would get it, because
+	// conversions go first. If the try-lock is queued behind another request, this cycle would
+	// repeat forever. Instead, the next Tick responds that the lock is in use.
 	converts := waiting && next.Convert && has.Covers(next.Wanted)
 	for _, try := range r.recall.tryLocks() {
 		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
@@ -76,8 +76,9 @@ func (t *Table) cacheOrRelease(r *resource) {
 	}
 }
 
-// isUncacheable reports whether r's host lock should be released as soon as it is unused: because
-// it bounces between hosts, was used only once to commit a value, or is in an ephemeral directory.
+// isUncacheable reports whether r's host lock should be released as soon as it is unused. That is
+// the case if the lock bounces between hosts, if its only use committed a value, or if the file is
+// in an ephemeral directory.
 func (t *Table) isUncacheable(r *resource) bool {
 	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
 }
@@ -101,11 +102,13 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleaseBatch is the minimum size of a batch of idle locks to release. Releases are batched
-// because a hundred thousand of them in the log at once would delay session renewals.
+// minReleaseBatch is the lower bound on the batch size for releasing idle host locks. They are
+// released in batches because a hundred thousand releases in the log at once would delay session
+// renewals.
 const minReleaseBatch = 256
 
-// ReleaseIdle makes the following Ticks release all host locks that are currently idle.
+// ReleaseIdle marks all currently idle host locks for release. Subsequent calls to Tick release
+// them.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millisecond) }
 
 // NeedsTick reports whether host locks may have to be released or lowered within

@@ -98,8 +98,8 @@ func (c *checker) checkLocks() {
 	c.checkProcessIndexes()
 }
 
-// checkIntentHolders checks that intentHolders, which stops early, finds as many locks as a full
-// walk of the subtree.
+// checkIntentHolders checks that resource.intentHolders, which ends its walk early as an
+// optimization, finds as many locks as a full walk of the subtree does.
 func (c *checker) checkIntentHolders() {
 	for r := c.t.allResources.First(); r != nil; r = r.links.Next() {
 		missed := 0
@@ -188,7 +188,8 @@ func (c *checker) countLock(l *Lock) {
 	}
 }
 
-// countPendingSteps counts, per resource, the lowers and raises in pending commands.
+// countPendingSteps counts, for each resource, how many pending commands lower or raise its host
+// lock.
 func (c *checker) countPendingSteps() {
 	for _, f := range c.t.pendingCommands {
 		for _, s := range f.steps {

@@ -71,8 +71,8 @@ func (c Config) withDefaults() Config {
 	orInt(&c.MaxLocks, 1<<20)
 	orInt(&c.MaxWaiters, 1<<16)
 	c.MaxGrants = cmp.Or(c.MaxGrants, math.MaxUint8)
-	// With a cohort of 16, busy hosts would complete more grants per second, but the longest wait
-	// would be 7 fair turns instead of 5.
+	// A cohort size of 16 would let busy hosts complete more grants per second, but the longest
+	// wait would grow from 5 to 7 times that of a perfectly fair queue.
 	orInt(&c.CohortSize, 4)
 	c.CohortSize = max(c.CohortSize, 0)
 	orTime(&c.CohortTime, 50*time.Millisecond)

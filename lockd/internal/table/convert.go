@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Convert changes the mode of a held lock that has no request pending. A mode that the current one
-// covers is granted immediately. Otherwise the lock keeps its current mode while the conversion
-// waits. The result arrives as an event.
+// Convert changes the mode of a held lock that has no request pending. If the current mode covers
+// the new one, the conversion is granted immediately. Otherwise the lock keeps its current mode
+// while the conversion waits. The result arrives as an event.
 func (t *Table) Convert(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	t.mustBeConvertible(l)
 	oldMode, needsRecord := l.Mode, l.needsRecord(mode, flags)
@@ -80,16 +80,17 @@ func (t *Table) mustBeConvertible(l *Lock) {
 	}
 }
 
-// convertDown converts l to mode if its current mode covers that, and reports whether it did. The
-// new mode may still block a request, so the caller must call notifyFirstBlocked after announcing
-// the grant.
+// convertDown converts l to the given mode if l's current mode covers it, and reports whether it
+// did. The new mode may still block a request, so the caller must call notifyFirstBlocked after
+// announcing the grant.
 func (t *Table) convertDown(l *Lock, mode queue.Mode) bool {
 	if !l.Mode.Covers(mode) || mode == queue.None {
 		return false
 	}
 	r := l.resource
 	t.replaceGrant(l, mode, false)
-	// Update the record first, so that it precedes any command that lowers the host lock.
+	// Propose the change to the persistent record first, so that it precedes any command that
+	// lowers the host lock.
 	if l.IsPersistent() {
 		t.proposePersist(l, nil)
 	}

@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// When many locks block requests for their file or its directory, they are notified only of the
-// first request in each mode.
+// TestCrowdIsNotifiedOnceForEachMode checks that when many locks block requests for their file or
+// its directory, each lock gets a blocking notice only for the first request in each mode.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 	const dir, file, crowd = 2, 3, maxRenotifiedBlockers + 1
 	for _, target := range []uint64{dir, file} {

@@ -4,8 +4,9 @@ import "github.com/lockfs/lockfs/lockd/queue"
 
 // One release can make tens of thousands of requests grantable, and granting them all would hold
 // the caller's mutex long enough to delay session renewal. The queues therefore grant only about
-// Config.MaxGrants requests between two calls of TakeOutput. A queue that has more is deferred: its
-// ceiling is None until GrantDeferred gets to it. Its requests keep their positions.
+// Config.MaxGrants requests between two calls of TakeOutput. A queue with more to grant is
+// deferred: it grants nothing (its ceiling is None) until GrantDeferred reaches it. Its requests
+// keep their positions.
 
 // HasDeferredGrants reports whether grants were postponed to a later batch, so that the caller
 // should call GrantDeferred.

@@ -3,13 +3,13 @@ package table
 import "github.com/lockfs/lockfs/lockd/queue"
 
 // A million locks can block one request, and a program can make and cancel that request repeatedly.
-// A crowd therefore gets its blocking notices from an incremental walk of the subtree. One walk
-// serves all requests for a mode that arrived before it started, and it stops as soon as none of
-// them is waiting.
+// A crowd therefore gets its blocking notices from an incremental walk of the subtree. A single
+// walk covers all the requests for one mode that arrived before the walk started, and stops as soon
+// as none of those requests is waiting.
 
 const (
-	// maxNoticesPerOutput is the number of Blocking events in one Output above which a crowd's
-	// notices are deferred to a walk.
+	// maxNoticesPerOutput limits the Blocking events in one Output. If notifying a crowd would
+	// exceed it, those notices are deferred to an incremental walk.
 	maxNoticesPerOutput = 1024
 	// visitsPerBatch is the number of locks and resources that one call of NotifyDeferred visits.
 	visitsPerBatch = 256
@@ -32,14 +32,15 @@ type deferredNotices struct {
 	cause     noticeCause
 	requester Requester
 	resources []*resource // not yet visited
-	// The holders of current below index locksLeft have not been visited yet. Holders only ever
-	// move toward the front, so walking backward misses none, although it may visit one twice.
+	// current is the resource being visited. Its holders at indexes below locksLeft have not been
+	// visited yet. Holders only ever move toward the front of the list, so walking backward misses
+	// none of them, although it may visit one twice.
 	current   *resource
 	locksLeft int
 }
 
-// deferIfMany schedules a walk for cause if notifying this many locks immediately would be too
-// expensive, and reports whether it did.
+// deferIfMany postpones the blocking notices for the given cause if it would be too expensive to
+// notify that many locks immediately. It reports whether it did. NotifyDeferred sends them later.
 func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
 	if locks <= maxRenotifiedBlockers || d.count+locks <= maxNoticesPerOutput {
 		return false
@@ -90,9 +91,9 @@ func (d *deferredNotices) startNextWalk() {
 	delete(d.requesters, d.cause)
 }
 
-// enterNextResource advances the walk to the next resource. It copies the list of children, because
-// their order can change between batches. A lock that is granted or moved there later gets its
-// notices at that time.
+// enterNextResource advances the walk for deferred blocking notices to the next resource. It copies
+// the list of children, because their order can change between batches. The walk may miss a lock
+// that is granted or moved there later, but the grant or move itself notifies that lock.
 func (d *deferredNotices) enterNextResource() {
 	last := len(d.resources) - 1
 	r := d.resources[last]
@@ -103,7 +104,8 @@ func (d *deferredNotices) enterNextResource() {
 	}
 }
 
-// hasWaiter reports whether a request that caused the walk may still be waiting.
+// hasWaiter reports whether any of the requests that the deferred notices are about may still be
+// waiting.
 func (c noticeCause) hasWaiter() bool {
 	switch {
 	case c.wanted == queue.None:

@@ -73,9 +73,10 @@
 //
 // Without a recall, each mode stays cached for some time after its last use; see unused_modes.go.
 // If more than Config.MaxIdle host locks are idle, the least recently used ones are released. A
-// host lock that is recalled three times without a second local use is not cached again until this
-// host reacquires it with no other host having held it in between. Files in an ephemeral directory
-// are not cached, and neither is a file whose only use committed a value.
+// host lock stops being cached once it has been recalled three times, each time after only one
+// local use. Caching resumes when this host reacquires the lock and no other host has held it in
+// between. Files in an ephemeral directory are not cached, and neither is a file whose only use
+// committed a value.
 //
 // A recall for an unlink in the posix mount view has a third possible response, because locks in
 // that view survive the removal of their file's name; see removal_permission.go.

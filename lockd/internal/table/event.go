@@ -15,26 +15,26 @@ const (
 	_ EventKind = iota
 	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
 	Granted
-	// Refused means that the request or conversion of Lock failed, for Reason. The lock keeps its
-	// previous mode, except after Persisting: then it keeps only as much of that mode as the
-	// requested mode covers.
+	// Refused means that Lock's request or conversion failed, and Reason says why. The lock keeps
+	// its previous mode, unless a Persisting event came first. In that case it is left with the
+	// strongest mode that both the previous and the requested mode cover.
 	Refused
-	// Blocking means that Lock blocks a request for Mode. Waiter identifies a local request, and
-	// Requester a remote one.
+	// Blocking means that Lock blocks a request for Mode. If that request is local, Waiter
+	// identifies it. If it is on another host, Requester does.
 	Blocking
-	// Waiting means that Lock, which was waiting elsewhere on its path, is now waiting at Ino,
-	// where there are other locks. The caller should find those with the same owner and pass them
-	// to SetOwnLocks.
+	// Waiting means that Lock's request has moved to another resource on its path, Ino, and is
+	// waiting there among other locks. The caller should find which of those locks have the same
+	// owner, and pass them to SetOwnLocks.
 	Waiting
 	// Deadlock means that Lock is waiting for another lock of the same owner; see SelfDeadlock. The
 	// caller decides whether another thread could still release that lock.
 	Deadlock
 	// Lost means that Lock was taken away. It is no longer in the table.
 	Lost
-	// Jeopardy means that half of the lease has passed. Nothing is granted until Safe. The event
-	// has no Lock.
+	// Jeopardy means that half of the lease has passed. Nothing is granted until a Safe event
+	// follows. The event has no Lock.
 	Jeopardy
-	// Safe ends Jeopardy. The event has no Lock.
+	// Safe means that the lease has been renewed and jeopardy is over. The event has no Lock.
 	Safe
 	// Persisting means that the request of Lock has passed all queues and is only waiting for the
 	// state to record it as persistent. Granted, Refused or Lost follows.
@@ -92,7 +92,7 @@ type Event struct {
 	Converted bool      // for Granted: it was a conversion
 }
 
-// Requester is the origin of a request on another host.
+// Requester identifies who made a request on another host.
 type Requester struct {
 	Session uint64
 	PID     uint32 // of the thread; 0: unknown

@@ -10,14 +10,16 @@ import (
 // exception: another lock on the same resource does block it. A process may have a million locks
 // below a directory, so the exemptions are updated incrementally when one lock changes.
 
-// exemption is what one lock of the requester's process contributes to a request's exemptions.
+// An exemption describes what a waiting request may ignore at one resource because of one other
+// lock of the same process: that lock itself, or its intents.
 type exemption struct {
 	isEntry bool // the lock holds or waits at the resource where the request waits
 	intents [2]uint32
 }
 
 // exemptions caches the locks and intents at one resource that do not block a request because they
-// belong to the requester's process. entries and intents are the totals of parts.
+// belong to the requester's process. parts has one element for each of that process's locks, and
+// the entries and intents fields are the totals over all parts.
 type exemptions struct {
 	resource *resource
 	parts    []exemption // in the order of ownLocks
@@ -25,7 +27,7 @@ type exemptions struct {
 	intents  [2]uint32
 }
 
-// exemptionBy returns the exemption that l gets at r from o, another lock of the same owner.
+// exemptionBy returns what request l may ignore at r because the lock o has the same owner.
 func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
@@ -33,8 +35,8 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// unindexedIntents returns o's intents at r, excluding those that are already counted in the
-// ProcessIndex of l's request.
+// unindexedIntents returns the intents that the lock o has at r, unless they are already counted in
+// the ProcessIndex that l's request refers to.
 func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
 	if n != [2]uint32{} && t.isIndexedFor(l, o) {
@@ -52,16 +54,17 @@ func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
 	return t.listsAsOwn(l, o) || o.resource != r && t.isIndexedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
 }
 
-// updateQueuedExemptions passes l's current exemptions to the queue in which it is waiting, if any.
+// updateQueuedExemptions tells the queue in which l is waiting, if any, which of its owner's locks
+// and intents l may now ignore.
 func (t *Table) updateQueuedExemptions(l *Lock) {
 	if r := l.waitResource(); r != nil && r.q.WantedMode(l) != queue.None {
 		t.noteGrants(r, r.q.SetOwn(t.exemptionsAt(l, r)))
 	}
 }
 
-// exemptionsAt returns a queue request for l that lists the conflicts it may ignore at r: its
-// owner's locks on an ancestor, and the intents of its owner's locks below r. The caller must not
-// retain the OwnEntries slice.
+// exemptionsAt returns a queue request for l that lists the conflicts that l may ignore at r. These
+// are its owner's locks on r, if r is an ancestor of l's resource, and the intents of its owner's
+// locks below r. The caller must not retain the OwnEntries slice.
 func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
@@ -87,8 +90,8 @@ func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	return req
 }
 
-// updateExemption recomputes the exemption that l gets from l.ownLocks()[i]. It does not update the
-// queue.
+// updateExemption recomputes what request l may ignore because of l.ownLocks()[i], another lock of
+// the same owner. It does not update the queue.
 func (t *Table) updateExemption(l *Lock, i int) {
 	x, o := l.waiting.exemptions, l.ownLocks()[i]
 	if x == nil {
@@ -114,7 +117,8 @@ func (t *Table) listsAsOwn(l, o *Lock) bool {
 	return isListed
 }
 
-// addOwnLock records that o has the same owner as the request of l, unless that is already known.
+// addOwnLock records that the lock o has the same owner as the request l, unless that is already
+// known.
 func (t *Table) addOwnLock(l, o *Lock) {
 	if t.listsAsOwn(l, o) {
 		return

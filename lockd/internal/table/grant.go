@@ -56,9 +56,9 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	return true
 }
 
-// returnIntents rolls back the intents just added on r's ancestors below a, or on all of them if a
-// is nil. This cannot make a waiter grantable, because none was grantable before the intents were
-// added.
+// returnIntents rolls back the intents that were just added on r's ancestors. It starts at r's
+// parent and stops before the ancestor a, or covers all ancestors if a is nil. The rollback cannot
+// make a waiter grantable, because none was grantable before the intents were added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -79,7 +79,7 @@ func (t *Table) addLock(l *Lock, r *resource) {
 	}
 }
 
-// recordGrant records that l was granted mode, and sets its token.
+// recordGrant records that l was granted in the given mode, and assigns its fencing token.
 func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	t.updateWriteCounts(l.Ino, l.Mode, mode)
 	t.byToken.remove(l)
@@ -97,10 +97,11 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 // replaceGrant sets l's granted mode and replaces the intents of the old mode with those of the new
 // one. If taken is true, l already has the new intents.
 //
-// The order of the steps matters to waiting requests of the same owner. The queue keeps l's intents
-// from blocking them by subtracting their exemptions from its intent count. A new intent must
-// therefore be counted before it is exempted, and an old one must stop being exempted before it is
-// released. Otherwise the queue would subtract another owner's intent and grant a conflicting lock.
+// The order of the steps matters to waiting requests of the same owner. For such a request, the
+// queue subtracts the exempt intents, including l's, from its total count of intents. A new intent
+// must therefore be counted before it is exempted, and an old one must stop being exempted before
+// it is released. Otherwise the queue would subtract another owner's intent and grant a conflicting
+// lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
 	if l.Mode != queue.None {

@@ -42,9 +42,9 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// ImportSession continues the session of the previous daemon's table. v is the state as that table
-// last applied it, and unanswered are the session's commands that v does not reflect yet. The table
-// must be empty.
+// ImportSession continues the session of the previous daemon's table. v is the last state that the
+// previous table saw, and unanswered lists the session's commands that v does not reflect yet. The
+// table must be empty.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
@@ -79,10 +79,10 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 	}
 }
 
-// restorePendingCommand tracks a command that the previous daemon's table proposed. As in that
-// table, a host lock that the command lowers counts as lowered already. Which request a raise was
-// for is unknown, so once the result arrives, the first waiter takes over the raise if it needs the
-// same one.
+// restorePendingCommand tracks a command that the previous daemon's table proposed. If the command
+// lowers a host lock, that lock counts as lowered already, as it did in the previous table. If the
+// command raises one, the new table does not know which request the raise was for. Once the result
+// arrives, the first waiter therefore takes over the raise, provided that it needs the same one.
 func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// While a host's Cancel is in flight, the view still contains the cancelled raise. A table that
-// starts from that view must not mistake it for the raise of a new request in the same mode, or
-// that request would wait forever.
+// TestCancelledRaiseInViewIsNotReused starts a table from a view that still contains a cancelled
+// raise, because the host's Cancel command is in flight. The table must not mistake that raise for
+// one that serves a new request in the same mode, or the request would wait forever.
 func TestCancelledRaiseInViewIsNotReused(t *testing.T) {
 	for name, begin := range map[string]func(w *world, h *host){
 		"take-over": func(w *world, h *host) {
@@ -42,8 +42,9 @@ func TestCancelledRaiseInViewIsNotReused(t *testing.T) {
 	}
 }
 
-// A request that is replayed during a reload may be cancelled right after a release has made it
-// grantable.
+// TestCancelAfterAReleaseDuringAReload cancels a replayed request during a reload, right after a
+// release has made it grantable. Cancel must report that the request was granted, and the table
+// must stay consistent.
 func TestCancelAfterAReleaseDuringAReload(t *testing.T) {
 	w := newWorld(t)
 	for _, line := range []string{"host h1", "touch x", "lock h1 H x ex", "run"} {

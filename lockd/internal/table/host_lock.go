@@ -11,7 +11,8 @@ import (
 // that the table has proposed.
 type hostLock struct {
 	mode queue.Mode // granted by the state, as of the last change applied
-	// the mode kept by the latest command that lowers the lock; valid while pendingLowers > 0
+	// the mode that remains after the latest pending command that lowers the lock; valid while
+	// pendingLowers > 0
 	keptMode queue.Mode
 
 	// the mode of the raise that is in flight or queued in the state; None if there is no raise
@@ -24,7 +25,8 @@ type hostLock struct {
 	ignoredRaises uint8
 	inUnusedModes bool // the resource is in Table.unusedModes
 
-	// pending commands that lower the lock to keptMode or above; every raise counts as one too
+	// the number of pending commands that lower the lock to keptMode or a stronger mode; this
+	// includes every raise, because a raise also lowers the lock to the mode in use
 	pendingLowers uint32
 	pendingRaises uint32 // how many of pendingLowers are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
@@ -44,8 +46,9 @@ func (h *hostLock) effectiveMode() queue.Mode {
 	return h.mode
 }
 
-// reconcileHostLock updates r's host lock to match its queue. It sets the queue's ceiling, proposes
-// a raise if the next waiter needs one, and lowers or caches a host lock that is not needed.
+// reconcileHostLock updates r's host lock to match what its local queue needs. It sets the
+// strongest mode that the queue may grant, proposes a raise if the next waiter needs one, and
+// lowers or caches a host lock that is not needed.
 func (t *Table) reconcileHostLock(r *resource) {
 	t.deferQueueIfBatchIsFull(r)
 	n := len(t.passedLocks)
@@ -117,10 +120,10 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 }
 
 // canConvertHead reports whether the first waiter is a conversion that may be granted despite a
-// recall, under a host lock in mode has. Conversions go ahead of a recall because their holder
-// releases nothing while it waits. A holder with only NL blocks no other host, so its conversion
-// goes ahead only if another holder's conversion is waiting behind it. Otherwise two processes that
-// take turns converting from NL would keep the host lock forever.
+// recall. has is the mode of the host lock. Conversions go ahead of a recall because their holder
+// releases nothing while it waits. However, a holder with only NL blocks no other host, so its
+// conversion goes ahead only if another holder's conversion is waiting behind it. Otherwise two
+// processes that take turns converting from NL would keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
@@ -130,13 +133,14 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
-// raiseIsFutile reports whether raising the host lock for next would be pointless, because a local
-// lock still blocks that request.
+// raiseIsFutile reports whether it would be pointless to raise the host lock for the waiting
+// request next, because a local lock still blocks that request.
 //
-// unused means that the host lock covers the request but is being lowered for another host, because
-// the request was stuck behind the local lock all along. From then on, the table proposes no raise
-// for the request until no local lock blocks it. Otherwise the hosts would take the lock from each
-// other forever, and a deadlock would never last long enough to be detected.
+// The caller sets unused if the host lock already covers the request, but is being lowered for
+// another host because a local lock has blocked the request all along. From then on, the table
+// proposes no raise for the request as long as a local lock blocks it. Otherwise the hosts would
+// take the lock from each other forever, and a deadlock would never last long enough to be
+// detected.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileRaiseWaiter = next.Holder
@@ -190,8 +194,9 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	return stale
 }
 
-// requestNull acquires NL for a local NL request while an earlier waiter's raise is queued in the
-// state. NL conflicts with nothing, so it must not have to wait for that raise.
+// requestNull acquires the host lock in NL for a local NL request, even though a raise for an
+// earlier waiter is still queued in the state. NL conflicts with nothing, so the request should not
+// have to wait for that raise.
 func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return

@@ -31,8 +31,8 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	return true
 }
 
-// intentHolders yields the locks and requests that have an intent at r. It stops after visiting
-// maxLooks resources and locks.
+// intentHolders yields the locks and requests that have an intent at r. It stops once the number of
+// resources and locks that it has visited reaches maxLooks.
 //
 // A directory may have very many children whose locks are only cached or in NL. The walk therefore
 // stops once it has found all intents, and moves the children that have any to the front of the
@@ -113,8 +113,9 @@ func (r *resource) intentsAbove() (n int) {
 	return n
 }
 
-// intentsAt returns the number of CR and CW intents that o has at r, for its grant and for its
-// waiting request. Both are 0 unless r is an ancestor of o's resource.
+// intentsAt returns the number of CR and CW intents that o has at r, counting both the mode that it
+// holds and the mode that it is waiting for. Both counts are 0 unless r is an ancestor of o's
+// resource.
 func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {
 		return n
@@ -127,7 +128,8 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	return n
 }
 
-// intentsOf returns the number of CR and CW intents that a lock held in mode has at each ancestor.
+// intentsOf returns the number of CR and CW intents that a lock in the given mode has at each
+// ancestor.
 func intentsOf(mode queue.Mode) (n [2]uint32) {
 	if m := mode.Intent(); m != queue.None {
 		n[intentIndex(m)] = 1
@@ -135,7 +137,8 @@ func intentsOf(mode queue.Mode) (n [2]uint32) {
 	return n
 }
 
-// addIntents returns a + sign × b.
+// addIntents adds (sign 1) or subtracts (sign -1) two pairs of CR and CW intent counts. It returns
+// a + sign × b.
 func addIntents(a, b [2]uint32, sign int) [2]uint32 {
 	return [2]uint32{a[0] + uint32(sign)*b[0], a[1] + uint32(sign)*b[1]}
 }

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// LocksOf returns the locks of one resource: first those held, then requests in the order in which
-// they will be granted, and last requests that still wait for an intent on an ancestor. The table
-// must not change during the iteration.
+// LocksOf returns the locks of one resource. Held locks come first, then the requests in its queue
+// in the order in which they will be granted, and finally the requests that are still waiting for
+// an intent on an ancestor. The table must not change during the iteration.
 func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for l := range t.HeldLocks(ino) {
@@ -80,8 +80,8 @@ func (t *Table) HeldCount(ino uint64) int {
 	return 0
 }
 
-// AllLocks returns all locks by resource, in order of the first use of each resource on this host.
-// The table must not change during the iteration.
+// AllLocks returns all locks, grouped by resource. The resources are in the order in which this
+// host first used them. The table must not change during the iteration.
 func (t *Table) AllLocks() iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for r := t.allResources.First(); r != nil; r = r.links.Next() {
@@ -105,8 +105,8 @@ type ResourceUse struct {
 	IsHeld, HasWaiters bool
 }
 
-// Uses yields the use of every resource, in no particular order. The table may change during the
-// iteration; a resource that stays in the table throughout is yielded exactly once.
+// Uses yields a ResourceUse for every resource, in no particular order. The table may change during
+// the iteration; a resource that stays in the table throughout is yielded exactly once.
 func (t *Table) Uses() iter.Seq[ResourceUse] {
 	return func(yield func(ResourceUse) bool) {
 		for _, r := range t.resources {
@@ -129,9 +129,9 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
-// Place returns a waiting request's position in its current queue. first is true if it is among the
-// conversions, which are granted before new requests. Within each of the two groups, a lower rank
-// goes first.
+// Place returns a waiting request's position in its current queue. The result first is true if the
+// request is among the conversions, which are granted before new requests. Within each of those two
+// groups, the request with the lower rank is granted earlier.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0
@@ -173,7 +173,8 @@ func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	}
 }
 
-// WaitsForHostLock reports whether the host lock is too weak for l, which must be waiting.
+// WaitsForHostLock reports whether the waiting request l needs a stronger host lock than the host
+// has.
 func (l *Lock) WaitsForHostLock() bool {
 	for b := range l.waitResource().q.Blockers(l) {
 		return b.Ceiling // the ceiling, if it blocks, is always yielded first
@@ -181,8 +182,8 @@ func (l *Lock) WaitsForHostLock() bool {
 	return false
 }
 
-// IsBlockedBy reports whether other directly blocks l at the resource where l is waiting. It
-// examines only these two locks, so it is cheap even in a crowd.
+// IsBlockedBy reports whether the other lock directly blocks l at the resource where l is waiting.
+// It examines only these two locks, so it is cheap even in a crowd.
 func (t *Table) IsBlockedBy(l, other *Lock) bool {
 	r := l.waitResource()
 	mode := l.modeAt(r)
@@ -218,7 +219,7 @@ func (t *Table) HostLockOf(ino uint64) HostLockInfo {
 	return HostLockInfo{Ino: ino}
 }
 
-// HostLocks returns the host locks, in order of the first use of each resource.
+// HostLocks returns all host locks, in the order in which this host first used their resources.
 func (t *Table) HostLocks() iter.Seq[HostLockInfo] {
 	return func(yield func(HostLockInfo) bool) {
 		for r := t.allResources.First(); r != nil; r = r.links.Next() {

@@ -25,8 +25,9 @@ type Lock struct {
 	Mode   queue.Mode  // granted, or None
 	Wanted queue.Mode  // requested by the waiting request, or None
 	Flags  queue.Flags // of the last request
-	// Since is the time of the grant, or of the request if nothing is granted yet, in nanoseconds
-	// on Tick's clock. The caller may replace it with a more precise time.
+	// Since is the time of the grant, or of the request if nothing is granted yet. It is in
+	// nanoseconds, on the same clock as the times passed to Tick. The caller may replace it with a
+	// more precise time.
 	Since int64
 	Token uint64 // fencing token; below PW, a lower bound for the next writer's token
 
@@ -71,8 +72,8 @@ func (l *Lock) IsWaiting() bool { return l.waitResource() != nil }
 // IsConverting reports whether a conversion of the lock is waiting.
 func (l *Lock) IsConverting() bool { return l.waitResource() != nil && l.isConversion() }
 
-// WaitsAt returns the inode where the request waits, its own or an ancestor's, and 0 if it does not
-// wait.
+// WaitsAt returns the inode at which the request is waiting, which is either the requested inode or
+// one of its ancestors. It returns 0 if the request is not waiting.
 func (l *Lock) WaitsAt() uint64 {
 	if l.waitResource() == nil {
 		return 0
@@ -88,7 +89,8 @@ func (l *Lock) waitResource() *resource {
 	return l.waiting.resource
 }
 
-// ownLocks returns the same owner's other locks, as far as they are known to l's pending request.
+// ownLocks returns the other locks that are known to have the same owner as l. It returns nil if l
+// has no pending request.
 func (l *Lock) ownLocks() []*Lock {
 	if l.waiting == nil {
 		return nil
@@ -96,7 +98,8 @@ func (l *Lock) ownLocks() []*Lock {
 	return l.waiting.ownLocks
 }
 
-// processIndex returns the owner's ProcessIndex that was passed with l's pending request, or nil.
+// processIndex returns the ProcessIndex that the caller supplied when it made l's pending request.
+// It returns nil if there is no such request or index.
 func (l *Lock) processIndex() *ProcessIndex {
 	if l.waiting == nil {
 		return nil

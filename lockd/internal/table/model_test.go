@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestTableAgainstModel drives one table, with a fake state that grants every raise after a random
-// delay. It checks the grants against a naive model that compares pairs of locks in the tree,
-// without queues, intent counts or ceilings.
+// TestTableAgainstModel checks a table's grants against a naive model, which compares pairs of
+// locks in the tree and has no queues, intent counts or ceilings. A fake state grants each of the
+// table's raises after a random delay.
 func TestTableAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
@@ -55,8 +55,8 @@ func (m *tableModel) pick(t *rapid.T, what string, ok func(*Lock) bool) *Lock {
 	return rapid.SampledFrom(some).Draw(t, what)
 }
 
-// findOwn returns the requester's other locks, randomly with or without a ProcessIndex. The PID
-// identifies the owner.
+// findOwn returns the other locks of l's owner, which is identified by its PID. It chooses at
+// random whether to use a ProcessIndex for them.
 func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	var tally *ProcessIndex
 	if rapid.Bool().Draw(m.t, "with tally") {
@@ -65,8 +65,9 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	return findOwn(m.tab, l, mode, tally, func(o *Lock) bool { return o.PID == l.PID })
 }
 
-// findOwn returns the potential conflicts of l's request for which isOwn is true, as lockd would.
-// If tally is not nil, the owner's held locks are added to that index.
+// findOwn finds the locks that could conflict with l's request and have the same owner, as lockd
+// would. isOwn reports whether a lock belongs to that owner. If tally is not nil, the owner's held
+// locks are added to that index.
 func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
 	if !t.DependsOnOwners(l, mode) {
 		return OwnLocks{}
@@ -207,8 +208,8 @@ func (m *tableModel) applyCommand(cmd *statepb.Command) {
 	m.tab.ApplyChange(state.Change{Kind: state.CommandDone, Session: 7, Seq: cmd.Seq})
 }
 
-// modeAt returns what l, in the given mode, occupies at node: the mode itself at its own node, the
-// intent at an ancestor, and None elsewhere.
+// modeAt returns the mode that l would need at a node in order to hold the given mode: that mode at
+// l's own node, its intent at an ancestor, and None elsewhere.
 func (m *tableModel) modeAt(l *Lock, mode queue.Mode, node uint64) queue.Mode {
 	if node == l.Ino {
 		return mode
@@ -221,7 +222,7 @@ func (m *tableModel) modeAt(l *Lock, mode queue.Mode, node uint64) queue.Mode {
 	return queue.None
 }
 
-// isExcluded reports whether the held lock b excludes a in the given mode.
+// isExcluded reports whether the held lock b prevents the lock a from having the given mode.
 func (m *tableModel) isExcluded(a *Lock, mode queue.Mode, b *Lock) bool {
 	if a == b {
 		return false
@@ -263,8 +264,8 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 	}
 }
 
-// checkBlockers checks that Blockers agrees with IsBlockedBy for each lock of another owner, and
-// with WaitsForHostLock.
+// checkBlockers checks that the result of Table.Blockers is consistent with WaitsForHostLock, and
+// with IsBlockedBy for each lock of another owner.
 func (m *tableModel) checkBlockers(l *Lock) {
 	isListed := make(map[*Lock]bool)
 	for b := range m.tab.Blockers(l, 1000) {
@@ -277,8 +278,8 @@ func (m *tableModel) checkBlockers(l *Lock) {
 	}
 }
 
-// mayWait reports whether l has a legitimate reason to wait: it is blocked itself, or another
-// request that waits at the same resource is.
+// mayWait reports whether l has a legitimate reason to wait: either l or another request waiting at
+// the same resource is blocked.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return m.isBlockedBy(l, o) || o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
@@ -287,7 +288,8 @@ func (m *tableModel) mayWait(l *Lock) bool {
 }
 
 // isBlockedBy reports whether o blocks l, either with its held lock or with the intents that it
-// acquired while waiting. A conversion is not blocked by such intents, unless o counts as one too.
+// acquired while waiting. Such intents do not block a conversion, unless o's request also counts as
+// a conversion at that node.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }
@@ -303,8 +305,9 @@ func (m *tableModel) isBlockedByIntentOf(l, o *Lock) bool {
 	return false
 }
 
-// ownerHoldsAt reports whether l's owner holds something at a node. Its request there then counts
-// as a conversion, and waits for other conversions but not for intents of waiting requests.
+// ownerHoldsAt reports whether l's owner holds a lock or an intent at a node. If so, l's request
+// counts as a conversion there: it waits for other conversions, but not for the intents of waiting
+// requests.
 func (m *tableModel) ownerHoldsAt(l *Lock, node uint64) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return o.PID == l.PID && m.modeAt(o, o.Mode, node) >= queue.CR && (o == l || o.Ino != node || l.Ino != node)

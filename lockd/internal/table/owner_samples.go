@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A process may have thousands of locks among the potential conflicts of each of its requests. If
-// the requested resource has no children, a small sample can represent them all:
+// A process may have thousands of locks that could conflict with each of its own requests. If the
+// requested resource has no children, a small sample can represent them all:
 //
 //   - One conflicting lock on the same resource is enough to detect a self-deadlock.
 //   - One lock with a sufficient intent on a directory lets the request pass that directory.
@@ -16,11 +16,12 @@ import (
 // may release some of them while the request waits.
 const sampleSize = 16
 
-// SampleOwnLocks reduces own, the requester's other locks, to a representative subset, in place. It
-// keeps a sample for each mode and each directory at which a lock's path diverges from l's, plus
-// all locks that are waiting or that hold an ancestor. l's resource must have no children. If the
-// request later stops having a SelfDeadlock, the caller must search for the owner's locks again,
-// because only the sampled ones may have been released.
+// SampleOwnLocks reduces the requester's other locks, own, to a representative subset, in place. It
+// groups the locks by mode and by the directory at which their path diverges from l's, and keeps a
+// sample of each group. It also keeps all locks that are waiting or that hold an ancestor. l's
+// resource must have no children. If SelfDeadlock later stops reporting a deadlock for the request,
+// the caller must search for the owner's locks again, because the sampled locks may have been
+// released while others remain.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {
@@ -45,8 +46,9 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	})
 }
 
-// takeSample returns up to sampleSize of locks, which all have the same resource and mode: the last
-// one, and earlier ones that take part in deadlock detection.
+// takeSample picks at most sampleSize of the given locks, which all have the same resource and
+// mode. It always picks the last lock, and picks earlier ones only if they take part in deadlock
+// detection.
 func takeSample(locks []*Lock) (sample []*Lock) {
 	for i := len(locks) - 1; i >= 0 && len(sample) < sampleSize; i-- {
 		if sample == nil || locks[i].Flags&queue.NoDlckBlk == 0 {

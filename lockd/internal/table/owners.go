@@ -20,9 +20,9 @@ type OwnLocks struct {
 // restarted.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
-// DependsOnOwners reports whether the outcome of l's request for mode (a conversion if l is held)
-// depends on who owns other locks. It does if the request would have to wait at a resource on its
-// path that other local locks hold or wait for.
+// DependsOnOwners reports whether the outcome of requesting the given mode for l depends on who
+// owns the other locks. It does if the request would have to wait at a resource on its path that
+// other local locks hold or are waiting for. If l is held, the request is a conversion.
 //
 // Ownership matters even if only the host lock blocks the request. If another host is waiting for
 // EX on db, and a local process that holds db/x requests db/y, each would otherwise wait for the
@@ -31,11 +31,11 @@ func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// PotentialConflicts returns the locks whose owners affect a request; see DependsOnOwners. They are
-// found at the first resource where the request would wait: its holders, the locks held below it,
-// and the requests waiting there. Because there may be many waiters, only those yielded by waiting
-// are considered. The caller determines which of the locks have the same owner as l, and passes
-// those to Request, Convert or SetOwnLocks.
+// PotentialConflicts returns the locks whose owners affect a request; see DependsOnOwners. It
+// examines the first resource where the request would wait, and returns that resource's holders,
+// the locks held below it, and the requests waiting there. There may be many waiters, so it
+// considers only those that the waiting argument yields. The caller determines which of the locks
+// have the same owner as l, and passes those to Request, Convert or SetOwnLocks.
 func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -68,8 +68,8 @@ func (t *Table) PotentialConflictCount(l *Lock, mode queue.Mode) int {
 	return 0
 }
 
-// PotentialConflictsAmong is like PotentialConflicts, but examines only the locks in waiting and
-// candidates.
+// PotentialConflictsAmong is like PotentialConflicts, but examines only the locks that are passed
+// in as waiting or candidates.
 func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -91,9 +91,10 @@ func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.S
 	return rivals
 }
 
-// contestedResource returns the resource where l is waiting or, for a new request, the first
-// resource on its path where it would wait and where there are other local locks. It returns nil if
-// there is none.
+// contestedResource returns the resource at which l competes with other local locks, or nil if
+// there is none. For a waiting request, that is the resource where it is waiting. For a new
+// request, it is the first resource on its path where it would have to wait and that has other
+// local locks.
 func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	if l.waitResource() != nil {
 		return l.waitResource()
@@ -122,8 +123,8 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	return nil
 }
 
-// isContested reports whether l's request for mode would have to wait at r, a resource on its path,
-// while other local locks hold r or wait for it.
+// isContested reports whether a request by l for the given mode would have to wait at r, and other
+// local locks hold r or are waiting for it. r must be on l's path.
 func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	req := queue.Request[*Lock]{Holder: l, Mode: mode}
 	if r.ino != l.Ino {
@@ -137,10 +138,10 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	return false
 }
 
-// SetOwnLocks tells the table which of the potential conflicts of the waiting request l have the
-// same owner. Own locks that l already knows from other resources are kept, because they may be why
-// l got past an ancestor. Without them, l would retreat to that ancestor for another host, only to
-// pass it again immediately.
+// SetOwnLocks tells the table which of the locks that could conflict with the waiting request l
+// have the same owner as l. The request keeps the owner's locks that were found earlier at other
+// resources, because they may be the reason that it got past an ancestor. Without them, it would
+// retreat to that ancestor for another host, only to pass it again immediately.
 func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
@@ -178,8 +179,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	}
 }
 
-// addMutualOwnLocks adds l to the own locks of its owner's other waiting requests, so that whatever
-// l is granted later does not block them.
+// addMutualOwnLocks tells the owner's other waiting requests that l has the same owner, so that
+// whatever l is granted later does not block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if o.waitResource() != nil {
@@ -208,9 +209,10 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether l's owner already holds something at r: a lock below r that has an
-// intent there or, if l requests something below r, a lock on r itself in CR or stronger. Waiting
-// requests do not count, because they would retreat.
+// ownerHoldsAt reports whether l's owner already holds something at r. Two kinds of lock count: a
+// lock below r that has an intent at r, and a lock on r itself in CR or stronger. The second kind
+// counts only if l requests something below r. Waiting requests do not count, because they would
+// give up their intents (see retreat.go).
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
@@ -223,8 +225,8 @@ func (t *Table) convertsAt(l *Lock, r *resource) bool {
 	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
 }
 
-// ownerCoversIntent reports whether l's owner has a lock or an intent at r that covers the intent
-// mode.
+// ownerCoversIntent reports whether l's owner already has a lock or an intent at r that is at least
+// as strong as the given intent.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	covers := func(n [2]uint32) bool { return n[intentIndex(queue.CW)] > 0 || n[intentIndex(mode)] > 0 }
 	return covers(t.indexedIntentsAt(l, r)) || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
@@ -232,9 +234,9 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	})
 }
 
-// isBlockedByOtherTask reports whether another task of l's process holds directory r in a mode that
-// conflicts with l's intent. That task's locks below r count as l's own locks, but l must not use
-// their intents to get past r.
+// isBlockedByOtherTask reports whether another task of l's process holds the directory r in a mode
+// that conflicts with l's intent. That task's locks below r count as having the same owner as l,
+// but l must not use their intents to get past r.
 func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	if l.Task == 0 {
 		return false

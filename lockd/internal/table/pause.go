@@ -35,9 +35,10 @@ func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor finds the waiter to raise r's host lock for while the table is paused:
-// the first one that is not paused. It succeeds only if nothing local blocks that waiter and the
-// host lock already covers all paused requests ahead of it, so that it may overtake them.
+// firstUnpausedToRaiseFor returns the waiter for which r's host lock should be raised while the
+// table is paused for a reload. That is the first waiter that is exempt from the pause. It must be
+// able to overtake the paused requests ahead of it, so it is returned only if nothing local blocks
+// it and the host lock already covers all of those requests.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -17,8 +17,8 @@ import (
 //	Granted ──┬─ Release ───── EndPersistence
 //	          └─ MakeOrphan ── LeaveLock ──► Orphaned
 
-// unpersistedGrant is a grant of a persistent lock that is not announced to the caller until the
-// state has recorded it.
+// unpersistedGrant tracks a persistent lock that has been granted locally but is not yet recorded
+// in the state. The grant is announced to the caller only once it has been recorded.
 type unpersistedGrant struct {
 	lock          *Lock
 	ino           uint64
@@ -65,8 +65,8 @@ func (t *Table) nextPersistentID() uint32 {
 func (l *Lock) PersistentID() uint32 { return l.persistentID }
 
 // Persist makes a held lock persistent with the given hold options, or replaces the options of a
-// hold. The lock must have no request pending, and keeps its token. As for a conversion, the result
-// arrives as an event.
+// hold. The lock must have no request pending, and keeps its token. The result arrives as an event,
+// as it does for a conversion.
 func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.mustBeConvertible(l)
 	l.Flags |= queue.Persistent
@@ -74,8 +74,8 @@ func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.processChanges()
 }
 
-// startPersisting proposes to record a lock that the queues have just granted, and emits
-// Persisting. It returns the command so that the caller can add hold options.
+// startPersisting proposes a command that records a newly granted lock as persistent, and emits a
+// Persisting event. It returns the command so that the caller can add hold options.
 func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	g := &unpersistedGrant{lock: l, ino: l.Ino, mode: l.Mode, oldMode: oldMode, wasPersistent: l.IsPersistent()}
 	if !l.IsPersistent() {
@@ -87,8 +87,8 @@ func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	return op
 }
 
-// proposePersist proposes to record l's current mode and token. g is the grant that waits for the
-// result, or nil.
+// proposePersist proposes a command that records l's current mode and token in the state. If g is
+// not nil, it is the grant to announce when the result arrives.
 func (t *Table) proposePersist(l *Lock, g *unpersistedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
@@ -130,8 +130,8 @@ func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	}
 }
 
-// findResult infers the result of g's command from the state, for a host that skipped the result by
-// restoring a snapshot.
+// findResult infers from the state whether the command that records the grant succeeded. It is
+// needed when the host has missed the command's result because it restored a snapshot.
 func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code {
 	if p := v.PersistentLock(state.PersistentKey{Ino: g.ino, Session: session, ID: uint64(g.id)}); p != nil && p.Mode == g.mode {
 		return state.OK
@@ -168,10 +168,10 @@ func (l *Lock) forgetRecord() {
 	l.Flags &^= queue.Persistent
 }
 
-// MakeOrphan turns a persistent lock into an orphan and removes l from the table. substitute, an
-// unused Lock for the same resource, holds the lock until the Orphaned event. That event is delayed
-// as long as the owner has another lock, on an ancestor or descendant, that would conflict with the
-// orphan.
+// MakeOrphan turns a persistent lock into an orphan and removes l from the table. Until the
+// Orphaned event, the lock is held by substitute, which must be an unused Lock for the same
+// resource. That event is delayed as long as the owner has another lock, on an ancestor or
+// descendant, that would conflict with the orphan.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: MakeOrphan of a lock that is not persistent")
@@ -199,8 +199,9 @@ func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// orphanBlocker identifies what keeps a lock from becoming an orphan: the host lock on resource
-// cannot yet be lowered to be compatible with the orphan's mode there.
+// orphanBlocker identifies what keeps a lock from becoming an orphan. It names a resource on the
+// lock's path, and the mode that the orphan would have there. The host lock on that resource cannot
+// yet be lowered far enough to be compatible with that mode.
 type orphanBlocker struct {
 	resource *resource
 	mode     queue.Mode
@@ -240,7 +241,8 @@ func (t *Table) proposePendingOrphans() {
 	t.pendingOrphans = nil
 }
 
-// blockOrphan sets l aside until o stops blocking it from becoming an orphan.
+// blockOrphan sets the lock l aside until the blocker o no longer prevents it from becoming an
+// orphan.
 func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	list := t.blockedOrphans[o]
 	// Before growing the list, drop revoked locks and the duplicates that a move leaves behind.
@@ -259,7 +261,8 @@ func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	t.blockedOrphans[o] = append(list, l)
 }
 
-// recheckOrphanBlockers returns the locks that r has stopped blocking to pendingOrphans.
+// recheckOrphanBlockers finds the locks that r no longer prevents from becoming orphans, and moves
+// them back to pendingOrphans.
 func (t *Table) recheckOrphanBlockers(r *resource) {
 	for mode := queue.NL; mode <= queue.EX && len(t.blockedOrphans) > 0; mode++ {
 		if o := (orphanBlocker{r, mode}); !o.isActive() {
@@ -290,7 +293,7 @@ func (t *Table) proposeOrphan(l *Lock) {
 }
 
 // IsChangingRecords reports whether a command that changes a persistent lock's record is still
-// pending. The session cannot be handed over until none is.
+// pending. The session cannot be handed over until all such commands have finished.
 func (t *Table) IsChangingRecords() bool {
 	return slices.ContainsFunc(t.pendingCommands, func(p pendingCommand) bool { return p.changesRecord })
 }

@@ -56,7 +56,8 @@ func (t *Table) isTreeInUse(r *resource) bool {
 	return false
 }
 
-// stopGrants lowers the ceilings of r and all resources below it, so that nothing is granted.
+// stopGrants prevents any further grants on r and the resources below it, by lowering their queues'
+// ceilings.
 func (t *Table) stopGrants(r *resource) {
 	r.q.SetCeiling(queue.None) // lowering the ceiling cannot grant anything
 	t.markDirty(r)

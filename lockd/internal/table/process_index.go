@@ -7,10 +7,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A ProcessIndex contains the held locks of one process, and counts their intents at each
-// directory. A request that refers to the index is exempt from those intents without having to list
-// the locks, so neither a request nor a release gets slower when the process has a million locks. A
-// lock stays in its index until it is released. The zero value is an empty index.
+// A ProcessIndex keeps requests and releases fast even for a process with a million locks. It
+// contains the process's held locks, and counts their intents at each directory. A request that
+// refers to the index can ignore those intents without having to list the individual locks. A lock
+// stays in its index until it is released. The zero value is an empty index.
 type ProcessIndex struct {
 	locks            map[resourceMode][]*Lock
 	lockCount        int
@@ -47,15 +47,16 @@ func (y *ProcessIndex) Size() int { return y.lockCount + y.intentEntryCount }
 // ProcessIndexOf returns the index that contains l, or nil.
 func (t *Table) ProcessIndexOf(l *Lock) *ProcessIndex { return t.indexPositions[l].owner }
 
-// AddToProcessIndex adds l to y. l must be held and must not be in any index.
+// AddToProcessIndex adds the lock l to the index y. The lock must be held, and must not already be
+// in an index.
 func (t *Table) AddToProcessIndex(y *ProcessIndex, l *Lock) {
 	t.indexLock(y, l)
 	t.processChanges()
 }
 
-// indexLock adds l to y in its current mode. A request that both lists l and refers to y must never
-// be exempt from l's intents twice, so the intents are removed from the requests' exemptions before
-// they are added to the index.
+// indexLock adds the lock l, in its current mode, to the index y. A request may both list l
+// individually and refer to the index, but it must never subtract l's intents twice. The intents
+// are therefore removed from the requests' exemptions before they are added to the index.
 func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	if y.locks == nil {
 		y.locks = make(map[resourceMode][]*Lock)
@@ -101,15 +102,15 @@ func (t *Table) unindexLock(l *Lock) *ProcessIndex {
 	return y
 }
 
-// countIndexedLock adds (sign 1) or subtracts (sign -1) l's intents in y's counts at every
-// ancestor.
+// countIndexedLock updates the index y's intent counts at every ancestor of l's resource. It adds
+// l's intents if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedLock(y *ProcessIndex, l *Lock, sign int) {
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, allTasks}, intentsOf(l.Mode), sign)
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, uint64(l.Task)}, intentsOf(l.Mode), sign)
 }
 
-// countIndexedIntents adds (sign 1) or subtracts (sign -1) intents in the counts for part at dir
-// and all its ancestors.
+// countIndexedIntents updates the intent counts of one indexed process or task, at dir and all its
+// ancestors. It adds the given intents if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2]uint32, sign int) {
 	for ; dir != nil && intents != [2]uint32{}; dir = dir.parent {
 		counts := t.indexedIntents[dir]
@@ -129,8 +130,8 @@ func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2
 	}
 }
 
-// countIndexedWithin adds (sign 1) or subtracts (sign -1) the intents of all indexed locks at and
-// below r in the counts at r's ancestors. It is used when r is moved.
+// countIndexedWithin updates the intent counts at r's ancestors when r is moved. It adds the
+// intents of all indexed locks at and below r if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedWithin(r *resource, sign int) {
 	for part, intents := range t.indexedIntents[r] {
 		t.countIndexedIntents(r.parent, part, intents, sign)
@@ -183,18 +184,19 @@ func (t *Table) isIndexedFor(l, o *Lock) bool {
 	return l.processIndex() != nil && l.processIndex() == t.ProcessIndexOf(o)
 }
 
-// OmitIndexed trims rivals, the potential conflicts of l's request, given that the request will
-// refer to index y. It drops the locks that y accounts for, and adds those from IndexedOnPath that
-// must still be listed, so rivals need not include y's non-waiting locks. It modifies rivals in
-// place.
+// OmitIndexed shortens rivals, the list of locks that could conflict with l's request, for a
+// request that will refer to the index y. It drops the locks that the index accounts for, and then
+// adds back those that must still be listed individually (see IndexedOnPath). The caller therefore
+// does not need to include indexed locks, unless they are waiting. The slice is modified in place.
 func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags, rivals []*Lock) []*Lock {
 	rivals = slices.DeleteFunc(rivals, func(o *Lock) bool { return !o.IsWaiting() && t.ProcessIndexOf(o) == y })
 	return append(rivals, t.PotentialConflictsAmong(l, mode, slices.Values[[]*Lock](nil), t.IndexedOnPath(y, l, mode, flags))...)
 }
 
-// IndexedOnPath returns the locks in y that a request may have to list explicitly even though it
-// refers to y: those on the resources of its path. It returns only a sample for each mode, except
-// that it returns all locks on an ancestor that would block the request.
+// IndexedOnPath returns the locks in the index y that are on the resources of l's path. A request
+// may have to list these locks individually, even though it refers to the index. The result has
+// only a sample of the locks in each mode, but includes every lock on an ancestor that would block
+// the request.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

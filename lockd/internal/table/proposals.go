@@ -35,8 +35,9 @@ func (t *Table) propose(pending pendingCommand) {
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise r's host lock from use to need for the waiter head. The same
-// command raises the host locks that head needs further down its path.
+// proposeRaise proposes to raise r's host lock for the waiting request head. use is the mode that
+// local locks are using, and need is the mode to raise it to. The same command also raises the host
+// locks that the request needs further down its path.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
 	var builder acquireBuilder
@@ -72,8 +73,8 @@ func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	}
 }
 
-// proposeLower proposes to lower r's host lock to the mode keep; None releases it. The table treats
-// the lock as lowered immediately.
+// proposeLower proposes to lower r's host lock to the given mode, or to release it if that mode is
+// None. The table treats the lock as lowered immediately.
 func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.host.keptMode = keep
 	r.host.pendingLowers++
@@ -93,8 +94,9 @@ type acquireBuilder struct {
 	steps   []commandStep
 }
 
-// addStep adds a step that raises r's host lock from use, the mode in local use, to want, on behalf
-// of the request l. It also records the raise as pending in r.
+// addStep adds a step that raises r's host lock on behalf of the request l. use is the mode that
+// local locks are using, and want is the mode to raise it to. addStep also records in r that the
+// raise is pending.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
 	flags := l.Flags & queue.IntentMask
 	if r == l.resource {

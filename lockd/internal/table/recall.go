@@ -43,8 +43,8 @@ type tryLockRecall struct {
 	isForUnlink bool // it is for an unlink that the file's locks may survive
 }
 
-// maxBounces is how many times a host lock may be recalled after only one local use before the host
-// stops caching it.
+// maxBounces is how many times a host lock may bounce, that is, be recalled after only one local
+// use, before the host stops caching it.
 const maxBounces = 3
 
 // ensureDetails returns s.details, allocating it if necessary.
@@ -83,8 +83,9 @@ func (s *recallState) clearTryLocks() {
 }
 
 // applyRecall records that the host lock is blocking a request on another host. The record stays
-// until the state cancels or replaces the recall, or the host lock is released entirely, because
-// the state sends no new recall after a raise that overtakes the waiting request.
+// until the state cancels or replaces the recall, or the host lock is released entirely. It must
+// last that long because the state does not repeat the recall after this host's raise overtakes the
+// waiting request.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -145,9 +146,9 @@ func (t *Table) clearRecall(r *resource) {
 	}
 }
 
-// overtakesRecall reports whether a raise to mode serves an existing holder that is blocking the
-// recall. Such a raise must not start a new cohort, or else each holder that converts would let in
-// the next one and starve the other host.
+// overtakesRecall reports whether a raise to the given mode is for an existing local holder that is
+// already blocking the recall. Such a raise must not start a new cohort. Otherwise each holder that
+// converts would let in the next one, and the other host would starve.
 func (r *resource) overtakesRecall(mode queue.Mode) bool {
 	l := r.host.raiseWaiter
 	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r
@@ -161,8 +162,7 @@ func (t *Table) startCohort(r *resource) {
 	r.recall.cohortEnded = t.cfg.CohortSize == 0 && r.host.grantCount > 0
 }
 
-// countGrant counts a grant on r, and ends the cohort if this was the last grant that it was
-// allowed.
+// countGrant counts a grant on r, and ends the cohort once it has used up its allowance of grants.
 func (t *Table) countGrant(r *resource, mode queue.Mode) {
 	r.host.grantCount++
 	if r.recall.mode == queue.None || r.recall.cohortEnded || queue.Compatible(mode, r.recall.mode) {
@@ -193,8 +193,8 @@ func (t *Table) respondToRecalls() {
 			switch {
 			case r.host.effectiveMode() == queue.None: // a pending command already releases it
 			case try.wanted != queue.EX && r.host.raiseMode == queue.None && queue.Compatible(r.host.effectiveMode(), try.wanted):
-				// A pending command already lowers it enough. An EX try-lock is excluded, because
-				// it may be for a removal, which even NL blocks.
+				// A pending command already lowers the host lock far enough. This does not apply to
+				// an EX try-lock, because that may be for a removal, which even NL blocks.
 			case try.isForUnlink && r.outlivesName():
 				t.permitRemoval(r)
 			default:

@@ -2,7 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// A host that wants to unlink a file in the posix mount view asks the hosts that have it locked:
+// Before a host unlinks a file in the posix mount view, it asks the hosts that have the file locked
+// for permission:
 //
 //	Recall (try-lock, Unlinked) ─┬─ all locks here outlive the name ──► SetRemovable ──► unlinked
 //	                             └─ a lock protects the name ─────────► InUse
@@ -53,15 +54,16 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 	})
 }
 
-// noteRemovable records that a SetRemovable was proposed. Grants stop as soon as the permission is
-// proposed, and resume only when the result of its revocation arrives.
+// noteRemovable records that a SetRemovable command was proposed, which gives or revokes other
+// hosts' permission to unlink the file. Local grants stop as soon as the permission is proposed,
+// and resume only when the result of its revocation arrives.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isRevokingRemovable = true, !removable
 	s.pendingRemovable++
 }
 
-// handleRemovableResult records the result of a SetRemovable. Grants resume once none is pending
-// and the latest one revoked the permission.
+// handleRemovableResult records the result of a SetRemovable command. Local grants resume once no
+// such command is pending, provided that the latest one revoked the permission to unlink the file.
 func (s *recallState) handleRemovableResult() {
 	s.pendingRemovable--
 	if s.pendingRemovable == 0 && s.isRevokingRemovable {

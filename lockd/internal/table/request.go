@@ -38,9 +38,9 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLock
 	t.processChanges()
 }
 
-// Cancel withdraws a waiting request. A lock whose conversion is cancelled keeps its mode. Cancel
-// reports whether the lock is still held. That includes a request that was granted just before, in
-// which case Cancel changes nothing.
+// Cancel withdraws a waiting request, and reports whether the lock is still held. A lock whose
+// conversion is cancelled keeps its mode. If the request was granted just before the call, Cancel
+// changes nothing and returns true.
 func (t *Table) Cancel(l *Lock) (granted bool) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)
@@ -53,8 +53,9 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 	return l.Mode != queue.None
 }
 
-// LetOvertake requeues a waiting new request as if its owner already held a lock on the resource:
-// at the head of the queue, and ahead of any remote request that the queue is yielding to.
+// LetOvertake requeues a waiting request for a new lock as if its owner already held a lock on the
+// resource. The request moves to the head of the queue, and also goes ahead of any remote request
+// that the queue is yielding to.
 func (t *Table) LetOvertake(l *Lock) {
 	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
 	t.withdrawRequest(l)
@@ -66,7 +67,8 @@ func (t *Table) LetOvertake(l *Lock) {
 	t.processChanges()
 }
 
-// startRequest starts l's request for mode, which is a conversion if conv is true.
+// startRequest starts a request by l for the given mode. conv is true if the request is a
+// conversion.
 func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks, conv bool) {
 	t.lastRank++
 	l.Flags = flags
@@ -114,8 +116,8 @@ func (l *Lock) modeAt(r *resource) queue.Mode {
 	return l.Wanted.Intent()
 }
 
-// advanceRequest moves a request along its path until it has to wait or is granted. from is the
-// resource that it has just passed, or nil to start at the beginning.
+// advanceRequest moves a request along its path until it has to wait or is granted. The from
+// argument is the resource that the request has just passed, or nil to start at the beginning.
 func (t *Table) advanceRequest(l *Lock, from *resource) {
 	path := t.requestPath(l)
 	i := 0
@@ -191,8 +193,9 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.reportDeadlock(l, r)
 }
 
-// assignPlace records l's position in r's queue. It is last among the conversions or new requests,
-// unless it has HeadQue or is a conversion that the queue promotes to the front.
+// assignPlace records l's position in r's queue. Normally l goes last in its group, which is either
+// the conversions or the new requests. It goes first if it has the HeadQue flag, or is a conversion
+// that the queue promotes to the front.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
 	isFirst := l.Flags&queue.HeadQue != 0 && r == l.resource
@@ -267,8 +270,8 @@ func (t *Table) announceGrant(l *Lock, wasConversion bool) {
 	t.notifyFirstBlocked(l)
 }
 
-// withdrawRequest takes a waiting request out of its queue and releases the intents that it has so
-// far.
+// withdrawRequest takes a waiting request out of its queue and releases the intents that it has
+// acquired so far.
 func (t *Table) withdrawRequest(l *Lock) {
 	at := l.waitResource()
 	t.removeWaiting(l)

@@ -18,13 +18,13 @@ import (
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
 // cohort has ended.
 
-// wouldRetreat reports whether a waiting request would give up its intents and move back to
-// directory r, to make way for a conversion there. conversion is nil if another host's request
-// needs the directory.
+// wouldRetreat reports whether a waiting request would give up its intents and move back to the
+// directory r, to make way for a conversion there. To ask the same about another host's request for
+// the directory, pass a nil conversion.
 //
-// A request does not retreat for a conversion by its own owner. Nor does it retreat if it converts
-// a lock that has an intent at r, or if its owner holds such a lock or r itself, because it then
-// counts as a conversion at r too.
+// A request does not retreat for a conversion by its own owner. Nor does it retreat if it counts as
+// a conversion at r itself. That is the case if it converts a lock that has an intent at r, or if
+// its owner holds either such a lock or a lock on r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
@@ -32,8 +32,8 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 	return !t.convertsAt(request, r)
 }
 
-// countRetreatingIntents returns how many of the CR and CW intents at r belong to requests that
-// would retreat.
+// countRetreatingIntents returns how many of the CR and CW intents at r belong to waiting requests
+// that would give them up; see wouldRetreat.
 func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
 	for _, request := range t.waitsWithIntentAt(r) {
 		if t.wouldRetreat(request, r, conversion) {
@@ -45,8 +45,9 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion makes way for head, r's first waiter, if it is a conversion that is blocked
-// only by the intents of waiting requests. Those requests retreat to r. It reports whether any did.
+// retreatForConversion makes way for r's first waiter, head, if it is a conversion that is blocked
+// only by the intents of waiting requests. Those requests give up the intents and move back to r.
+// It reports whether any request moved.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -74,9 +75,9 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost makes way for another host's request for the mode wanted at r, if it is blocked
-// only by the intents of local waiting requests. Those requests retreat to r. It reports whether
-// any did.
+// retreatForHost makes way for another host's request at r, if that request is blocked only by the
+// intents of local waiting requests. Those requests give up the intents and move back to r. wanted
+// is the mode that the other host requests. It reports whether any request moved.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
@@ -101,9 +102,9 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	return t.retreatAll(r, nil, blocking)
 }
 
-// retreatAll moves waiting requests back to directory r, and reports whether it moved any. blocking
-// says which kinds of intent, CR and CW, must be cleared from r. A request is moved if it has such
-// an intent and wouldRetreat allows it.
+// retreatAll moves waiting requests back to the directory r, and reports whether it moved any. The
+// blocking argument selects the kinds of intent, CR and CW, that must be cleared from r. A request
+// is moved if it has such an intent and wouldRetreat returns true for it.
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
@@ -165,9 +166,10 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	}
 }
 
-// waitAfterRetreat queues a request at r after its retreat. It waits as a new request behind the
-// conversions, even if its owner holds something there. The caller may not have searched for the
-// owner's locks at r yet; the Waiting event prompts it to.
+// waitAfterRetreat queues a request at the directory r after it has given up its intents there and
+// below. It waits as a new request, behind the conversions, even if its owner holds something at r.
+// The table's caller may not have searched for the owner's locks at r yet, so a Waiting event
+// prompts it to do so.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

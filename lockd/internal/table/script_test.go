@@ -120,7 +120,7 @@ func (w *world) host(name string) *host {
 	return nil
 }
 
-// parseNumber parses a script argument into the number that to points to.
+// parseNumber parses a script argument as a number, and stores it through the given pointer.
 func (w *world) parseNumber(text string, to any) {
 	w.t.Helper()
 	if _, err := fmt.Sscan(text, to); err != nil {
@@ -306,7 +306,7 @@ func (w *world) printEvent(h *host, e Event) {
 	}
 }
 
-// findOwn returns the potential conflicts of l's request that have the same owner as l.
+// findOwn returns the locks that could conflict with l's request and have the same owner as l.
 func (w *world) findOwn(h *host, l *Lock, mode queue.Mode) OwnLocks {
 	byLock := map[*Lock]*namedLock{}
 	for _, n := range w.locks {

@@ -24,8 +24,8 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	return nil
 }
 
-// WaitsFor reports whether l's conversion is waiting for other, a lock on the same resource: either
-// other is held in a conflicting mode, or its conversion is ahead in the queue.
+// WaitsFor reports whether l's conversion is waiting for another lock on the same resource. It is
+// if the other lock is held in a conflicting mode, or has a conversion ahead of l's in the queue.
 func (l *Lock) WaitsFor(other *Lock) bool {
 	if other.IsHeld() && !queue.Compatible(other.Mode, l.Wanted) {
 		return true

@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// StartSession starts a session with the given ID and the state's token base, and proposes the
-// raises that waiting requests need. The lease does not expire until the first [Table.RenewLease]
-// sets its end.
+// StartSession starts a session with the given ID, and proposes the raises that waiting requests
+// need. tokenBase is the state's offset for fencing tokens (see token.go). The lease cannot expire
+// before the first call to [Table.RenewLease] sets its end.
 func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
@@ -94,8 +94,9 @@ func resetLock(l *Lock) {
 	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, Task: l.Task, User: l.User, OutlivesName: l.OutlivesName}
 }
 
-// RenewLease extends the lease: jeopardy starts at halfway, and the session ends at end. Both are
-// in nanoseconds on Tick's clock.
+// RenewLease extends the lease. halfway is the time at which jeopardy starts, and end is the time
+// at which the lease expires. Both are in nanoseconds, on the same clock as the times passed to
+// Tick.
 func (t *Table) RenewLease(halfway, end int64) {
 	if t.session == 0 {
 		return

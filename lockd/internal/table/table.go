@@ -32,7 +32,8 @@ type Table struct {
 	// every recalled resource, and some whose recall has ended
 	recalledResources []*resource
 
-	// reverse index of ownLocks: for each lock, the requests that list it, and at which index
+	// reverse index of ownLocks: for each lock, the requests that list it as having the same owner,
+	// and its position in each of their lists
 	ownLockUsers   map[*Lock]map[*Lock]int
 	indexPositions map[*Lock]indexPosition
 	indexedIntents map[*resource]intentCounts
@@ -120,7 +121,7 @@ func (t *Table) TakeOutput() Output {
 	return out
 }
 
-// maxReusedEvents bounds the memory that ReuseOutput keeps.
+// maxReusedEvents is the capacity of the largest event buffer that ReuseOutput keeps.
 const maxReusedEvents = 1024
 
 // ReuseOutput recycles the memory of an Output. The caller must not use out afterward.
@@ -142,7 +143,8 @@ func (t *Table) emit(e Event) {
 	t.output.Events = append(t.output.Events, e)
 }
 
-// noteGrants schedules the requests that r's queue has just granted for advancePassedLocks.
+// noteGrants records the requests that r's queue has just granted, so that advancePassedLocks later
+// moves them along their paths.
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	for _, g := range grants {
 		t.passedLocks = append(t.passedLocks, passedLock{g.Holder, r})
@@ -161,12 +163,13 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges runs the consequences of the last input to completion. It advances the requests
-// that a queue has granted, in order, before it reconciles each dirty resource.
+// processChanges carries out all consequences of the last input. It first advances the requests
+// that a queue has granted, in order, and only then reconciles the host lock of each dirty
+// resource.
 func (t *Table) processChanges() {
 	if t.isReloading {
-		// Nothing is reconciled during a reload, but passed requests must still advance: they are
-		// in no queue, so they could not be cancelled.
+		// No host lock is reconciled during a reload, but requests that a queue has granted must
+		// still advance. Until they do, they are in no queue and cannot be cancelled.
 		t.advancePassedLocks()
 		return
 	}

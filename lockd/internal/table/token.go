@@ -19,9 +19,9 @@ import (
 // the token bits that count them.
 const MaxTokenCount = 1<<state.TokenCountBits - 1
 
-// assignToken sets the fencing token of a lock that is about to be granted mode. A grant of PW or
-// EX gets a new token. A weaker grant gets the latest token, which is a lower bound for the next
-// one.
+// assignToken sets the fencing token of a lock that is about to be granted in the given mode. A
+// grant of PW or EX gets a new token. A weaker grant gets the latest token, which is a lower bound
+// for the next one.
 func (t *Table) assignToken(l *Lock, mode queue.Mode) {
 	r := l.resource
 	if mode.Writes() && !l.Mode.Writes() { // a conversion from PW to EX keeps its token
@@ -41,9 +41,9 @@ func (t *Table) currentToken(r *resource) uint64 {
 	return (t.tokenBase+r.host.grantSeq)<<state.TokenCountBits | uint64(r.host.tokenCount)
 }
 
-// recordRaise restarts the token and grant counters after the state has raised the host lock with
-// sequence number grantSeq. For a raise that RequireLoggedGrant ignores, the token counter stays
-// full.
+// recordRaise restarts the token and grant counters after the state has raised the host lock.
+// grantSeq is the sequence number of the raise. If the raise may predate the last call to
+// RequireLoggedGrant, the token counter stays full, so that the next grant needs another raise.
 func (h *hostLock) recordRaise(grantSeq uint64) {
 	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
 	if h.ignoredRaises > 0 {
@@ -52,7 +52,8 @@ func (h *hostLock) recordRaise(grantSeq uint64) {
 	}
 }
 
-// isTokenCountFull reports whether mode needs a new token and the token's counter is full.
+// isTokenCountFull reports whether a grant in the given mode needs a new fencing token but r's
+// token counter is exhausted, so that the host lock must be raised again first.
 func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 	return r.host.tokenCount >= MaxTokenCount && !queue.CR.Covers(mode)
 }

@@ -2,7 +2,8 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// fewHolders is the number of a resource's holders that a search by token scans linearly.
+// fewHolders is how many of a resource's holders HasLock scans linearly before it consults the
+// tokenIndex.
 const fewHolders = 64
 
 // tokenIndex finds locks by token on resources with many holders. It contains only the locks that
@@ -41,8 +42,8 @@ func (x tokenIndex) remove(l *Lock) {
 	}
 }
 
-// HasLock reports whether a lock on ino is held with the given mode and token, and satisfies
-// passes.
+// HasLock reports whether ino has a held lock with the given mode and token for which the passes
+// function returns true.
 func (t *Table) HasLock(ino uint64, mode queue.Mode, token uint64, passes func(*Lock) bool) bool {
 	key, looks := tokenKey{ino, token, mode}, 0
 	for l := range t.HeldLocks(ino) {

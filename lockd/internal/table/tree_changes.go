@@ -88,8 +88,8 @@ func (t *Table) applyMoved(c state.Change) {
 	t.processChanges()
 }
 
-// moveSubtree moves r and its descendants to the directory to, or out of the tree if to is nil.
-// Waiting requests restart on their new path, and held locks get intents on it.
+// moveSubtree moves r and its descendants into the given directory, or out of the tree if that is
+// nil. Waiting requests restart on their new path, and held locks get intents on it.
 func (t *Table) moveSubtree(r *resource, to *resource) {
 	type request struct {
 		mode  queue.Mode
@@ -124,9 +124,9 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	}
 }
 
-// moveHeldLocks moves r to the directory to, and transfers its locks' intents from the old path to
-// the new one. No request may be waiting at or below r. It visits individual locks only if a
-// request on either path, or a lock that is becoming an orphan, may depend on them.
+// moveHeldLocks moves r into the given directory, and transfers its locks' intents from the old
+// path to the new one. No request may be waiting at or below r. It visits the individual locks only
+// if they could affect a request on either path, or a lock that is becoming an orphan.
 func (t *Table) moveHeldLocks(r, to *resource) {
 	var counts [2]uint32
 	intent := queue.None
@@ -193,9 +193,10 @@ func (r *resource) isWantedOnPath() bool {
 	return false
 }
 
-// dropUncovered revokes the locks at and below a moved resource if the host locks on the new path
-// do not cover their intents, or if a local lock there conflicts with them. A process that moves
-// locked files has the directory locked, so this does not happen in practice.
+// dropUncovered revokes the locks at and below a moved resource if they cannot have their intents
+// on the new path, either because a host lock there is too weak or because a local lock there
+// conflicts. This does not happen in practice, because a process that moves locked files has the
+// directory locked.
 func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
 	for a := r.parent; a != nil; a = a.parent {
@@ -227,8 +228,8 @@ func (t *Table) announceNewConflicts(from, to *resource) {
 	}
 }
 
-// conflictsWithIntent reports whether a lock of r itself is held in a mode that is incompatible
-// with an intent.
+// conflictsWithIntent reports whether any lock on r itself is held in a mode that is incompatible
+// with the given intent.
 func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 	for range r.q.ConflictingHolders(intent) {
 		return true

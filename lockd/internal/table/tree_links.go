@@ -79,8 +79,9 @@ func (n *treeLinks) depth() (count int) {
 	return count
 }
 
-// modesOnPath yields what a lock on r in the given mode occupies: r with that mode, and then each
-// ancestor with the mode's intent, if it has one.
+// modesOnPath yields each resource that a lock on r affects, along with the mode that it needs
+// there. It yields r with the given mode, and then each ancestor with that mode's intent, if the
+// mode has one.
 func (r *resource) modesOnPath(mode queue.Mode) iter.Seq2[*resource, queue.Mode] {
 	return func(yield func(*resource, queue.Mode) bool) {
 		for a, m := r, mode; a != nil && m != queue.None && yield(a, m); {

@@ -44,7 +44,8 @@ func (t *Table) askInUse(l *Lock) {
 	}
 }
 
-// applyInUseQueryResult processes the result of the AskInUse that was proposed for l at ino.
+// applyInUseQueryResult processes the result of an AskInUse command, which asked on behalf of the
+// try-lock l whether another host is using ino.
 func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	if l.WaitsAt() != ino || l.waiting.inUseQuery != queryProposed {
 		return
@@ -79,7 +80,8 @@ func (t *Table) allTryLocks() (tries []*Lock) {
 	return sortByRank(tries)
 }
 
-// refuseTryLocks refuses, as Busy, each of tries that matches and is still waiting.
+// refuseTryLocks refuses those of the given try-locks that are still waiting and for which matches
+// returns true. The reason is Busy.
 func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	for _, l := range slices.DeleteFunc(tries, func(l *Lock) bool { return !matches(l) }) {
 		if l.waitResource() != nil && l.isTryLock() {

@@ -20,9 +20,10 @@ import (
 // process was about to write it. This happens even if the writer closed the file shortly before, or
 // if a local process was only waiting for PW or EX while the host had that mode.
 
-// The table scans for unused modes loweringsPerTimeout times per shortest cache timeout. Scanning
-// this rarely lets a busy host lower many locks in few log entries. One Tick checks at most
-// lowerChecksPerTick resources, because it blocks all other input.
+// loweringsPerTimeout is how many times the table scans for unused modes within the shortest cache
+// timeout. Infrequent scans let a busy host lower many locks in a few log entries.
+// lowerChecksPerTick limits the resources that one Tick checks, because Tick blocks all other
+// input.
 const (
 	loweringsPerTimeout = 4
 	lowerChecksPerTick  = 4096
@@ -48,7 +49,7 @@ func (t *Table) isLoweringDueSoon() bool {
 }
 
 // lowerUnusedModes lowers the host locks whose mode has been unused for long enough. Each Tick
-// handles one batch, and none while minReleaseBatch commands are pending.
+// handles one batch, unless at least minReleaseBatch commands are still pending.
 func (t *Table) lowerUnusedModes() {
 	period := max(int64(min(t.cfg.ShortIdleTimeout, t.cfg.UnusedWriteTimeout))/loweringsPerTimeout, 1)
 	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
@@ -87,8 +88,8 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 	return keep
 }
 
-// cacheTime returns how long after its last use a mode with usage m justifies keeping r's host lock
-// in hostMode.
+// cacheTime returns how long r's host lock should stay cached in hostMode because of one mode's
+// usage record, m. The time is measured from that mode's last use.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
 	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
@@ -100,8 +101,8 @@ func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Du
 	return d
 }
 
-// isHostLockChanging reports whether r's host lock should not be lowered for being unused, because
-// another operation is about to change it or a local request is waiting for it.
+// isHostLockChanging reports whether another operation is about to change r's host lock, or a local
+// request is waiting for it. Such a host lock should not be lowered just because it is unused.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
 		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0

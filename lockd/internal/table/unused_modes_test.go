@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A hundred thousand unused locks are released in batches, so that a request never waits behind
-// more than one batch.
+// TestManyUnusedLocksAreReleasedInBatches checks that a hundred thousand unused locks are released
+// in batches, so that a request never waits behind more than one batch.
 func TestManyUnusedLocksAreReleasedInBatches(t *testing.T) {
 	const locks = 100_000
 	tree := fakeTree{1: 0}

@@ -11,7 +11,7 @@ import (
 // A host can have tens of thousands of waiting requests, so a release or a move must not scan them
 // all. This file finds just the requests that are affected.
 
-// sortByRank sorts waiting locks by their arrival.
+// sortByRank sorts waiting requests in order of arrival.
 func sortByRank(locks []*Lock) []*Lock {
 	slices.SortFunc(locks, func(a, b *Lock) int { return cmp.Compare(a.waiting.rank, b.waiting.rank) })
 	return locks
@@ -97,8 +97,9 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents adjusts counts, by 1 or -1, for the intent that the waiting request l has on
-// each directory that it has passed. It skips conversions of locks that already have an intent.
+// countWaitIntents updates the per-directory counts for the intents that the waiting request l has
+// on the directories that it has passed. The by argument is 1 to add them, or -1 to remove them. It
+// skips conversions of locks that already have an intent.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {

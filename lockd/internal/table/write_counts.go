@@ -31,8 +31,9 @@ func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	}
 }
 
-// resetWriteCounts clears the counts for a new session, or for none if session is 0. Session is set
-// to 0 first, so that a crash in between cannot leave incomplete counts that look valid.
+// resetWriteCounts clears the counts when a session starts or ends; session is 0 if it has ended.
+// The stored session ID is zeroed first, so that a crash partway through cannot leave incomplete
+// counts that look valid.
 func (t *Table) resetWriteCounts(session uint64) {
 	w := t.cfg.WriteCounts
 	if w == nil {
