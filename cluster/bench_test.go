@@ -21,8 +21,8 @@ import (
 )
 
 // Run these benchmarks together to compare the cost of a commit at each layer: the disk (Fsync),
-// raft-wal (WAL), unmodified raft (BareRaft) and this package (Propose). Applied measures until the
-// Host is notified, which is what a lock request waits for.
+// raft-wal (WAL), unmodified raft (BareRaft) and this package (Propose). The Applied benchmark
+// measures the time until the Host is notified, which is what a lock request waits for.
 
 // latencies runs f in a benchmark loop, and reports its p50 and p99 latency.
 func latencies(b *testing.B, f func()) {
@@ -135,7 +135,7 @@ func BenchmarkPropose(b *testing.B) {
 	latencies(b, func() { proposeEntry(b, n) })
 }
 
-// BenchmarkPropose64 keeps 64 entries in flight.
+// BenchmarkPropose64 measures the throughput of Propose with 64 entries in flight.
 func BenchmarkPropose64(b *testing.B) {
 	n, _ := benchNode(b)
 	parallel(b, func() { proposeEntry(b, n) })
@@ -192,8 +192,8 @@ func BenchmarkApplied(b *testing.B) {
 	})
 }
 
-// BenchmarkBesidePlainRaft alternates between unmodified raft and this package, so that both see
-// the same disk and machine load.
+// BenchmarkBesidePlainRaft compares the commit latency of this package with that of unmodified
+// raft. It alternates between the two, so that both see the same disk and machine load.
 func BenchmarkBesidePlainRaft(b *testing.B) {
 	r := bareRaft(b)
 	n, _ := benchNode(b)

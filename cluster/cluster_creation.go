@@ -46,9 +46,9 @@ func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 }
 
-// creationClaim ensures that only one host creates a cluster when several are asked to before
-// gossip has told them about each other's clusters. This happens when a script runs `lockfs init`
-// on every host.
+// creationClaim ensures that only one host creates a cluster, even if several hosts are asked to
+// create one and gossip has not yet told them about each other's clusters. This happens when a
+// script runs `lockfs init` on every host.
 //
 // Before it creates a cluster, a host sends a claim to every other host that it knows. The claim is
 // an Admit request that carries the new cluster's ID. A host that is waiting to join accepts the
@@ -65,8 +65,9 @@ type creationClaim struct {
 // claim. By then, gossip has announced that host's cluster.
 const deferPeriod = 10 * time.Second
 
-// deferCreation accepts another host's claim to create the cluster. It returns false if this host
-// already has a cluster, or is making its own claim and has the smaller host ID.
+// deferCreation accepts another host's claim to create the cluster, so that this host does not
+// create one too. It refuses the claim, and returns false, if this host already has a cluster, or
+// is making its own claim and has the smaller host ID.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -78,8 +79,8 @@ func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	return true
 }
 
-// checkLocked returns an error if this host has accepted a claim that has not expired. The caller
-// must hold c.mu.
+// checkLocked returns an error if this host must not create a cluster, because it recently accepted
+// another host's claim to do so. The caller must hold c.mu.
 func (c *creationClaim) checkLocked() error {
 	if time.Now().After(c.expiresAt) {
 		return nil
@@ -211,8 +212,8 @@ func (cr *creator) handleInitRequest() {
 	}
 }
 
-// checkNoCluster returns an error if gossip shows an existing cluster, which this host will join,
-// or if a host that might belong to one could not be queried.
+// checkNoCluster returns an error if a cluster may already exist: either gossip shows one, which
+// this host will then join, or a host that might belong to one could not be queried.
 func (cr *creator) checkNoCluster() error {
 	var unasked error
 	if cr.roster.gossip != nil {

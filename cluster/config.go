@@ -18,8 +18,8 @@ const (
 	DefaultRelayFanout = 16
 )
 
-// NoSpares is the value of Config.Spares that disables spares, so that every nonvoter follows a
-// relay.
+// NoSpares is the value of Config.Spares that disables spares. Every nonvoter then receives the log
+// from a relay.
 const NoSpares = -1
 
 // Config configures a Node. Only Dir is required. With the defaults, the host forms a single-host
@@ -81,8 +81,8 @@ type Config struct {
 	// Machine is the machine's UUID, or empty if unknown. It is used to detect cloned hosts
 	// (moved_voter.go).
 	Machine string
-	// Moved is the operator's confirmation that this host was moved rather than cloned. It takes
-	// effect if it equals Machine or MovedAlways.
+	// Moved lets the operator confirm that this host was moved to another machine rather than
+	// cloned. To take effect, it must equal either the Machine field or MovedAlways.
 	Moved string
 	// Reset moves the contents of the data directory to Dir/old-TIME, and starts as a new host. It
 	// is ignored if Handover is set, because a reloaded daemon inherits the original flags.

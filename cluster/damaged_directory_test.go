@@ -24,12 +24,12 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// smallLog uses small segments, so that a short test produces several.
+// smallLog is a set of log limits with small segments, so that even a short test fills several.
 var smallLog = storage.Limits{Entries: 1 << 20, Bytes: 1 << 40, TrailingEntries: 60, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
-// filled creates a data directory with several log segments, a snapshot and the files f0 to f299.
-// If clean is false, the directory is left as after a crash. It returns the directory and a Config
-// for it.
+// filled creates a data directory with several log segments, a snapshot and the files f0 to f299,
+// and returns its path and a Config for it. If clean is false, the directory is left in the state
+// that a crash would leave it in.
 func filled(t testing.TB, clean bool) (dir string, c Config) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")
@@ -100,8 +100,8 @@ func fingerprint(t testing.TB, dir string) string {
 	return b.String()
 }
 
-// refused checks that Open fails with an error that contains all of words, and leaves the directory
-// unchanged.
+// refused checks that Open fails without changing the data directory, and that its error message
+// contains each of the given words.
 func refused(t *testing.T, c Config, words ...string) {
 	t.Helper()
 	before := fingerprint(t, c.Dir)
@@ -332,8 +332,8 @@ func TestSecondDaemonIsRefused(t *testing.T) {
 	stop(t, n)
 }
 
-// TestHungDaemonIsRefused covers a killed daemon that is stuck in the kernel. It has released the
-// lock file, but still has lockfs.db locked.
+// TestHungDaemonIsRefused checks that Open fails with ErrInUse while a killed daemon is still stuck
+// in the kernel. Such a daemon has released the lock file, but still has lockfs.db locked.
 func TestHungDaemonIsRefused(t *testing.T) {
 	dir, c := filled(t, true)
 	c.Dir = dir

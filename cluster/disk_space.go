@@ -67,7 +67,7 @@ func (r *diskSpace) check() error {
 }
 
 // FullDisks returns the names of the hosts whose disks are known to be full. Programs on those
-// hosts get ENOSPC. If one of them is the leader, programs on all hosts do.
+// hosts get ENOSPC. If the leader's disk is full, programs on every host get ENOSPC.
 func (n *Node) FullDisks() []string { return n.roster.fullDisks(n.roster.otherHosts()) }
 
 func (r *roster) fullDisks(others []gossip.Member) []string {

@@ -35,9 +35,9 @@ func fill(t *testing.T, path string) {
 	}
 }
 
-// TestFullDisk fills a node's disk. Growth must be refused, while small commands keep working for
-// as long as the reserve lasts. After that, appends fail. Once space is freed, the node must
-// recover without having lost an acknowledged entry.
+// TestFullDisk fills a node's disk. Commands that grow the state must be refused, while small
+// commands keep working until the reserved disk space runs out. After that, appends fail. Once
+// space is freed, the node must recover without having lost an acknowledged entry.
 func TestFullDisk(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=12m")
 	c := testConfig(t, filepath.Join(disk, "data"))
@@ -157,7 +157,8 @@ func TestLeadersDiskIsFull(t *testing.T) {
 	fixture.Eventually(t, "it hears that there is room", func() bool { return other.CheckSpace() == nil })
 }
 
-// TestStartOnFullDisk checks that a node starts on a completely full disk, and refuses growth.
+// TestStartOnFullDisk checks that a node starts on a completely full disk, and refuses commands
+// that would grow the state.
 func TestStartOnFullDisk(t *testing.T) {
 	disk := fixture.MountTmpfs(t, "size=4m")
 	c := testConfig(t, filepath.Join(disk, "data"))
@@ -177,8 +178,8 @@ func TestStartOnFullDisk(t *testing.T) {
 	stop(t, n)
 }
 
-// After a reload, many requests check the free space concurrently. None may see it before it has
-// been measured.
+// After a reload, many requests check the free space concurrently. All of these checks must
+// succeed, even those that start before the space has first been measured.
 func TestConcurrentFirstSpaceChecksSucceed(t *testing.T) {
 	data := newGossipers(t).host("a").start().ready().data
 	for range 20000 {

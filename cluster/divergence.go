@@ -55,8 +55,8 @@ func (n *Node) stopAsDiverged(cause error) {
 	n.fail(fmt.Errorf("%w: %w", cause, divergedError(path)))
 }
 
-// maxReadPause limits the backoff, and so the number of attempts, of checkLeaderHasApplied. A
-// leader that runs an older version never responds.
+// maxReadPause is the longest delay between two attempts of checkLeaderHasApplied. It also limits
+// the number of attempts, which matters because a leader that runs an older version never responds.
 const maxReadPause = 10 * time.Second
 
 // checkLeaderHasApplied stops this host if the leader's log ends before the last entry that this
@@ -86,9 +86,10 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markSnapshot saves the first non-empty command entry at or after the newest snapshot as the
-// storage.AppliedMark. A host whose log is in memory restarts from that snapshot, so the mark is
-// all that it can compare with the cluster's log to detect divergence.
+// markSnapshot saves a storage.AppliedMark for the newest snapshot. The mark identifies the first
+// non-empty command entry at or after the snapshot's index. A host that keeps its log in memory
+// restarts from that snapshot, and the mark is then its only way to detect that the cluster's log
+// has diverged from its own.
 func (r *replica) markSnapshot() {
 	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
 		// Skip empty entries: two diverged histories may well have the same one at the same index.
@@ -100,8 +101,8 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop updates the storage.AppliedMark at shutdown. If the log is on disk, it marks the last
-// applied entry. Raft must already have stopped.
+// markStop updates the storage.AppliedMark at shutdown. If the log is on disk, the new mark
+// identifies the last applied entry. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
 	switch {
@@ -119,7 +120,8 @@ func (r *replica) saveMark(l *raft.Log) {
 	}
 }
 
-// checkNotDiverged returns an error if dir contains the snapshot file that stopAsDiverged saves.
+// checkNotDiverged returns an error if this host once stopped because its log had diverged from the
+// cluster's. The evidence is the snapshot file that stopAsDiverged leaves in dir.
 func checkNotDiverged(dir string) error {
 	path := filepath.Join(dir, storage.DivergedName)
 	if _, err := os.Lstat(path); err == nil {

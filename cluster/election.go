@@ -39,8 +39,8 @@ import (
 //
 // The timeouts for other hosts and for the local raft are fractions of Config.leaderTimeout.
 
-// stragglerTime is how long a poll waits for the remaining voters once a majority has reported that
-// it has lost contact with the leader.
+// stragglerTime is how long pollVoters keeps waiting for the remaining responses, once a majority
+// of the voters has reported losing contact with the leader.
 const stragglerTime = 30 * time.Millisecond
 
 // minElectionBackoff is the delay before the next election after two have been lost in a row. It
@@ -190,8 +190,8 @@ type candidate struct {
 	logEnd
 }
 
-// outranks reports whether c should campaign rather than o. The more up-to-date log wins, because
-// Raft would deny the other candidate that voter's vote. Host IDs break ties.
+// outranks reports whether c is a better candidate than o. The candidate with the more up-to-date
+// log is better, because Raft would not let it vote for the other one. Host IDs break ties.
 func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
@@ -257,8 +257,8 @@ func (e *elector) pollVoter(id string, end logEnd) *candidate {
 
 // handlePoll tells another voter whether this host has also lost contact with the leader. It
 // responds even if this host does not believe that it is a voter, because the caller may have a
-// newer configuration. If this host may not campaign, the response omits the end of its log, so
-// that no voter defers to it.
+// newer configuration. If this host may not campaign, the response does not say how long its log
+// is, so that no other voter waits for it to campaign.
 func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err

@@ -29,7 +29,8 @@ func (t *refusalCounter) start(term uint64, voters []raft.ServerID, oldLeader ra
 	t.term, t.oldLeader, t.refusalsLeft, t.lost = term, oldLeader, others-needed, false
 }
 
-// addRefusal counts a refused vote, and reports whether it is the one that loses the election.
+// addRefusal records that a voter refused to vote for this host. It returns true if this is the
+// refusal that makes the election impossible to win.
 func (t *refusalCounter) addRefusal(term uint64, voter raft.ServerID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// withoutTimeouts makes the timeouts so long that voters give up on their leader only when its
+// withoutTimeouts configures very long timeouts. Voters then give up on their leader only when its
 // daemon exits, and have ample time to agree on a successor.
 func withoutTimeouts(_ int, c *Config) {
 	c.leaderTimeout, c.raftTimeout = 10*time.Minute, 20*time.Minute

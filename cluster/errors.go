@@ -34,8 +34,8 @@ var (
 // ErrUnknownHost is returned by Node.RemoveHost if no host has the given name.
 var ErrUnknownHost = replication.ErrUnknownHost
 
-// kindError is an error that matches kind with errors.Is, but does not include kind's text in its
-// message.
+// kindError is an error for which errors.Is(err, kind) is true. Unlike an ordinary wrapped error,
+// it leaves the text of kind out of its message.
 type kindError struct {
 	kind error
 	text string

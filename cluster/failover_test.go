@@ -243,9 +243,9 @@ func (w *work) done() (files, counts int) {
 	return len(w.made), counts
 }
 
-// progress waits until more files have been created, which shows that there is a leader, and a
-// counter has been incremented. The latter takes longer if a dead host holds the counters' locks
-// until its session expires.
+// progress waits until the workload has created more files, which shows that there is a leader, and
+// until it has incremented a counter. The increment takes longer if a dead host holds the locks on
+// the counters, because its session must expire first.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()

@@ -45,8 +45,8 @@ type HostProgram struct {
 	Running float64 `json:"running"`
 }
 
-// newFormatLevel works out the next level, and which members block it, from the current level and
-// the versions that all members run.
+// newFormatLevel builds a FormatLevel from the current level and the versions that the members run.
+// It determines the next level, and which members prevent the upgrade to it.
 func newFormatLevel(level uint32, hosts []HostProgram) FormatLevel {
 	f := FormatLevel{Level: level, Hosts: hosts}
 	for _, h := range hosts {
@@ -92,7 +92,8 @@ func listHosts(hosts []string) string {
 	return strings.Join(hosts, ", ")
 }
 
-// blockerError returns an error that explains which hosts block the next level.
+// blockerError returns an error that explains which hosts prevent the upgrade to the next format
+// level.
 func (f *FormatLevel) blockerError() error {
 	return fmt.Errorf("the cluster stays at format level %d, as not all hosts read level %d: %s", f.Level, f.Next, f.Obstacle)
 }

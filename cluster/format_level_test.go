@@ -52,8 +52,9 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	c.ready().hasLevel(state.NewestLevel)
 }
 
-// Each start replays the log from the last snapshot, so for a while the data directory records a
-// higher level than the state has. A crash in the middle of an upgrade has the same effect.
+// A host must be able to restart after an upgrade of the format level. It replays the log from the
+// last snapshot, so for a while its data directory records a higher level than its state has. A
+// crash in the middle of an upgrade has the same effect.
 func TestHostStartsAgainWhileLevelRises(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").createOldCluster().start().ready()

@@ -139,7 +139,8 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 }
 
 // raiseLevel raises the format level to the highest that every member supports. It runs on the
-// leader. Unless now is set, all members must have been up for Config.levelRaiseDelay.
+// leader. It requires all members to have been up for Config.levelRaiseDelay, unless the now
+// argument is true.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	// Block membership changes, so that no older host is admitted between querying the members and
 	// committing the new level.

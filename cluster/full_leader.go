@@ -16,9 +16,9 @@ import (
 const (
 	// fullCheckPeriod is how often the leader checks its disk.
 	fullCheckPeriod = time.Second
-	// sessionsPerYield is the minimum time between two leadership transfers for a full disk, in
-	// session TTLs. Each new leader restarts the session timers, so disks that fill up in turn
-	// could otherwise keep a dead host's session from ever expiring.
+	// sessionsPerYield is the minimum time between two leadership transfers that are caused by a
+	// full disk, in session TTLs. Each new leader restarts the session timers. Without this limit,
+	// a dead host's session might never expire if one leader's disk filled up after another.
 	sessionsPerYield = 3
 )
 

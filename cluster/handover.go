@@ -29,7 +29,8 @@ type Handover struct {
 // ClockReading is a reading of the replicated clock that times holds. See lockd/state/clock.go.
 type ClockReading = replication.ClockReading
 
-// ReadClock returns the value of Handover.Clock for the new daemon process.
+// ReadClock returns this host's latest reading of the replicated clock. During a reload, it is
+// passed to the new daemon process as Handover.Clock.
 func (n *Node) ReadClock() ClockReading { return n.replica.expirer.ReadClock() }
 
 // If the log since the last snapshot exceeds either limit, PrepareForReload takes a snapshot, so
@@ -53,9 +54,9 @@ func (n *Node) PrepareForReload() {
 	n.leadershipManager.transferLeadership()
 }
 
-// CloseForReload closes the node when the new daemon process is already waiting for the data
-// directory. Unlike Close, it neither lingers for other hosts nor announces its departure by
-// gossip.
+// CloseForReload closes the node during a reload, when the new daemon process is already waiting
+// for the data directory. Unlike Close, it does not wait for other hosts that still need this one,
+// and does not announce this host's departure by gossip.
 func (n *Node) CloseForReload() error {
 	n.isReloading.Store(true)
 	return n.Close()

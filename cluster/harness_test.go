@@ -51,8 +51,8 @@ type testNode struct {
 	gone    chan struct{} // closed once a simulated crash has finished
 }
 
-// newTestCluster starts a cluster of size voters. It is shut down when the test ends, and checked
-// for leaked goroutines.
+// newTestCluster starts a cluster with the given number of voters. When the test ends, it shuts the
+// cluster down and checks for leaked goroutines.
 func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 	t.Helper()
 	ignore := goleak.IgnoreCurrent()
@@ -73,10 +73,11 @@ func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 	return c
 }
 
-// add adds a node, and makes it a voter unless it is the first.
+// add starts a new node and makes it a voter. The first node creates the cluster instead.
 func (c *testCluster) add() *testNode { return c.join((*raft.Raft).AddVoter) }
 
-// join starts a new node and, unless it is the first, adds it to the Raft configuration with as.
+// join starts a new node and, unless it is the first, adds it to the Raft configuration. The as
+// argument is the raft method to use: AddVoter or AddNonvoter.
 func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) *testNode {
 	c.t.Helper()
 	i := len(c.nodes)
@@ -106,8 +107,8 @@ func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress
 
 func (n *testNode) name() string { return n.config.Name }
 
-// enlist has the current leader add the node to the Raft configuration with as, which is AddVoter
-// or AddNonvoter.
+// enlist makes the current leader add the node to the Raft configuration. The as argument is the
+// raft method to use: AddVoter or AddNonvoter.
 func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) {
 	n.cluster.t.Helper()
 	fixture.Eventually(n.cluster.t, n.name()+" is a member", func() bool {
@@ -115,7 +116,7 @@ func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress,
 	})
 }
 
-// start opens and starts the node, for the first time or again.
+// start opens and starts the node, which may be new or may have been stopped earlier.
 func (n *testNode) start() {
 	n.cluster.t.Helper()
 	node, err := Open(n.config)
@@ -250,7 +251,8 @@ func (c *testCluster) agree() {
 
 func (n *testNode) view() *state.View { return n.replica.machine.View() }
 
-// insist retries propose while there is no leader, which can happen at any time on a busy machine.
+// insist calls propose, and retries for as long as it fails because there is no leader. On a busy
+// machine, a cluster can lose its leader at any time.
 func insist(t testing.TB, propose func() error) {
 	t.Helper()
 	var err error

@@ -42,7 +42,7 @@ const (
 	StateLeft    HostState = "left"    // shut down cleanly
 )
 
-// Hosts lists the hosts of the cluster, ordered by name. Valid after Start.
+// Hosts lists the hosts of the cluster, ordered by name. It must not be called before Start.
 func (n *Node) Hosts() []HostStatus {
 	census, leader, view := n.roster.takeCensus(), n.replica.leader(), n.replica.viewWithHosts()
 	all := map[string]HostStatus{}
@@ -92,7 +92,8 @@ func (n *Node) Hosts() []HostStatus {
 
 // DiscoveredHosts lists the other hosts that gossip has found, whether members or not, as "NAME
 // (ADDRESS)". If the list stays empty on a host that is waiting to join, the addresses in
-// Config.Join are wrong or unreachable, or those hosts use different GossipKeys. Valid after Start.
+// Config.Join are wrong or unreachable, or those hosts use different GossipKeys. It must not be
+// called before Start.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
 	for _, m := range n.roster.otherHosts() {

@@ -17,8 +17,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Admit handles a host's announcement, which asks to join or updates its name and addresses. On a
-// host without a cluster, it also handles claims to create one (see creationClaim).
+// Admit handles the announcement with which a host asks to join the cluster, or updates its name
+// and addresses. If this host has no cluster yet, Admit also handles another host's claim to create
+// one (see creationClaim).
 func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
 	if from, _ := wire.PeerOf(ctx); from.Host != req.Host {
 		return nil, status.Error(codes.PermissionDenied, "a host can announce only itself")

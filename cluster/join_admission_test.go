@@ -121,8 +121,8 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 	a.are("a:voter b:voter")
 }
 
-// The other hosts can learn of an election before the winner does. When they refer it to the
-// leader, it must not connect to itself.
+// The other hosts can learn the result of an election before the winner does. If they then refer
+// the winner to the leader, it must not connect to itself.
 func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -142,7 +142,7 @@ func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	}
 }
 
-// mention is a log writer that records only whether some line contained the text of.
+// mention is a log writer that records only whether any line contained a given text.
 type mention struct {
 	of   string
 	seen atomic.Bool
@@ -207,8 +207,8 @@ func TestAdmittedHostRestartsWithEmptyLog(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// If a host has the cluster's ID but a verified leader does not know it, it must have been removed,
-// perhaps long ago.
+// A host that has the cluster's ID must stop if a verified leader does not know it. Such a host has
+// been removed, perhaps long ago.
 func TestUnknownMemberStopsAsRemoved(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

@@ -84,16 +84,17 @@ func (an *announcer) announce() {
 	}
 }
 
-// isAnnouncementUrgent reports whether this daemon inherited a session in a reload and has not been
-// admitted yet, so that it cannot renew the session. If its address has changed, a new leader
-// cannot contact it either, so it must poll the other hosts frequently.
+// isAnnouncementUrgent reports whether this daemon inherited a session in a reload, but cannot
+// renew it because the leader has not admitted it yet. The daemon must then poll the other hosts
+// frequently: if its address has changed, a new leader has no way to contact it.
 func (an *announcer) isAnnouncementUrgent() bool {
 	return an.isReloaded && !an.wasAnnounced()
 }
 
-// awaitReannouncement blocks until this host needs to announce itself again. Losing contact with
-// the leader is one reason: the leader may have removed this host from the Raft configuration, or
-// replaced all the voters and spares that this host knows.
+// awaitReannouncement blocks until this host needs to announce itself to the leader again, for
+// example because it has lost contact with the leader. In that case, the leader may have removed
+// this host from the Raft configuration, or replaced all the voters and spares that this host
+// knows.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
@@ -222,8 +223,8 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	return true
 }
 
-// maxTargets is the maximum number of hosts that one operation contacts. An announcement also
-// contacts the leader, the voters and the spares.
+// maxTargets is the maximum number of hosts that one operation contacts. For an announcement, the
+// leader, the voters and the spares are contacted in addition.
 const maxTargets = 16
 
 // admissionTargets returns the addresses of members to announce this host to. If this host has not

@@ -20,8 +20,8 @@ type Peer struct {
 	Gossip  string `json:"gossip"`
 }
 
-// Peers returns the addresses of this host, and then those of the members that are alive and not
-// transient. Valid after Start.
+// Peers returns the addresses of this host, followed by those of the members that are alive and not
+// transient. It must not be called before Start.
 func (n *Node) Peers() []Peer {
 	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
 	if n.roster.gossip != nil {
@@ -48,8 +48,9 @@ type ReturningHost struct {
 }
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster
-// Config.ClusterID, to which peers belong. For a returning host, ErrRemoved means that it is no
-// longer a member, and ErrCopied that it is a clone of another host. CheckJoin changes nothing.
+// identified by Config.ClusterID. peers lists members of that cluster. For a returning host,
+// ErrRemoved means that it is no longer a member, and ErrCopied means that it is a clone of another
+// host. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -164,9 +165,9 @@ func explainJoinDial(address string, err error) error {
 	return &kindError{ErrRefused, refused.Error()}
 }
 
-// checkNotClone returns an error if the data directory appears to be a copy of another host's:
-// either a daemon other than self is running with the same host ID, or the member with that ID has
-// both a different name and a different address.
+// checkNotClone returns an error if the data directory appears to be a copy of another host's. That
+// is the case if some other daemon is running with the same host ID, or if the member with that ID
+// has both a different name and a different address.
 func (c Config) checkNotClone(ctx context.Context, port *wire.Port, self ReturningHost, members *clusterpb.HostsAnswer) error {
 	for _, h := range members.Hosts {
 		switch {

@@ -12,16 +12,17 @@ import (
 
 // A member that announces itself at a new address has either moved or been cloned. A clone must not
 // replace a running original, because two daemons would then share one vote. The leader therefore
-// first checks the old address. No response proves nothing, so it then also waits for the host's
-// previous session to end.
+// first checks the old address. Silence there proves nothing, so the leader then also waits for the
+// host's previous session to end.
 
 // copiedHostText is the error message for a clone. Its argument is the original's address.
 const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
 	"is a copy of the other; run lockfs join --reset on the copy to add it as a new host"
 
-// checkMove returns an error if a member must not be admitted at a new address, either at all or
-// until its previous session ends. A single daemon that is reachable at both addresses is not a
-// clone; it is recognized because it reports the new address when contacted at the old one.
+// checkMove returns an error if a member must not be admitted at a new address: either because it
+// is a clone, or because its previous session has not ended yet. A single daemon that is reachable
+// at both addresses is not a clone. It can be recognized because it reports the new address when it
+// is contacted at the old one.
 func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	was, isListed := m.replica.view().Host(req.Host)
 	if !isListed || was.Address == req.Address {
@@ -60,8 +61,8 @@ func (c Config) isRunningAt(ctx context.Context, port *wire.Port, id, address st
 	return err == nil && conn.Peer().Host == id && st.Address == address
 }
 
-// oldAddressTimeout limits the wait for a response from a moved host's old address. Usually there
-// is none.
+// oldAddressTimeout limits the wait for a response from a moved host's old address, where usually
+// nothing responds.
 const oldAddressTimeout = time.Second
 
 // A cloneDetector watches this host's previous session while the host waits for it to end. If the
@@ -71,12 +72,14 @@ type cloneDetector struct {
 	renewals    int
 }
 
-// cloneRenewals is the number of distinct renewals that prove that the original is running. Two are
-// not enough: the first is the last renewal before the wait, and the second may have been in flight
-// when the previous daemon died.
+// cloneRenewals is how many distinct renewals of its previous session a host must see to conclude
+// that it is a clone, and that the original is still running. Two are not enough: the first is the
+// last renewal from before it started watching, and the second may have been in flight when the
+// previous daemon died.
 const cloneRenewals = 3
 
-// check returns an error if the session keeps being renewed. s may be nil.
+// check returns an error if this host's previous session, s, keeps being renewed, which means that
+// this host is a clone. s may be nil.
 func (d *cloneDetector) check(s *clusterpb.EarlierSession) error {
 	if s.GetRenewed() > d.lastRenewal {
 		d.lastRenewal = s.Renewed

@@ -17,14 +17,14 @@ type lastRefusal struct {
 	time time.Time
 }
 
-// refusalLifetime is how long a refusal is reported. If the cause persists, the next announcement
-// attempt refreshes the refusal within this time.
+// refusalLifetime is how long Node.Refusal keeps reporting why an announcement failed. If the cause
+// persists, the next announcement fails for the same reason within this time.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
 func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
 
 // Refusal returns a message that explains why the cluster does not admit this host, and what to do.
-// It is empty if no reason is known. Valid after Start.
+// It is empty if no reason is known. It must not be called before Start.
 func (n *Node) Refusal() string {
 	if r := n.announcer.refusal.Load(); r != nil && time.Since(r.time) < refusalLifetime {
 		return r.text
@@ -32,10 +32,10 @@ func (n *Node) Refusal() string {
 	return n.roster.joinError()
 }
 
-// JoinError returns a message that explains why this host cannot join a host that responds at a
-// Config.Join address or at a member's address, and what to do. It is empty if there is no such
-// problem. If a host that grants locks has a JoinError, two clusters may be granting the same
-// locks. Valid after Start.
+// JoinError explains why this host cannot join another host, and what to do about it. It covers the
+// hosts that respond at an address in Config.Join or at a member's address, and returns "" if there
+// is no such problem. If a host that grants locks reports a JoinError, two clusters may be granting
+// the same locks. It must not be called before Start.
 func (n *Node) JoinError() string { return n.roster.joinError() }
 
 func (r *roster) joinError() string {
@@ -45,9 +45,10 @@ func (r *roster) joinError() string {
 	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeForeignCaller()))
 }
 
-// describeForeignCaller returns the JoinError for a single-host cluster that may have replaced a
-// member of another cluster. Such a host has no address for the other cluster, and learns about it
-// only when one of its hosts connects or tries to join the gossip.
+// describeForeignCaller returns the text for JoinError if this host runs a single-host cluster, but
+// may have taken the place of a member of another cluster. Such a host has no address for the other
+// cluster. It learns of that cluster only when one of its hosts connects or tries to join the
+// gossip.
 func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
@@ -84,13 +85,13 @@ func (r *roster) confirmCopy(address string) bool {
 	return err == nil && s.Cluster == r.Identity().Cluster && s.LeaderHost != "" && s.LeaderHost != r.id()
 }
 
-// foreignCallerLifetime is how long a connection attempt from another cluster is reported. It is
-// longer than the interval at which that cluster's leader retries.
+// foreignCallerLifetime is how long JoinError keeps reporting a connection attempt from another
+// cluster. It is longer than the interval at which that cluster's leader retries.
 const foreignCallerLifetime = 30 * time.Second
 
-// WrongCluster returns an explanation if Config.Join leads to another cluster and to no other
-// member of this one, and "" otherwise. A host in the wrong cluster should not grant locks. Valid
-// after Start.
+// WrongCluster returns an explanation if the addresses in Config.Join include a member of another
+// cluster, but no other member of this host's cluster. Otherwise it returns "". A host in the wrong
+// cluster should not grant locks. WrongCluster must not be called before Start.
 func (n *Node) WrongCluster() string {
 	if n.roster.gossip == nil {
 		return ""
@@ -101,9 +102,9 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster waits until the hosts in Config.Join have been checked, for at most
-// joinCheckTimeout after startup, and then blocks while WrongCluster reports a problem. Valid after
-// Start.
+// AwaitRightCluster blocks for as long as WrongCluster reports a problem. It first waits until the
+// hosts in Config.Join have been checked, or until joinCheckTimeout has passed since startup. It
+// must not be called before Start.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	if n.roster.gossip == nil {
 		return nil

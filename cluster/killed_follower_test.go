@@ -102,7 +102,7 @@ func (f *follower) hear(out io.Reader) {
 	}
 }
 
-// await waits until the subprocess's reports satisfy holds.
+// await waits until the given condition is true of what the subprocess has reported.
 func (f *follower) await(what string, holds func() bool) {
 	f.t.Helper()
 	late := time.After(60 * time.Second)
@@ -206,8 +206,8 @@ func follow(dir string) {
 	check(n.Err())
 }
 
-// crashLeader starts the only voter of a cluster whose nonvoters the test will kill. write commits
-// the given number of entries.
+// crashLeader starts the only voter of a cluster whose nonvoters the test will kill. It returns the
+// node, and a function that commits a given number of entries.
 func crashLeader(t *testing.T) (n *Node, write func(entries int) error) {
 	t.Helper()
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
@@ -241,8 +241,9 @@ func (f *follower) follows(leader *Node) {
 	}
 }
 
-// TestKilledAfterInstall kills a follower when it has stored the leader's snapshot but still has
-// its old log. At the next start, that must be distinguished from a log that has lost its end.
+// TestKilledAfterInstall kills a follower that has stored the leader's snapshot but has not yet
+// discarded its old log. The next start must not mistake this for a log that has lost its last
+// entries.
 func TestKilledAfterInstall(t *testing.T) {
 	leader, write := crashLeader(t)
 	f := newFollower(t)

@@ -19,7 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// killDir is the environment variable that gives a hammer subprocess its data directory.
+// killDir is the environment variable that passes the data directory to the subprocess that runs
+// hammer.
 const killDir = "LOCKFS_TEST_KILL_DIR"
 
 func TestMain(m *testing.M) {
@@ -34,7 +35,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// killConfig creates segments and snapshots so often that many kills interrupt one.
+// killConfig returns a Config under which the host writes segments and snapshots so often that a
+// kill is likely to interrupt one.
 func killConfig(dir string) Config {
 	return Config{
 		Dir: dir, Name: "alpha", Bind: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
@@ -135,8 +137,8 @@ func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	}
 }
 
-// hammerAndKill starts a hammer subprocess, kills it the given time after its first file, and
-// returns the names that it printed.
+// hammerAndKill runs hammer in a subprocess. Once that has created its first file, it waits for the
+// given duration and kills it. It returns the file names that the subprocess printed.
 func hammerAndKill(t *testing.T, dir string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])

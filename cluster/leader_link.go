@@ -179,7 +179,8 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 }
 
 // forwardEntries sends entries and renewals over a stream that the leader or a relay has accepted,
-// until the stream breaks. This host is considered up to date once it has applied index.
+// until the stream breaks. This host counts as caught up once it has applied the entry at the given
+// index.
 func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})

@@ -65,9 +65,9 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	return err
 }
 
-// serveFollower accepts a follower's stream and serves its entries, renewals and reads until ctx is
-// done or over is closed. The caller sets Propose, Read and IsFull in c; serveFollower fills in the
-// rest.
+// serveFollower accepts a follower's stream and serves its entries, renewals and reads, until ctx
+// is done or the over channel is closed. The caller sets Propose, Read and IsFull in c, and
+// serveFollower fills in the other fields.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()

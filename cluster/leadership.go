@@ -124,8 +124,8 @@ func (k *leadershipManager) watchLeadership() {
 	}
 }
 
-// startLeading starts a leadership. From this point, this host times all sessions, and entries go
-// to the local raft.
+// startLeading takes up the leader's duties for the given term. From this point, this host times
+// all sessions, and entries go to the local raft.
 func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
@@ -146,7 +146,8 @@ func (k *leadershipManager) startLeading(term uint64) {
 	signal(k.wakeups.reviewMembers)
 }
 
-// stopLeading ends the current leadership, or abandons one that was waiting for its barrier.
+// stopLeading ends the leader's duties. If this host was elected but is still waiting for its Raft
+// barrier, it cancels their start instead.
 func (k *leadershipManager) stopLeading() {
 	if k.replica.isLeading() {
 		k.relayState.reportLeader("")

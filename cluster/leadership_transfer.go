@@ -27,9 +27,9 @@ func (k *leadershipManager) transferLeadership() {
 	}
 }
 
-// yieldTo transfers leadership to one of voters, and reports whether it succeeded. A transfer
-// blocks all proposals, so yieldTo first checks that one of the voters is storing entries. reason
-// is used in log messages.
+// yieldTo transfers leadership to one of the given voters, and reports whether it succeeded. A
+// transfer blocks all proposals, so yieldTo first checks that one of these voters is able to store
+// entries. The reason is used only in log messages.
 func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool {
 	if len(voters) == 0 || !k.replica.raft.AwaitWriters(1, voters, writerTimeout) {
 		return false
@@ -42,8 +42,8 @@ func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool 
 	return true
 }
 
-// sleepWhileLeading sleeps for pause. It returns false early if leadership l ends or the node
-// stops.
+// sleepWhileLeading sleeps for the given duration. It returns false early if leadership l ends or
+// the node stops.
 func (k *leadershipManager) sleepWhileLeading(l *leadership, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):

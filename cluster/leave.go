@@ -42,8 +42,9 @@ func (n *Node) Leave(ctx context.Context) error {
 }
 
 // CheckLeave returns an error if the leader would currently refuse to let this host leave. Call it
-// before closing the host's session, because a host that stays after that must restart. CheckLeave
-// contacts the other hosts directly, since gossip takes seconds to detect a failure.
+// before closing the host's session, because a host that has closed its session and then cannot
+// leave must be restarted. CheckLeave contacts the other hosts directly, since gossip takes seconds
+// to detect a failure.
 func (n *Node) CheckLeave() error { return n.leaver.checkLeave() }
 
 func (l *leaver) checkLeave() error {

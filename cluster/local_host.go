@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// localHost holds what all components of a Node share, and each of them embeds it: the host's
-// settings, its data directory, and whether it is ready, failed or stopping.
+// localHost holds what all components of a Node share: the host's settings, its data directory, and
+// whether it is ready, failed or stopping. Every component embeds it.
 type localHost struct {
 	config     Config
 	log        *slog.Logger
@@ -185,8 +185,8 @@ func (h *localHost) markClosed() (wasClosed bool) {
 // retryPause is the delay between attempts in retryUntilDone.
 const retryPause = 200 * time.Millisecond
 
-// retryUntilDone calls attempt until it succeeds, it returns retry = false, ctx is done or the node
-// closes.
+// retryUntilDone calls attempt repeatedly until it succeeds or says not to retry. It also gives up
+// when ctx is done or the node closes.
 func (h *localHost) retryUntilDone(ctx context.Context, attempt func() (retry bool, err error)) error {
 	for {
 		retry, err := attempt()

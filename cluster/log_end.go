@@ -9,8 +9,8 @@ import (
 )
 
 // viewWithHosts returns a view that contains the host list, if possible. After a restart without a
-// quorum, the list may exist only in log entries that have not been applied. In that case, the view
-// comes from replaying the whole log on a copy of the state.
+// quorum, the list may exist only in log entries that have not been applied. The view is then built
+// by replaying the whole log on a copy of the state.
 func (r *replica) viewWithHosts() *state.View {
 	view := r.view()
 	for range view.Hosts() {

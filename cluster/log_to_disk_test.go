@@ -16,7 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// tinyLog takes snapshots so often that a host needs one after even a brief absence.
+// tinyLog is a set of limits under which the log is compacted so often that a host needs a snapshot
+// after even a brief absence.
 var tinyLog = storage.Limits{Entries: 50, Bytes: 1 << 40, TrailingEntries: 5, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
 // writer creates files, one at a time, through the current leader.
@@ -48,7 +49,7 @@ func (w *writer) files(n int) {
 	}
 }
 
-// values stores a 4 KiB value in the first file n times.
+// values overwrites the value of the writer's first file n times, with 4 KiB each time.
 func (w *writer) values(n int) {
 	w.c.t.Helper()
 	ino := w.c.leader().view().Lookup(state.Root, w.made[0]).Ino
@@ -58,8 +59,8 @@ func (w *writer) values(n int) {
 	}
 }
 
-// TestNonvoterInMemory takes a nonvoter with an in-memory log through following, a restart and
-// promotion to voter.
+// TestNonvoterInMemory checks that a nonvoter with an in-memory log can follow the leader and
+// restart, and that it has every acknowledged entry on disk once it is promoted to voter.
 func TestNonvoterInMemory(t *testing.T) {
 	c := newTestCluster(t, 1, testOptions{
 		config: func(_ int, c *Config) { c.limits, c.Voters = tinyLog, 1 },

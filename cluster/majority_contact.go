@@ -26,7 +26,7 @@ type Contact struct {
 const lostContactFactor = 2
 
 // Contact reports whether this host is in contact with a majority, and if not, which voters are
-// missing. Valid after Start.
+// missing. It must not be called before Start.
 func (n *Node) Contact() Contact {
 	c := Contact{LostAt: n.replica.contactLostAt()}
 	if c.LostAt.IsZero() {
@@ -95,8 +95,8 @@ func (n *Node) LacksQuorum() bool {
 	return n.roster.gossip != nil && living <= voters/2
 }
 
-// FailureTolerance returns how many more voters can fail without the cluster losing its quorum.
-// Valid after Start.
+// FailureTolerance returns how many more voters can fail without the cluster losing its quorum. It
+// must not be called before Start.
 func (n *Node) FailureTolerance() int {
 	if !n.replica.contactLostAt().IsZero() {
 		return 0

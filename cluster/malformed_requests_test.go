@@ -71,7 +71,7 @@ func TestMalformedIsRefused(t *testing.T) {
 }
 
 // TestUnknownCommandsAreNotAppended checks that the leader refuses a forwarded command that no host
-// can apply. In the log it would stop all hosts.
+// can apply. If such a command reached the log, it would stop all hosts.
 func TestUnknownCommandsAreNotAppended(t *testing.T) {
 	c := newTestCluster(t, 2, testOptions{})
 	from := c.followers()[0]

@@ -25,9 +25,10 @@ type memberWatcher struct {
 }
 
 // Each round of watchMembers scans all hosts, and every host that starts or stops causes several
-// events. In a cluster of more than fewHosts, rounds triggered by gossip or by relayed hosts are
-// therefore rate-limited: they wait pausePerHost per host after the previous round, up to
-// reviewPeriod. Removals, and changes to this host, a voter or a spare, are never delayed.
+// events. In a cluster with more than fewHosts hosts, the rounds that gossip or relayed hosts
+// trigger are therefore rate-limited. The delay between two rounds is pausePerHost times the number
+// of hosts, but at most reviewPeriod. Removals are never delayed, and neither are changes to this
+// host, a voter or a spare.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
@@ -101,8 +102,8 @@ func (w *memberWatcher) watchMembers() {
 	}
 }
 
-// maxPeers is the maximum number of gossip addresses, and of voter and spare addresses, that a host
-// saves for its next start.
+// maxPeers limits how many addresses of other hosts this host saves for its next start. It applies
+// separately to gossip addresses, and to the addresses of voters and spares.
 const maxPeers = 64
 
 // updatePeers updates the address book from gossip and the state, and saves the members' gossip

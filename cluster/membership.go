@@ -122,8 +122,8 @@ func (m *membership) removeFromRaftLocked(id raft.ServerID) error {
 	return nil
 }
 
-// explainChangeError wraps a raft error in replication.ErrNoLeader if it means that this host is no
-// longer the leader.
+// explainChangeError converts a raft error from a membership change. If the error means that this
+// host is no longer the leader, the result matches replication.ErrNoLeader.
 func explainChangeError(err error) error {
 	if errors.Is(err, raft.ErrNotLeader) || errors.Is(err, raft.ErrLeadershipLost) ||
 		errors.Is(err, raft.ErrLeadershipTransferInProgress) {

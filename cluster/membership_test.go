@@ -28,8 +28,8 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// gossipers is a set of in-process hosts that find each other by gossip, each on its own loopback
-// address.
+// gossipers is a test cluster of in-process hosts that find each other by gossip. Each host has its
+// own loopback address.
 type gossipers struct {
 	copyTimeout time.Duration // for the Config of each host
 
@@ -46,7 +46,8 @@ func (g *gossipers) move(h *gossiper) {
 	h.config.Bind, h.config.Gossip = fmt.Sprintf("%s:%d", ip, loopaddr.Port), fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort)
 }
 
-// gossiper is one host of a gossipers. Node is nil while it is stopped.
+// gossiper is one host in a test cluster that uses gossip. Its Node is nil while the host is
+// stopped.
 type gossiper struct {
 	*Node
 	all    *gossipers
@@ -162,8 +163,8 @@ func proposeTo(n *Node, c *statepb.Command) error {
 	return <-done
 }
 
-// are waits until the host lists exactly the given hosts and roles, such as "a:voter b:nonvoter".
-// The leader counts as a voter.
+// are waits until this host's list of hosts shows exactly the given names and roles, such as
+// "a:voter b:nonvoter". The leader counts as a voter.
 func (h *gossiper) are(want string) {
 	h.all.t.Helper()
 	got := ""
@@ -200,7 +201,7 @@ func (g *gossipers) leader() *gossiper {
 	return found
 }
 
-// three starts a cluster of three voters, which a creates and b and c join.
+// three starts a cluster of three voters. Host a creates it, and hosts b and c join.
 func (g *gossipers) three() (a, b, c *gossiper) {
 	g.t.Helper()
 	a = g.host("a").start()
@@ -472,7 +473,8 @@ func TestFirstHostChangesItsAddress(t *testing.T) {
 	}
 }
 
-// Two hosts swap their addresses while they are down.
+// If two hosts swap their addresses while they are down, both must rejoin, and every host must
+// learn their new addresses.
 func TestAddressesAreSwapped(t *testing.T) {
 	g := newGossipers(t)
 	_, b, c := g.three()
@@ -553,7 +555,8 @@ func TestVotersFollowPreferences(t *testing.T) {
 	}
 }
 
-// All hosts are restarted with a lower Voters setting, and then with a higher one.
+// The number of voters must follow the Voters setting when all hosts are restarted with a lower
+// value, and then with a higher one.
 func TestVotersChange(t *testing.T) {
 	g := newGossipers(t)
 	g.three()
@@ -879,8 +882,9 @@ func TestHostWaitsForTakenName(t *testing.T) {
 	a.are("a:voter b:voter c:voter")
 }
 
-// A new host must not get the name of a removed host that may still hold locks. It would mistake
-// that session for one of its own previous daemon, and close it.
+// A new host must not get the name of a removed host whose session is still alive and may hold
+// locks. The new host would take that session for one left by its own previous daemon, and close
+// it.
 func TestNameWithLiveSessionIsNotReused(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

@@ -20,8 +20,9 @@ func (n *Node) mayBeClone() bool {
 	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
 }
 
-// reviewMove lets a possible clone take part in Raft if waiting for a leader to admit it would be
-// pointless. Raft must already have loaded its configuration.
+// reviewMove lets a host that may be a clone take part in Raft immediately, if the cluster is so
+// small that waiting for a leader to admit it would be pointless. Raft must already have loaded its
+// configuration.
 func (n *Node) reviewMove() {
 	// A lone voter has nobody to confirm it, and two voters cannot form two quorums.
 	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {

@@ -21,8 +21,9 @@ import (
 type Host = replication.Host
 
 // Node is this host's side of the cluster, including raft and its copy of the log. It starts and
-// stops the components that do the work, and delegates the daemon's calls to them. Each component
-// has a field for every component that it uses, and uses only those listed before it here.
+// stops the components that do the work, and delegates the daemon's calls to them. A component may
+// use only the components that are listed before it in this struct, and has a field for each one
+// that it uses.
 //
 // Lock order: SessionExpirer.mu before EntryRouter.mu.
 type Node struct {
@@ -241,9 +242,9 @@ func (n *Node) Propose(entry []byte, done func(error)) {
 }
 
 // Renew adds a session to the next batch of renewals, which is proposed within a tenth of the TTL.
-// Once the renewal is applied, the Host gets stamp back through its RenewLease method or, below
-// format level 3, in a SessionRenewed change. If the stamp does not come back, the Host must call
-// Renew again.
+// Once the renewal is applied, the given timestamp is passed back to the Host through its
+// RenewLease method or, below format level 3, in a SessionRenewed change. If that does not happen,
+// the Host must call Renew again.
 func (n *Node) Renew(session uint64, stamp int64) {
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())

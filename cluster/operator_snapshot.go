@@ -14,7 +14,7 @@ import (
 
 // SaveSnapshot writes a snapshot for an operator's backup, in the format that
 // storage.VerifySnapshot and storage.Restore read. It includes everything that was committed before
-// the call. Valid after Start.
+// the call. It must not be called before Start.
 //
 // Without a quorum, this host cannot tell which of its log entries are committed, and after a
 // restart it has not even applied those that follow its last snapshot. The backup then includes

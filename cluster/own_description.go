@@ -22,8 +22,8 @@ func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	return req
 }
 
-// gossipMember describes this host for gossip. It includes the cluster ID only once the cluster
-// exists, because no host could join it earlier.
+// gossipMember returns the description of this host that gossip publishes. It omits the cluster ID
+// while the cluster is still being created, because no host could join it yet.
 func (r *roster) gossipMember() gossip.Member {
 	id := r.Identity()
 	m := gossip.Member{
@@ -58,6 +58,6 @@ func (h *localHost) ownFence() string {
 	return h.config.Fence()
 }
 
-// AnnounceFence tells the other hosts that the result of Config.Fence has changed. Valid after
-// Start.
+// AnnounceFence tells the other hosts that the result of Config.Fence has changed. It must not be
+// called before Start.
 func (n *Node) AnnounceFence() { n.roster.updateGossip() }

@@ -9,11 +9,11 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// Raft timeouts. Most of the cost of an idle cluster is heartbeats, which the leader sends every
-// tenth to fifth of raft's heartbeat timeout. Raft therefore gets the long defaultRaftTimeout,
-// while the voters watch the leader themselves with the short defaultLeaderTimeout (election.go).
-// Raft's own timeout is only a fallback. Besides heartbeats, raft announces commits every one to
-// two times raftadapter.CommitTimeout, though hints have usually announced them already.
+// Raft timeouts. Most of the cost of an idle cluster is heartbeats, which the leader sends five to
+// ten times per heartbeat timeout. Raft is therefore given a long timeout, defaultRaftTimeout,
+// which serves only as a fallback. The voters watch the leader themselves, using the short
+// defaultLeaderTimeout (election.go). Besides heartbeats, raft sends the commit index at intervals
+// of one to two times raftadapter.CommitTimeout, though hints have usually delivered it already.
 const (
 	// After defaultLeaderTimeout without contact, a voter considers the leader lost, and a leader
 	// without a quorum steps down.

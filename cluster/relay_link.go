@@ -20,9 +20,9 @@ import (
 // of two streams: Follow delivers the log, and Relay carries entries and renewals toward the
 // leader. Package relay contains the rules for choosing a relay and for abandoning it.
 
-// searchPausePerHost is added, per host in the cluster, to the maximum delay between relay
-// searches. While there is no leader, all hosts are searching, and they all query the same few
-// voters and spares.
+// searchPausePerHost scales the maximum delay between two relay searches with the size of the
+// cluster: each host adds this much. Large clusters need longer delays, because without a leader
+// all hosts are searching, and they all query the same few voters and spares.
 const searchPausePerHost = 200 * time.Microsecond
 
 var (

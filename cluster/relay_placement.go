@@ -27,15 +27,16 @@ type placement struct {
 	savedRoots atomic.Pointer[[]string]              // voter and spare addresses, as saved on disk
 }
 
-// notePlacement records the response with which the leader admitted this host.
+// notePlacement records the leader's response to this host's announcement, which says whether this
+// host receives the log from the leader or from a relay.
 func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	p.admission.Store(a)
 	p.wakeups.reviewLink()
 	signal(p.wakeups.reviewMembers) // watchMembers calls saveRoots
 }
 
-// isAhead reports whether the leader's response a is newer than this host's copy of the Raft
-// configuration.
+// isAhead reports whether the given response from the leader is newer than this host's copy of the
+// Raft configuration.
 func (p *placement) isAhead(a *clusterpb.AdmitAnswer) bool {
 	return a.GetCommitted() > p.replica.raft.AppliedIndex()
 }
@@ -66,9 +67,9 @@ func (p *placement) roots() []*clusterpb.Peer {
 	return list
 }
 
-// saveRoots saves the addresses of the voters and spares for the next start. The leader does not
-// contact a host outside the Raft configuration, and gossip may not work after the restart, for
-// example because its key has changed.
+// saveRoots saves the addresses of the voters and spares, so that this host can find the cluster
+// after a restart. It may have no other way: the leader does not contact hosts outside the Raft
+// configuration, and gossip may not work, for example because its key has changed.
 func (p *placement) saveRoots() {
 	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return

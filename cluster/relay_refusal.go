@@ -34,10 +34,10 @@ func (s *relayService) checkFollower(ctx context.Context) (id string, err error)
 	return from.Host, nil
 }
 
-// acceptFollower registers a host as a follower of this relay, or returns a referral to refuse it.
-// If this relay is merely full, the referral lists its followers as alternatives. The referral is
-// empty if this relay is not ready, has no contact with a leader, is too deep in the tree, or
-// itself receives the log through the requesting host.
+// acceptFollower registers a host as a follower of this relay, or refuses it by returning a
+// referral. If this relay is merely full, the referral lists its followers, which the host can ask
+// instead. The referral is empty if this relay is not ready, has no contact with a leader, is too
+// deep in the tree, or itself receives the log through the requesting host.
 func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Referral) {
 	referral := &clusterpb.Referral{}
 	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {

@@ -52,8 +52,8 @@ func (h *gossiper) ip() string {
 	return ip
 }
 
-// hasRoots waits until the host sees exactly the given names, such as "a b", in the Raft
-// configuration.
+// hasRoots waits until this host's Raft configuration contains exactly the named hosts. The names
+// are separated by spaces, as in "a b".
 func (h *gossiper) hasRoots(want string) {
 	h.all.t.Helper()
 	fixture.Eventually(h.all.t, h.config.Name+" knows the roots "+want, func() bool {
@@ -134,8 +134,8 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	g.mustWork(b, e)
 }
 
-// startInnerRelay starts a cluster, and returns a relay that is itself relayed, along with one of
-// its followers.
+// startInnerRelay starts a cluster, and returns a relay that itself follows another relay, along
+// with one of its followers.
 func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) {
 	g = newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
 	fixture.Eventually(t, "a host below another relayed one", func() bool {
@@ -147,7 +147,8 @@ func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) 
 	return g, relay, follower
 }
 
-// The relay keeps sending heartbeats and forwarding entries, but stops applying them.
+// A host must abandon a relay that has stopped applying entries, even though that relay keeps
+// sending heartbeats and forwarding proposals.
 func TestHostLeavesRelayThatIsBehind(t *testing.T) {
 	g, relay, follower := startInnerRelay(t)
 	host := relay.host.(*testHost)

@@ -99,7 +99,8 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }
 
-// The leader may resend entries that the host has meanwhile received from a relay in a snapshot.
+// The leader may resend entries that are covered by a snapshot that the host has meanwhile received
+// from a relay. The host must accept such a message.
 func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))

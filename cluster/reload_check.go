@@ -103,8 +103,8 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 // reachTimeout is the connection timeout of the Reach RPC.
 const reachTimeout = 2 * time.Second
 
-// checkReachable asks other hosts to connect to own, this host's new address, and returns an error
-// if any of them reports that it cannot. Hosts that do not respond or run an older version are
+// checkReachable asks other hosts to connect to this host's new address, and returns an error if
+// any of them reports that it cannot. Hosts that do not respond or run an older version are
 // ignored.
 func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
 	// on failure, the running daemon is listening
@@ -126,8 +126,8 @@ func checkReachable(ctx context.Context, port *wire.Port, others []string, own *
 	return nil
 }
 
-// requestDialBack asks the host at other to connect to own, and returns an error if it reports that
-// it cannot.
+// requestDialBack asks another host to connect to this host's address, and returns an error if that
+// host reports that it cannot.
 func requestDialBack(ctx context.Context, port *wire.Port, other, own string) error {
 	c, err := port.Connect(ctx, other)
 	if err != nil {
@@ -150,8 +150,8 @@ func (s *service) Reach(ctx context.Context, req *clusterpb.ReachRequest) (*clus
 	return &clusterpb.ReachAnswer{}, c.Close()
 }
 
-// listensAt reports whether a listener bound to bind receives connections to address directly,
-// without NAT.
+// listensAt reports whether connections to the given address would reach a listener at the bind
+// address directly, without NAT.
 func listensAt(bind string, address *net.TCPAddr) bool {
 	b, err := net.ResolveTCPAddr("tcp", bind)
 	if err != nil || b.Port != address.Port {

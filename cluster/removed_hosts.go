@@ -2,8 +2,9 @@ package cluster
 
 import "github.com/lockfs/lockfs/cluster/storage"
 
-// noteRemoved records that this host has applied another host's removal, and schedules its
-// connections to be closed. New connections from that host are refused unless mayReturn is set.
+// noteRemoved records that this host has applied another host's removal, and arranges for the
+// connections to that host to be closed. New connections from it are refused unless mayReturn is
+// set.
 func (h *localHost) noteRemoved(id string, mayReturn bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// replica is this host's copy of the log and the state, together with raft and the other stages
-// that an entry passes through. Node.Start sets the first group of fields.
+// replica is this host's copy of the log and the state. It also holds raft and the other components
+// that carry an entry from proposal to application. Node.Start sets the first group of fields.
 type replica struct {
 	*localHost
 
@@ -91,7 +91,8 @@ func (r *replica) renewLease(session uint64, stamp int64) {
 	}
 }
 
-// EntriesAfter returns the command entries that follow index, up to and including last.
+// EntriesAfter returns the command entries whose indexes are greater than index and no greater than
+// last.
 func (n *Node) EntriesAfter(index, last uint64) (list []Entry, err error) {
 	return n.replica.entriesAfter(index, last)
 }

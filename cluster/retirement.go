@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// retireIfReplaced permanently stops this host if it dialed a member's address and reached a
-// cluster that was restored from a snapshot to replace this one. Otherwise both clusters would
-// grant the same locks.
+// retireIfReplaced permanently stops this host if its cluster has been replaced by one that was
+// restored from a snapshot. It is called when dialing a member's address reaches another cluster.
+// If this host kept running, both clusters would grant the same locks.
 //
 // Only members' addresses count, so someone who restores a snapshot elsewhere cannot retire a
 // cluster by connecting to it or by appearing in its gossip.

@@ -20,13 +20,14 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// roundTrip is short enough that no lock gets old enough to be reported. A report's entry could
-// delay a command by part of a round trip.
+// roundTrip is the simulated network's round trip time. It is so short that no lock is held long
+// enough to be reported to the cluster. The log entry for such a report could delay a command by
+// part of a round trip, and distort the counts.
 const roundTrip = 2 * time.Millisecond
 
-// TestRoundTrips counts the network round trips of trips.Operations, using the real lockd and
-// cluster code. Time is simulated, and advances only on the network. The competing host is a
-// follower.
+// TestRoundTrips checks how many network round trips each of trips.Operations takes, using the real
+// lockd and cluster code. Time is simulated, and only network delays advance it. Where an operation
+// competes with another host, that host is a follower.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	var goals []float64
@@ -125,8 +126,8 @@ func dialWithDelay(p *simnet.Process, meter *costMeter) func(context.Context, st
 	}
 }
 
-// distantHost makes the same lockd calls as package fs does for open(2) and close(2) in the lock
-// view.
+// distantHost is a host in the round trip tests. It makes the same lockd calls that package fs
+// makes for open(2) and close(2) in the lock view.
 type distantHost struct{ *lockd.Host }
 
 func (h distantHost) Lock(name string) (trips.Lock, error) { return h.open(name, queue.EX) }

@@ -11,9 +11,9 @@ import (
 // long.
 const closeTimeout = 5 * time.Second
 
-// Close shuts down the node. Queued entries fail with replication.ErrClosed, and entries that raft
-// already has get their results. The host remains a member of the cluster, and keeps its session
-// unless the caller closed it first.
+// Close shuts down the node. Queued entries fail with replication.ErrClosed, while entries that
+// were already submitted to raft still get their results. The host remains a member of the cluster,
+// and keeps its session unless the caller closed it first.
 func (n *Node) Close() error {
 	r, roster := n.replica, n.roster
 	if wasClosed := n.markClosed(); wasClosed {
@@ -90,9 +90,9 @@ func finishesWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// maxLinger limits how long a stopping host lingers because other hosts need it. A leader or relay
-// stays for another finalCommitDelay after the last other host has closed its session, so that this
-// commit still reaches that host.
+// maxLinger limits how long a stopping host keeps running because other hosts need it. After the
+// last of those hosts has closed its session, a leader or relay waits for a further
+// finalCommitDelay, so that the host still learns that its close was committed.
 const (
 	maxLinger        = time.Second
 	finalCommitDelay = 100 * time.Millisecond
@@ -124,8 +124,8 @@ func (n *Node) lingerForQuorum() {
 	}
 }
 
-// isNeededForQuorum reports whether this host is a voter without which the voters that still have a
-// session are not a majority. It also reports whether any other host has a session.
+// isNeededForQuorum reports whether the other voters that still have a session need this host's
+// vote to form a majority. It also reports whether any other host has a session.
 func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
 	voters, withSession, isVoter := 0, 0, false
 	for _, s := range n.roster.book.Configured() {

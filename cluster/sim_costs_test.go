@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
-// costs is the work that three voters and a relayed host do for one operation. The counts do not
-// depend on the machine, so they reveal regressions too small for a benchmark.
+// costs is the work that a cluster of three voters and one relayed host does for one operation. The
+// counts do not depend on the machine, so they reveal regressions too small for a benchmark.
 type costs struct{ allocations, messages, syncs float64 }
 
 // costMeter counts the messages and fsyncs of a cluster.
@@ -37,9 +37,9 @@ func (c meteredConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// measure returns the lowest costs over several rounds, which excludes session renewals.
-// Allocations are counted for the whole process, so they are rounded down, as in
-// testing.AllocsPerRun.
+// measure returns the costs of an operation. It takes the lowest of several rounds, so that session
+// renewals are not counted. Allocations are counted for the whole process, so they are rounded
+// down, as in testing.AllocsPerRun.
 func (m *costMeter) measure(operation func()) costs {
 	const rounds, operations = 5, 10
 	var least costs

@@ -22,7 +22,8 @@ import (
 )
 
 // simDaemon is a simulated host's daemon, from its start through any number of reloads until it
-// exits. It stands in for lockd by maintaining a session, writing and reading.
+// exits. It stands in for lockd: it maintains a session, proposes entries and performs linearizable
+// reads.
 //
 // Goroutines cannot be killed, so a killed daemon is instead cut off from the network and from its
 // successor's disk, and stops in the background. Whatever it does meanwhile is ignored.
@@ -188,8 +189,8 @@ func (d *simDaemon) checkVote(n *Node) {
 	}
 }
 
-// checkNewLeader checks a node that has just won an election, and that its predecessor can no
-// longer verify its leadership.
+// checkNewLeader checks that a node that has just won an election is a legitimate leader, and that
+// its predecessor can no longer verify its leadership.
 func (d *simDaemon) checkNewLeader(node *Node) {
 	s, term := d.sim, node.replica.raft.CurrentTerm()
 	s.history.noteLeader(d.name, term, node.replica.logEnd().index)
@@ -206,7 +207,8 @@ func (d *simDaemon) checkNewLeader(node *Node) {
 	}
 }
 
-// prepareNextRun prepares a node for a reload, and returns the handover with its state.
+// prepareNextRun prepares a node for a reload, and returns a Handover that contains the node's
+// state.
 func (d *simDaemon) prepareNextRun(node *Node) (*Handover, error) {
 	node.PrepareForReload()
 	d.mu.Lock()
@@ -235,8 +237,8 @@ func (d *simDaemon) write(node *Node, done func(error)) {
 // readPause is the mean time between two linearizable reads of a daemon.
 const readPause = 200 * time.Millisecond
 
-// read starts a linearizable read, and checks that its index covers everything that any host has
-// applied, and so every acknowledged write.
+// read starts a linearizable read, and checks that its index covers every entry that any host has
+// applied. That includes every acknowledged write.
 func (d *simDaemon) read(node *Node) {
 	applied, _ := d.sim.history.progress()
 	node.ReadIndex(func(index uint64, err error) {

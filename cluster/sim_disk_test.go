@@ -60,7 +60,8 @@ func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	return nil
 }
 
-// diskTrap calls spring just before the next disk operation that matches.
+// diskTrap lets a test inject a fault at a precise moment. Its spring function is called just
+// before the next disk operation that satisfies its matches function.
 type diskTrap struct {
 	matches func(storage.Operation) bool
 	spring  func()
@@ -192,8 +193,8 @@ func (s *segmentOnDisk) sync() {
 	s.dirty = nil
 }
 
-// leave copies the files in their current state to dir, and returns the disk for the next process.
-// All goroutines must be blocked.
+// leave copies the disk's files, as they are now, to dir, and returns a new simDisk there for the
+// next daemon process. All goroutines must be blocked during the call.
 func (d *simDisk) leave(dir string) (*simDisk, error) {
 	next := newSimDisk(dir, d.latency)
 	d.mu.Lock()

@@ -210,7 +210,8 @@ func (r *randomRun) troubleDisk(h *simHost) {
 	h.disk.setTrouble(trouble)
 }
 
-// diskMoment is a class of disk operations just before which a fault is especially harmful.
+// diskMoment describes a kind of disk operation. A fault is especially harmful if it strikes just
+// before such an operation.
 type diskMoment struct {
 	name    string
 	matches func(storage.Operation) bool
@@ -231,8 +232,8 @@ func (r *randomRun) trapDisk(h *simHost, moment diskMoment, spring func()) {
 	h.disk.setTrap(&diskTrap{moment.matches, spring})
 }
 
-// trapDisks injects a fault into whichever host performs one of the next few matching disk
-// operations.
+// trapDisks arranges for a fault to strike just before one of the next few disk operations of the
+// given kind, on whichever host performs it.
 func (r *randomRun) trapDisks(moment diskMoment) {
 	left := choose(r.random, 1, 1, 2, 3, 5)
 	for _, h := range r.hosts {
@@ -313,8 +314,8 @@ func (r *randomRun) join(*simHost) {
 	}
 }
 
-// growWhileAway adds hosts while one voter is down, and marks the other original voters to fail
-// next.
+// growWhileAway adds two hosts while one voter is down, so that this voter's configuration becomes
+// stale. It then selects the other original voters as the next hosts to fail.
 func (r *randomRun) growWhileAway(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 0 {
 		followers := r.otherVoters(leader)
@@ -326,8 +327,8 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
-// leaveBareMajority partitions the leader from a minority of the voters, and makes another voter's
-// disk fail.
+// leaveBareMajority partitions the leader from as many voters as it can do without, and then
+// injects a disk failure into one of the voters that it still needs.
 func (r *randomRun) leaveBareMajority(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 1 {
 		followers := r.otherVoters(leader)
@@ -338,8 +339,8 @@ func (r *randomRun) leaveBareMajority(*simHost) {
 	}
 }
 
-// hideVote adds a host that does not learn of its promotion before the leader fails. The remaining
-// hosts must elect a new leader promptly.
+// hideVote adds a host and keeps it from learning that it has been promoted to voter. The leader
+// then fails, and the remaining hosts must elect a new one promptly.
 func (r *randomRun) hideVote() {
 	leader := r.leader()
 	if leader == nil {
@@ -365,8 +366,8 @@ func (r *randomRun) hideVote() {
 	r.awaitCommit(r.promptly(3 * defaultLeaderTimeout))
 }
 
-// failWhileTakingAVote partitions the leader from all hosts but one voter, just as it starts to
-// demote that voter.
+// failWhileTakingAVote causes the leader to demote a voter. Just as the demotion starts, the leader
+// is partitioned from every host except that voter.
 func (r *randomRun) failWhileTakingAVote(*simHost) {
 	leader := r.leader()
 	if leader == nil || len(r.otherVoters(leader)) == 0 {

@@ -19,8 +19,8 @@ import (
 // Each test in this file steers a simulated cluster into one of raft's known problems (see
 // internal/raftadapter/README.md). The simulation checks safety throughout.
 
-// simulateFault runs test on a simulated cluster with the given number of hosts, the first of which
-// is the leader. change, if not nil, adjusts the options first.
+// simulateFault runs a test on a simulated cluster with the given number of hosts, the first of
+// which is the leader. If the change callback is not nil, it adjusts the options first.
 func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(*simulation, []*simHost)) {
 	o := simOptions{
 		seed: 1, voters: 3, spares: 2, goneAfter: time.Minute, ttl: shortestTTL, network: time.Millisecond, disk: time.Millisecond,
@@ -62,8 +62,9 @@ func TestPromptRecovery(t *testing.T) {
 	}
 }
 
-// The leader can reach only two of the other four voters, and one of those has a failing disk. The
-// leader must step down, because the other one would vote for nobody while it has a leader.
+// The leader can reach only two of the other four voters, and one of those two has a failing disk.
+// The leader must step down, because the healthy one would refuse to vote for a successor as long
+// as it has a leader.
 func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsWrite} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -78,8 +79,8 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
-// A voter whose disk hangs while it stores a term never attempts an append. It must still not keep
-// a leader in office that cannot commit.
+// A voter must not help a leader that cannot commit to stay in office, even if the voter's disk
+// hangs while it is storing a term, so that it never attempts an append.
 func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
 		leader, followers := s.settle()
@@ -91,8 +92,8 @@ func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	})
 }
 
-// The host with the longest log cannot read it, so as the leader it could not bring any follower up
-// to date.
+// A host that cannot read its log must not campaign, even if that log is the longest. As the
+// leader, it could not bring any follower up to date.
 func TestHostThatCannotReadItsLogDoesNotStand(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].powerOff()
@@ -120,8 +121,9 @@ func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 	})
 }
 
-// The leader gives up on its first snapshot and sends another. TCP then delivers the first, after
-// the receiver has acknowledged later entries that only it and the leader have.
+// A snapshot that arrives late must not erase acknowledged entries. The leader gives up on its
+// first snapshot and sends another. TCP then delivers the first, after the receiver has
+// acknowledged later entries that only it and the leader have.
 func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, receiver, other := h[0], h[1], h[2]
@@ -172,8 +174,9 @@ func TestLeaderUsesNoConfigurationThatItFailedToStore(t *testing.T) {
 	})
 }
 
-// A voter is down while two new hosts are promoted. Later, these three are the only survivors of
-// five voters.
+// A voter must vote for hosts that its stale configuration does not list. It is down while two new
+// hosts are promoted. Later, these three are the only survivors of five voters, and must elect a
+// leader.
 func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	simulateFault(t, 3, fiveVoters, func(s *simulation, h []*simHost) {
 		h[1].kill()
@@ -185,8 +188,8 @@ func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	})
 }
 
-// A host is promoted, but the leader fails before the host learns of that. The quorum then needs
-// its vote.
+// A host must vote even if it does not know that it is a voter. The leader promotes it but fails
+// before telling it, and the next election needs its vote.
 func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		third := s.addHost()
@@ -210,8 +213,8 @@ func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	})
 }
 
-// The leader demotes one of four voters and then fails, before the remaining voters have received
-// that entry.
+// The leader starts to demote one of four voters, and fails before the other voters have received
+// that entry. The survivors must still be able to elect a leader.
 func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	simulateFault(t, 4, fiveVoters, func(s *simulation, h []*simHost) {
 		leader := h[0].node()
@@ -223,7 +226,8 @@ func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	})
 }
 
-// One of two voters leaves, and the other fails as soon as the first has stopped.
+// One of two voters leaves, and the other fails as soon as the first has stopped. After a restart,
+// the remaining voter must be able to commit on its own.
 func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		leaver, disk := h[1].node(), h[0].disk
@@ -243,7 +247,8 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	})
 }
 
-// A half-finished removal would let the leader promote a host that is about to stop.
+// The leader must finish removing a host even if the request is canceled partway through. A
+// half-finished removal would let it promote a host that is about to stop.
 func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, id := h[0].node(), h[2].id
@@ -262,8 +267,8 @@ func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	})
 }
 
-// Gossip reports a voter as alive although its disk is failing. The leader must not demote the
-// third voter meanwhile.
+// The leader must not demote one of three voters while another one's disk is failing, even though
+// gossip reports that host as alive. The remaining voters could not commit anything.
 func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFailsWrite)
@@ -277,7 +282,8 @@ func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	})
 }
 
-// The successor has VoteNever, but must not hand leadership back to the departing host.
+// The only voter must be able to leave even if its successor is configured with VoteNever. The
+// successor must not hand leadership back to the departing host.
 func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		h[1].vote = VoteNever
@@ -316,7 +322,8 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 	})
 }
 
-// A deposed leader has to truncate its log while its disk is failing.
+// A deposed leader has to truncate its log while its disk is failing. It must catch up once the
+// disk works again.
 func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskFailsWrite, diskIsFull, diskFailsOpen} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -347,7 +354,8 @@ func TestSpareDoesNotVerifyADeposedLeader(t *testing.T) {
 	})
 }
 
-// Nothing responds at the old addresses, and the logs contain several old addresses for each host.
+// The cluster must recover each time all of its hosts move to new addresses together. Nothing
+// responds at the old addresses, and the logs contain several old addresses for each host.
 func TestHostsMoveTogether(t *testing.T) {
 	simulateFault(t, 7, nil, func(s *simulation, h []*simHost) {
 		for range 4 {
@@ -358,8 +366,9 @@ func TestHostsMoveTogether(t *testing.T) {
 	})
 }
 
-// A host reloads onto a new address, and another host fails before the cluster has recorded it.
-// Gossip rejects the new address until the old one has been unresponsive for seconds.
+// A host that reloads with a new address must keep its session, even if another host fails before
+// the cluster has recorded that address. Gossip is no help, because it rejects the new address
+// until the old one has been unresponsive for seconds.
 func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	for _, c := range []struct {
 		name                        string
@@ -392,8 +401,9 @@ func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	}
 }
 
+// An entry that a restarted daemon finds in the page cache must be on disk before it is committed.
 // The only host is killed between a write and its fsync, or after a failed fsync. The next daemon
-// commits that entry, and then the power fails.
+// commits that entry, which must then survive a power failure.
 func TestRecoveredEntriesAreOnDisk(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsSync} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -432,7 +442,8 @@ func TestHostThatCannotReadItsLogGoesOnLater(t *testing.T) {
 	})
 }
 
-// A follower is writing its own snapshot when a newer one arrives from the leader.
+// A follower is writing its own snapshot when a newer one arrives from the leader. The newer one
+// must remain its latest snapshot.
 func TestOwnSnapshotDoesNotReplaceALaterOne(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		follower := h[1].node()
@@ -470,8 +481,8 @@ func TestHostStopsWhileItsDiskFails(t *testing.T) {
 	})
 }
 
-// The followers acknowledge heartbeats, but their disks hang, so the membership change never
-// commits.
+// The leader must be able to shut down during a membership change that never commits. The followers
+// acknowledge heartbeats, but their disks hang.
 func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		leader, done := h[0].node(), make(chan error, 1)
@@ -486,7 +497,8 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 	})
 }
 
-// Raft's pooled connections are broken, which it discovers only when it requests votes over them.
+// An election must succeed promptly even if the candidate's pooled connections are broken, which
+// raft discovers only when it requests votes over them.
 func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		must(t, h[0].node().replica.raft.LeadershipTransferToServer(transferTimeout, h[1].id))

@@ -108,8 +108,8 @@ func (h *simHistory) noteState(host string, view *state.View) {
 	h.digests[view.Index()], h.lastIndex = digest, max(h.lastIndex, view.Index())
 }
 
-// noteMembers checks that all hosts whose logs end at the same committed entry have the same Raft
-// configuration.
+// noteMembers checks that any two hosts have the same Raft configuration if their logs end at the
+// same committed entry.
 func (h *simHistory) noteMembers(host string, index uint64, members []raft.Server) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 // These tests check that a cluster manages itself while disks fill up and machines come and go.
 // Random runs inject the same faults.
 
-// turnMinorityOff powers off a minority of the voters until about the time that they would be
-// demoted.
+// turnMinorityOff powers off a minority of the voters, and waits about as long as the leader would
+// before demoting them.
 func (r *randomRun) turnMinorityOff(*simHost) {
 	if leader := r.leader(); leader != nil {
 		followers := r.otherVoters(leader)
@@ -139,7 +139,8 @@ func TestFullLeaderStaysIfNoVoterHasSpace(t *testing.T) {
 	})
 }
 
-// Each new leader's disk fills up, while the previous leader's recovers.
+// A dead host's session must expire even if leadership keeps moving because of full disks. In this
+// test, each new leader's disk fills up while the previous leader's disk recovers.
 func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.ttl = 20 * time.Second }, func(s *simulation, h []*simHost) {
 		leader, _ := s.settle()
@@ -166,8 +167,8 @@ func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 	})
 }
 
-// The relayed host's relay is the leader, which fails. The host must not wait for that dead host a
-// second time while the others elect a new leader.
+// A host uses the leader as its relay, and the leader fails. While the others elect a new leader,
+// the host must not try the dead one again and wait for a second timeout.
 func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares = NoSpares }, func(s *simulation, h []*simHost) {
 		s.settle()

@@ -17,7 +17,8 @@ func (h *simHost) migrate(changesMachine, changesAddress bool) {
 	}
 }
 
-// The history's checks fail if both sides of the partition commit.
+// A voter and its clone are on opposite sides of a partition. The clone must not vote, or both
+// sides would have a quorum. The simulation's safety checks fail if both sides commit.
 func TestCloneCompletesNoSecondQuorum(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		s.settle()

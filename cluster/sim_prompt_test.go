@@ -30,8 +30,8 @@ var promptChecks = []struct {
 	{"the leader's disk fills up", fillLeadersDisk},
 }
 
-// settle waits until the timeouts from earlier faults have passed. It returns the leader and the
-// other voters.
+// settle waits until any timeouts caused by earlier faults have expired. It returns the leader and
+// the other voters.
 func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	s.t.Helper()
 	s.writePause.Store(0)
@@ -42,7 +42,8 @@ func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	return leader, s.otherVoters(leader)
 }
 
-// promptly returns d plus enough time for a few dozen messages and disk writes.
+// promptly returns a time limit for a prompt recovery: d, plus enough time for a few dozen messages
+// and disk writes.
 func (s *simulation) promptly(d time.Duration) time.Duration {
 	return d + 30*(s.options.network+s.options.disk)
 }
@@ -114,8 +115,8 @@ func cutFollowerInBurst(s *simulation) bool {
 	return true
 }
 
-// keepFollowerAway simulates a rolling restart, in which the quorum needs a host as soon as it is
-// back.
+// keepFollowerAway checks that a follower catches up promptly after a long absence. This matters in
+// a rolling restart, where the quorum needs each host as soon as it is back.
 func keepFollowerAway(s *simulation) bool {
 	_, followers := s.settle()
 	if len(followers) < 2 {
@@ -163,7 +164,8 @@ func shutLeaderIn(s *simulation) bool {
 	return true
 }
 
-// putSpareAhead gives a spare a much later term, such as a voter reaches after many lost elections.
+// putSpareAhead moves a spare to a much later term than the leader's, and checks that the cluster
+// recovers promptly. A former voter can reach such a term by losing many elections.
 func putSpareAhead(s *simulation) bool {
 	leader, followers := s.settle()
 	for _, h := range s.hosts {
@@ -181,8 +183,8 @@ func putSpareAhead(s *simulation) bool {
 	return false
 }
 
-// stallSnapshot makes the leader fail in the middle of sending a snapshot to a host that the quorum
-// needs.
+// stallSnapshot makes the leader fail while it is sending a snapshot to a voter, and checks that
+// the cluster promptly commits again, for which it needs that voter.
 func stallSnapshot(s *simulation) bool {
 	leader, followers := s.settle()
 	if len(followers) != 2 {

@@ -45,15 +45,17 @@ type randomRun struct {
 	victims  []*simHost // hosts that stay faulty during the next recovery
 }
 
-// simFault is a fault or event that a random run can inject, starting at a given host.
+// simFault is a fault or event that a random run can inject. Its happen function receives the host
+// to target.
 type simFault struct {
 	name   string
 	happen func(*randomRun, *simHost)
 	sequel *sequel // may be nil
 }
 
-// sequel lists the disk operations and messages that a fault triggers. The run aims a second fault
-// at them, which would rarely happen by chance.
+// sequel lists the kinds of disk operations and messages that typically follow a fault. A random
+// run uses it to inject a second fault at exactly those moments, which it would rarely hit by
+// chance.
 type sequel struct {
 	moments  []diskMoment
 	messages []messageKind
@@ -133,8 +135,9 @@ func runAtRandom(s *simulation) {
 	check.run(s)
 }
 
-// growWithFaults adds voters to a small cluster at an awkward moment. A cluster grows only once, so
-// the random steps would rarely hit that case.
+// growWithFaults adds voters to a small cluster while injecting faults, so that some host misses
+// the change of configuration. It is a separate step because a cluster grows only once, and random
+// faults would rarely coincide with that.
 func (r *randomRun) growWithFaults() {
 	if len(r.hosts) >= r.options.voters || r.random.IntN(3) == 0 {
 		return
@@ -180,7 +183,8 @@ func (r *randomRun) anyHost() *simHost {
 	return choose(r.random, r.hosts...)
 }
 
-// anyTime returns a random duration, on a scale between a message's latency and a session's TTL.
+// anyTime returns a random duration, which may be as short as a message's latency or as long as a
+// session's TTL.
 func (r *randomRun) anyTime() time.Duration {
 	most := choose(r.random, 4*r.options.network, 100*time.Millisecond, time.Second, 3*time.Second, 3*time.Second, 12*time.Second)
 	return time.Duration(r.random.Int64N(int64(most)))
@@ -257,9 +261,9 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 	}
 }
 
-// supervise repairs all hosts but the given ones. Until stop is called, it restarts their daemons
-// if they exit, because one may still be stopping, or about to fail from a fault that has been
-// cleared.
+// supervise clears the faults on all hosts except the given ones. Until the returned function is
+// called, it also restarts any daemon on those repaired hosts that exits. A daemon may still be
+// stopping, or be about to fail because of a fault that has just been cleared.
 func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	r.repair(except...)
 	ctx, stop := context.WithCancel(context.Background())
@@ -275,8 +279,8 @@ func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	return stop
 }
 
-// tolerated returns how many failures the cluster is certain to tolerate, in the committed
-// configuration and in any later one that some host has.
+// tolerated returns how many voter failures the cluster is certain to tolerate. It considers both
+// the committed Raft configuration and any later one that some host has stored.
 func (r *randomRun) tolerated() int {
 	r.observe()
 	index, voters := r.history.lastVoters()

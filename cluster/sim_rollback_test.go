@@ -14,7 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lostFile is created after the backup, so only one of the two histories has it.
+// lostFile names a file that is created after a voter's disk has been backed up. Once that disk is
+// rolled back and the hosts' histories diverge, only one of the histories contains the file.
 const lostFile = "created-after-the-backup"
 
 // rollBackDisk restores a voter from an older disk at the worst time: the voters that were down
@@ -84,8 +85,8 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	return true
 }
 
-// makeHistory puts hosts, which must have a quorum, through a few routine events such as restarts
-// and snapshots.
+// makeHistory puts the given hosts through a few routine events, such as restarts and snapshots.
+// The hosts must form a quorum.
 func (s *simulation) makeHistory(hosts []*simHost) {
 	r := &randomRun{simulation: s}
 	s.awaitProgress(hosts)
@@ -116,8 +117,8 @@ func (s *simulation) leaderAmong(hosts []*simHost) *simHost {
 	return nil
 }
 
-// awaitProgress waits until hosts have applied an entry that their leader appends after the call.
-// Unlike awaitCommit, it ignores the hosts that follow another history.
+// awaitProgress waits until the given hosts have applied an entry that their leader appends after
+// the call. Unlike awaitCommit, it ignores other hosts, whose history may have diverged.
 func (s *simulation) awaitProgress(hosts []*simHost) {
 	var index uint64
 	s.within(movedCommitLimit, fmt.Sprint("an entry applied by ", hosts), func() bool {
@@ -149,7 +150,8 @@ func (s *simulation) createLostFile(hosts []*simHost) (index uint64) {
 	return index
 }
 
-// checkKeepsLostFile checks that a host that had applied lostFile has not overwritten it.
+// checkKeepsLostFile checks that a host still has lostFile, if it ever applied the entry that
+// created it.
 func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 	if n := h.node(); n != nil {
 		if view := n.replica.view(); view.Index() >= lostIndex && view.Lookup(state.Root, lostFile) == nil {
@@ -161,8 +163,8 @@ func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 }
 
 // haveOneHistory reports whether all hosts that could serve requests have the same state. While
-// there is a leader, that means every running host, because even one without a lease acknowledges
-// entries.
+// there is a leader, every running host is compared, because even a host without a lease
+// acknowledges entries.
 func (s *simulation) haveOneHistory() bool {
 	digests := map[[32]byte]bool{}
 	for _, h := range s.hosts {
@@ -181,7 +183,9 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 	return clones
 }
 
-// The fourth host follows a relay, and restarts without its log.
+// After a voter's disk is rolled back, the cluster must not keep running with two different
+// histories, so some host must stop. Of the four hosts, one follows a relay and restarts without
+// its log.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -200,8 +204,9 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
-// The host restarts from a snapshot that contains the lost file. Both histories have the same term
-// at that index, and the cluster's is longer, so only the storage.AppliedMark tells them apart.
+// A host that keeps its log in memory must notice that the cluster has lost entries that it
+// applied. It restarts from a snapshot that contains lostFile. Both histories have the same term at
+// that index, and the cluster's is longer, so only the storage.AppliedMark tells them apart.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()

@@ -9,9 +9,10 @@ import (
 // In these tests, simulated hosts search for a relay or the leader among hosts that cannot help
 // them.
 
-// Raft cannot step down while it is blocked on the disk. If the old leader still claimed to have
-// contact, it would be the only such host during the election, and would attract every host that is
-// searching for a relay.
+// Hosts must stop using a leader as their relay if its disk hangs. Raft cannot step down while it
+// is blocked on the disk. If the old leader still claimed to be in contact with a leader, it would
+// be the only such host during the election, and would attract every host that is searching for a
+// relay.
 func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
 	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {
@@ -29,8 +30,8 @@ func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	})
 }
 
-// Most of the addresses that the host knows are unresponsive. The leader contacts it soon after it
-// starts, and it must then ask the leader before trying the remaining addresses.
+// A starting host must announce itself to the leader as soon as the leader has contacted it, rather
+// than first trying the other addresses that it knows. Most of those are unresponsive.
 func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 	simulateFault(t, 7, func(o *simOptions) { o.spares = 4 }, func(s *simulation, hosts []*simHost) {
 		(&randomRun{simulation: s}).moveAll(nil)
@@ -50,7 +51,8 @@ func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 	})
 }
 
-// The old leader accepts the request but never responds. The host must find the next leader.
+// A new host must be able to join while the leader's disk hangs. That leader accepts the request
+// but never responds, so the host has to find the next leader.
 func TestHostJoinsWhileTheLeadersDiskHangs(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, _ []*simHost) {
 		leader, _ := s.settle()

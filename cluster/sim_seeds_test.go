@@ -36,7 +36,8 @@ func TestRandomFaults(t *testing.T) {
 	})
 }
 
-// numberOf parses an environment variable as a number, or returns unset if it is empty.
+// numberOf parses an environment variable as a number. If the variable is empty, it returns the
+// given default.
 func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 	n, err := strconv.ParseUint(cmp.Or(os.Getenv(variable), fmt.Sprint(unset)), 10, 64)
 	if err != nil {
@@ -49,8 +50,9 @@ func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 // most, but over ten times as long alongside the other steps of make test.
 const seedTimeout = 5 * time.Minute
 
-// runSeeds runs seeds with the given test binary, one per processor at a time. Each gets its own
-// process, because raft may panic. It starts no more seeds once ctx is done.
+// runSeeds runs the simulation for a range of seeds, using the given test binary. It runs as many
+// at a time as there are processors, each in its own process, because raft may panic. It starts no
+// more seeds once ctx is done.
 func runSeeds(ctx context.Context, program string, first, count uint64, failed func(seed uint64, log []byte)) {
 	var workers sync.WaitGroup
 	var started atomic.Uint64

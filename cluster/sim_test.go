@@ -168,8 +168,8 @@ func (s *simulation) pause(d time.Duration) {
 	}
 }
 
-// observe checks the running hosts, and records the details that are still needed after a host goes
-// down.
+// observe runs the safety checks on the running hosts. It also records facts about each host that
+// the simulation still needs after that host goes down.
 func (s *simulation) observe() {
 	synctest.Wait()
 	for _, h := range s.hosts {
@@ -187,8 +187,8 @@ func (s *simulation) ask(f func()) {
 	<-done
 }
 
-// within advances time until holds returns true, and returns how long that took. It fails the test
-// if that exceeds limit.
+// within advances simulated time until the given condition is true, and returns how long that took.
+// It fails the test if the time limit is exceeded.
 func (s *simulation) within(limit time.Duration, what string, holds func() bool) time.Duration {
 	s.t.Helper()
 	began := time.Now()
@@ -207,8 +207,8 @@ func (s *simulation) awaitCommit(limit time.Duration) time.Duration {
 	return s.within(limit, "a commit", s.commits())
 }
 
-// commits returns a condition for within. It writes periodically, and reports whether a write that
-// started after this call has been acknowledged.
+// commits returns a condition to pass to simulation.within. The condition proposes a write
+// periodically, and becomes true once a write that started after this call has been acknowledged.
 func (s *simulation) commits() func() bool {
 	began, next := time.Now(), time.Now()
 	return func() bool {
@@ -225,8 +225,8 @@ func (s *simulation) commits() func() bool {
 	}
 }
 
-// awaitCatchUp waits until hosts are ready and have applied what any host had applied before the
-// call.
+// awaitCatchUp waits until the given hosts are ready, and have applied every entry that any host
+// had applied before the call.
 func (s *simulation) awaitCatchUp(limit time.Duration, hosts ...*simHost) time.Duration {
 	s.t.Helper()
 	index, _ := s.history.progress()
@@ -249,7 +249,8 @@ func (s *simulation) leader() (leader *simHost) {
 	return leader
 }
 
-// otherVoters returns the voters in the configuration of the running host of, excluding that host.
+// otherVoters returns the voters in the given host's Raft configuration, except for that host
+// itself. The host must be running.
 func (s *simulation) otherVoters(of *simHost) (others []*simHost) {
 	for _, h := range s.hosts {
 		if h != of && slices.Contains(of.node().roster.voters(), h.id) {
@@ -371,8 +372,8 @@ func (h *simHost) start() {
 	s.goroutines.Go(func() { d.run(ctx) })
 }
 
-// daemonLog is a log handler that drops messages from killed daemons, and those about the expiry of
-// the sessions that writes create.
+// daemonLog is a log handler that drops noise: messages from killed daemons, and messages about the
+// expiry of the sessions that test writes open.
 type daemonLog struct {
 	slog.Handler
 	daemon *simDaemon
@@ -402,7 +403,8 @@ func (h *simHost) powerOff() {
 	must(s.t, h.disk.losePower(func() bool { return keepsSome && s.random.IntN(2) == 0 }))
 }
 
-// end terminates the daemon immediately, if there is one. disconnect takes it off the network.
+// end terminates the host's daemon immediately, if one is running. It calls disconnect to take the
+// daemon off the network.
 func (h *simHost) end(disconnect func(*simDaemon)) {
 	h.sim.observe()
 	if h.isDown() {

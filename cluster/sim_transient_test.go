@@ -36,8 +36,9 @@ func simulateWorkers(t *testing.T, test func(s *simulation, voters []*simHost, l
 	})
 }
 
-// One transient host is a spare, and is powered off. The other follows a relay, and is partitioned
-// like a sleeping laptop.
+// Transient hosts must be removed after a long absence, and readmitted when they return. One of
+// them is a spare, and is powered off. The other follows a relay, and is partitioned like a
+// sleeping laptop.
 func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 	simulateWorkers(t, func(s *simulation, h []*simHost, limit time.Duration) {
 		spare := s.startWorker("spare")
@@ -70,7 +71,8 @@ func TestAbsentTransientHostsAreRemovedAndReturn(t *testing.T) {
 	})
 }
 
-// The voters restart from a later snapshot, so they no longer have the removal entry itself.
+// A transient host that an operator removed must not be readmitted, even after the voters have
+// restarted from a later snapshot and no longer have the log entry that removed it.
 func TestTransientHostThatAnOperatorRemovedStaysOut(t *testing.T) {
 	simulateWorkers(t, func(s *simulation, h []*simHost, _ time.Duration) {
 		worker := s.startWorker("worker")

@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestDeposedWithLongTail makes a partitioned leader append more entries than the other hosts
-// commit meanwhile. It then receives a snapshot whose index is in the middle of those stale
-// entries.
+// TestDeposedWithLongTail checks that a deposed leader recovers from a snapshot whose index lies in
+// the middle of its own uncommitted entries. To set this up, the leader is partitioned, and appends
+// more entries than the other hosts commit meanwhile.
 func TestDeposedWithLongTail(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) {
 		c.limits = tinyLog
@@ -169,7 +169,7 @@ type zeroReader struct{}
 
 func (zeroReader) Read(b []byte) (int, error) { clear(b); return len(b), nil }
 
-// messageWatcher is a log handler that signals seen when a given message is logged.
+// messageWatcher is a log handler that signals on a channel when a given message is logged.
 type messageWatcher struct {
 	slog.Handler
 	message string

@@ -40,8 +40,8 @@ func setValue(s, seq, ino uint64, value []byte) *statepb.Command {
 	}}}
 }
 
-// TestLogIsBounded writes many times what the log may hold, in small and in large entries, while
-// monitoring disk usage. The state stays small, so disk usage must too.
+// TestLogIsBounded checks that disk usage stays small as long as the state does. It writes many
+// times more data than the log may hold, in both small and large entries.
 func TestLogIsBounded(t *testing.T) {
 	for _, x := range []struct {
 		name    string

@@ -68,7 +68,8 @@ func (n *Node) disconnect(sender raft.ServerID, reason string) {
 	n.roster.port.Drop(string(sender))
 }
 
-// setTrailingLogs sets how many entries the log keeps before the next snapshot's index.
+// setTrailingLogs sets how many entries that the next snapshot covers are still kept in the log
+// when it is compacted.
 func (r *replica) setTrailingLogs(entries uint64) error {
 	return r.raft.ReloadConfig(raft.ReloadableConfig{
 		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,

@@ -16,12 +16,12 @@ import (
 // rootCount returns the target size of the Raft configuration: the voters plus the spares.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
-// chooseSpares decides on the next change to the spares. If the Raft configuration is too large, it
-// returns the spare to remove as surplus. Otherwise next may list relayed hosts, best first, one of
-// which should become a spare.
+// chooseSpares decides on the next change to the spares. If the Raft configuration is too large,
+// the first result is the spare to remove. Otherwise, if a spare should be added, the second result
+// lists the relayed hosts to choose from, best first.
 //
 // A spare that is gone or has VoteNever is replaced if a better host is available. The replacement
-// is added first, and a later call returns the old spare as surplus.
+// is added first, and a later call returns the old spare for removal.
 func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
 	var worst memberInfo

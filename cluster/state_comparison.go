@@ -28,8 +28,8 @@ import (
 
 const (
 	comparePeriod = time.Minute // the default of Config.comparePeriod
-	// The period is at least periodsPerHash times the duration of hashing, which grows with the
-	// tree.
+	// The time between comparisons is at least periodsPerHash times as long as it takes to hash the
+	// state, which grows with the tree.
 	periodsPerHash   = 100
 	maxComparedHosts = 64 // per round; the remaining hosts are compared in later rounds
 )
@@ -49,8 +49,8 @@ type stateComparer struct {
 	divergentIDs map[string]bool        // hosts whose latest digest differed from ours
 }
 
-// noteChanges records whether applied entries did anything but renew sessions. An idle cluster is
-// not compared again.
+// noteChanges records whether the applied entries did anything other than renew sessions, so that
+// the states of an idle cluster are not compared again.
 func (c *stateComparer) noteChanges(changes []state.Change) {
 	for i := 0; i < len(changes) && !c.hasChanged.Load(); i++ {
 		if kind := changes[i].Kind; kind != state.SessionRenewed && kind != state.BatchRenewed {
@@ -127,8 +127,9 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 	}
 }
 
-// queryNextHosts sends request to the first maxComparedHosts hosts in due, compares their digests
-// if the request has one, and returns the remaining hosts.
+// queryNextHosts sends a Status request to the first maxComparedHosts of the given hosts, and
+// returns the remaining ones. If the request contains the leader's digest, each host's digest is
+// compared with it.
 func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
 	var calls sync.WaitGroup
 	round := min(len(due), maxComparedHosts)
@@ -143,8 +144,9 @@ func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRe
 	return due[round:]
 }
 
-// handleDigestRequest handles the comparison fields of the leader's Status request: it schedules a
-// digest or compares one. It returns this host's latest digest.
+// handleDigestRequest does this host's part of a state comparison. Depending on the leader's Status
+// request, it either schedules a digest of a future state, or compares its own digest with the
+// leader's. It returns this host's latest digest.
 func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
 		c.replica.machine.CaptureViewAt(request.HashAt)

@@ -40,7 +40,7 @@ var roles = map[raft.RaftState]string{
 	raft.Leader: "leader", raft.Follower: "follower", raft.Candidate: "candidate", raft.Shutdown: "shutdown",
 }
 
-// Status returns the node's current status. Valid after Start.
+// Status returns the node's current status. It must not be called before Start.
 func (n *Node) Status() Status {
 	r := n.replica
 	_ = n.space.check() // refreshes n.space.freeBytes

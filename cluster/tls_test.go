@@ -107,7 +107,8 @@ func TestDamagedTrafficCostsOnlyItsConnection(t *testing.T) {
 	}
 }
 
-// damagedConn corrupts random reads and writes until toDamage counts down to zero.
+// damagedConn is a connection that corrupts reads and writes at random, until its toDamage counter
+// reaches zero.
 type damagedConn struct {
 	net.Conn
 	toDamage *atomic.Int32

@@ -120,8 +120,8 @@ func (m *membership) mayRejoin(req *clusterpb.AdmitRequest) bool {
 	return req.WasTransient && !m.replica.view().IsDismissed(req.Host)
 }
 
-// noteTransience saves whether the leader has listed this host as transient, which decides whether
-// it may rejoin after being removed as absent.
+// noteTransience records on disk whether the leader has listed this host as transient. Only a
+// transient host may rejoin after it has been removed for being absent.
 func (an *announcer) noteTransience(a *clusterpb.AdmitAnswer) {
 	if an.config.Transient && !a.Transient {
 		an.rateLog.Warn("transient", "until the cluster has format level 5, --transient only means --vote never; see lockfs upgrade")

@@ -75,9 +75,10 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a new leader waits before it gives leadership away in order to be
-// demoted. The previous leader may have transferred leadership so that it can leave the cluster.
-// Without this delay, it would get leadership back before it could ask to be removed.
+// minLeadership is how long a new leader that should not be a voter waits before it gives
+// leadership away. The previous leader may have transferred leadership so that it can leave the
+// cluster. Without this delay, that host would become the leader again before it could ask to be
+// removed.
 const minLeadership = 2 * time.Second
 
 // demote turns a voter into a nonvoter, provided that the remaining live voters form a quorum. If
@@ -131,8 +132,9 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 // leader is abandoned.
 const writerTimeout = 2 * time.Second
 
-// explainMissingWriters returns the error for a failed AwaitWriters: replication.ErrNoLeader if
-// this host has lost leadership, and err otherwise.
+// explainMissingWriters returns the error to report when AwaitWriters finds too few followers that
+// store entries. That is replication.ErrNoLeader if this host has lost leadership, and the given
+// error otherwise.
 func (m *membership) explainMissingWriters(err error) error {
 	if m.replica.raft.State() != raft.Leader {
 		return replication.ErrNoLeader
@@ -140,8 +142,8 @@ func (m *membership) explainMissingWriters(err error) error {
 	return err
 }
 
-// checkQuorumWithout returns replication.ErrQuorum if, without voter id, the live voters would not
-// be a majority of the remaining ones.
+// checkQuorumWithout returns replication.ErrQuorum if removing the given voter would leave the
+// cluster without a majority of live voters.
 func checkQuorumWithout(id raft.ServerID, voters []raft.ServerID, isAlive func(raft.ServerID) bool) error {
 	if !slices.Contains(voters, id) {
 		return nil

@@ -19,7 +19,7 @@ const (
 
 var voteRanks = map[VotePreference]int{VoteNever: 0, VoteIfNeeded: 1, "": 1, VotePrefer: 2}
 
-// memberInfo is what the leader considers about a member when it chooses voters and spares.
+// memberInfo holds the facts about a member that the leader uses to choose voters and spares.
 type memberInfo struct {
 	id         raft.ServerID
 	isVoter    bool
@@ -32,7 +32,8 @@ type memberInfo struct {
 	zoneVoters int // number of other voters in its zone; set by countZones
 }
 
-// countZones sets zoneVoters, so that votes can be spread over the zones.
+// countZones sets each host's zoneVoters field to the number of other voters in its zone, so that
+// the leader can spread the voters across zones.
 func countZones(hosts []memberInfo) {
 	voters := make(map[string]int)
 	for _, h := range hosts {
@@ -128,11 +129,11 @@ func hasBetterVoter(hosts []memberInfo) bool {
 	return false
 }
 
-// minVoters is the number of voters below which the leader does not shrink the cluster just because
-// voters are gone.
+// minVoters limits the demotion of voters that are gone and have no replacement. The leader never
+// reduces the number of voters below it for that reason.
 const minVoters = 3
 
 // isWorthShrinking reports whether demoting the voters that are gone would reduce the quorum size,
-// so that the cluster tolerates more failures. That may take two demotions: five voters and four
-// both need a quorum of three.
+// so that the cluster tolerates more failures. That may take two demotions, because the quorum is
+// three with either five voters or four.
 func isWorthShrinking(voters, gone int) bool { return max(voters-gone, minVoters)/2 < voters/2 }

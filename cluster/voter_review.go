@@ -49,7 +49,7 @@ type voteReviewer struct {
 type conditionTimes map[raft.ServerID]time.Time
 
 // hasLasted records whether a host currently meets the condition, and reports whether it has met it
-// continuously for period.
+// continuously for the given period.
 func (s conditionTimes) hasLasted(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
@@ -162,8 +162,8 @@ func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	return list
 }
 
-// report records the result of a change, and logs err only once changes have been failing for
-// warnAfter. Brief failures are normal while a host catches up.
+// report records the result of a change to the voters or spares. It logs an error only once changes
+// have been failing for warnAfter, because brief failures are normal while a host catches up.
 func (v *voteReviewer) report(msg string, err error) {
 	switch {
 	case err == nil:

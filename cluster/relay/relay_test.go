@@ -39,8 +39,8 @@ func TestSearchAsksEachHostOnceAndFailedRelayLast(t *testing.T) {
 	}
 }
 
-// TestWatch feeds a Watch with a timeout of 12 one message per time unit, from 1 to 100, and checks
-// when and why it abandons the relay.
+// TestWatch checks when and why a Watch abandons its relay. The Watch has a timeout of 12 time
+// units, and receives one message per unit from time 1 to 100.
 func TestWatch(t *testing.T) {
 	root, cutOff := Route{HasContact: true}.Extend("root"), Route{}.Extend("root")
 	idle := func(uint64) Progress { return Progress{} }

@@ -13,13 +13,13 @@ type Route struct {
 	HasContact bool     // every hop from the leader to the relay is working
 }
 
-// Extend returns the route of host, given that it follows the relay whose route is r.
+// Extend returns the route to a host that follows the relay at the end of r.
 func (r Route) Extend(host string) Route {
 	return Route{Path: append(slices.Clip(r.Path), host), HasContact: r.HasContact}
 }
 
-// Admits reports whether host may start following the relay whose route is r, or one of that
-// relay's followers.
+// Admits reports whether the given host may join the tree below the relay at the end of r, by
+// following either that relay or one of its followers.
 func (r Route) Admits(host string) bool { return r.HasContact && r.canReach(host) }
 
 // canReach reports whether host can be attached at the end of the route without creating a cycle or
@@ -28,9 +28,10 @@ func (r Route) canReach(host string) bool {
 	return len(r.Path) <= maxDepth && !slices.Contains(r.Path, host)
 }
 
-// CountKnown returns how many leading entries of a message a host already has, and must skip. The
-// message contains count entries starting at index first. follows is false if there is a gap
-// between the host's last committed entry and the message.
+// CountKnown returns how many entries at the start of a relay's message a host already has, and
+// must skip. The host has committed the log up to the index committed, and the message holds count
+// entries starting at the index first. The second result is false if there is a gap between the
+// two.
 func CountKnown(committed, first uint64, count int) (known int, follows bool) {
 	if first > committed+1 {
 		return 0, false

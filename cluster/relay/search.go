@@ -27,8 +27,8 @@ func NewSearch(o SearchOptions) *Search {
 	return &Search{options: o, isKnown: map[string]bool{o.Self: true}}
 }
 
-// Add adds candidates: initially the voters and spares, and later the followers that a full relay
-// listed. They are asked before any earlier candidates.
+// Add adds hosts to ask, ahead of all those that were added earlier. The caller first adds the
+// voters and spares, and later the followers of each relay that turns out to be full.
 func (s *Search) Add(hosts []string) {
 	hosts = slices.Clone(hosts)
 	s.options.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -46,10 +46,10 @@ func (s *Search) Add(hosts []string) {
 	}
 }
 
-// DropReserves removes the fallback candidates, the leader and the last relay, from this search.
+// DropReserves keeps this search from falling back to the leader or to the host's previous relay.
 func (s *Search) DropReserves() { s.fallbacks = nil }
 
-// Next returns the next host to ask. exists is false if all were asked.
+// Next returns the next host to ask. It returns false if all candidates have been asked.
 func (s *Search) Next() (host string, exists bool) {
 	for _, list := range []*[]string{&s.candidates, &s.fallbacks} {
 		if last := len(*list) - 1; last >= 0 {

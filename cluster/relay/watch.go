@@ -17,8 +17,8 @@ var (
 // HeartbeatsPerTimeout is how many heartbeats a relay sends within the timeout of a Watch.
 const HeartbeatsPerTimeout = 3
 
-// maxRenewals is the number of unconfirmed renewals at which a host abandons its relay. Two are
-// normal when the leader is busy.
+// maxRenewals is how many of a host's session renewals may go unconfirmed before it abandons its
+// relay. Two unconfirmed renewals are normal when the leader is busy.
 const maxRenewals = 3
 
 // Watch decides when a host should abandon its relay. Times are in nanoseconds on a monotonic
@@ -43,8 +43,8 @@ type Progress struct {
 	Leases      uint64 // number of renewals that have extended its lease
 }
 
-// NewWatch returns a Watch for host self, which a relay has just accepted. timeout is how long the
-// relay may go without sending a message.
+// NewWatch returns a Watch for a host that a relay has just accepted. self is the host's ID, and
+// timeout is how long the relay may go without sending a message.
 func NewWatch(now int64, self string, timeout time.Duration, p Progress) *Watch {
 	return &Watch{
 		self: self, timeout: int64(timeout), lastMessage: now, lastContact: now, lastProgress: now, progress: p, renewalsDone: p.Renewals,
@@ -60,9 +60,9 @@ func (w *Watch) NoteMessage(now int64, route Route) {
 	w.route, w.lastMessage = route, now
 }
 
-// Check returns the reason to abandon the relay, or nil. Except when the relay is unresponsive,
-// deeper hosts wait longer. The host directly below a failure therefore moves first, and its own
-// followers can stay where they are.
+// Check returns the reason to abandon the relay, or nil if there is none. Unless the relay is
+// unresponsive, a host waits longer the deeper it is in the tree. The host directly below a failure
+// therefore moves first, and its own followers can stay where they are.
 func (w *Watch) Check(now int64, p Progress) error {
 	if p.Committed > w.progress.Committed || w.progress.Committed >= w.progress.LeaderIndex {
 		w.lastProgress = now

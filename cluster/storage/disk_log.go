@@ -49,8 +49,8 @@ var (
 	_ raft.MonotonicLogStore = (*DiskLog)(nil)
 )
 
-// openDiskLog opens a log that has been verified. isWhole means that it was closed cleanly and
-// needs no repair. A full disk is not an error, as long as the log can be read.
+// openDiskLog opens a log that has been verified. If isWhole is true, the log was closed cleanly
+// and needs no repair. A full disk is not an error, as long as the log can be read.
 func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclog.Logger) (*DiskLog, error) {
 	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger, mu: newIOLock()}
 	l.repairReason = l.open(isWhole)
@@ -162,8 +162,8 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	return err
 }
 
-// appendWithRetry appends entries to wal, retrying once after a repair. The first attempt may have
-// failed only because it needed a new segment or space from the reserve.
+// appendWithRetry appends entries to raft-wal. If that fails, it repairs the log and tries once
+// more, because the first attempt may only have lacked a new segment or space from the reserve.
 func (l *DiskLog) appendWithRetry(logs []*raft.Log) error {
 	err := l.append(logs)
 	if err != nil {
@@ -190,7 +190,8 @@ func (l *DiskLog) append(logs []*raft.Log) error {
 	return nil
 }
 
-// reopen closes, repairs and reopens wal, and truncates any entries after l.last.
+// reopen closes raft-wal, repairs its files and reopens it. It also truncates any entries after
+// l.last.
 func (l *DiskLog) reopen() error {
 	if l.wal != nil {
 		l.list.rotation.await()
@@ -219,7 +220,7 @@ func (l *DiskLog) reopen() error {
 	return nil
 }
 
-// drop deletes a range of entries from the start or the end of wal.
+// drop deletes a range of entries from the start or the end of the on-disk log.
 func (l *DiskLog) drop(first, last uint64) error {
 	l.list.rotation.await()
 	if err := l.wal.DeleteRange(first, last); err != nil {
@@ -230,8 +231,8 @@ func (l *DiskLog) drop(first, last uint64) error {
 	return err
 }
 
-// dropFrom truncates wal from index onward. If the truncation fails, the entries are still treated
-// as deleted, and the next append removes them.
+// dropFrom deletes the entries from the given index onward in the on-disk log. If the truncation
+// fails, the entries are still treated as deleted, and the next append removes them.
 func (l *DiskLog) dropFrom(index uint64) error {
 	if l.wal == nil || l.repairReason != nil {
 		if err := l.reopen(); err != nil {
@@ -300,9 +301,9 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// lockForReading read-locks mu, first reopening wal if a failed append has left it closed. The next
-// append would reopen it too, but a follower reads the log before it appends, so it would never get
-// that far.
+// lockForReading acquires l.mu for reading. If a failed append has left raft-wal closed, it reopens
+// it first. The next append would reopen it too, but a follower reads the log before it appends, so
+// it would never get that far.
 func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 	if !l.needsReopen() {
@@ -334,7 +335,7 @@ func (l *DiskLog) GetLog(index uint64, e *raft.Log) error {
 	return l.read(index, e)
 }
 
-// read reads an entry from wal, and reports corruption to onDamage.
+// read reads an entry from the on-disk log, and calls onDamage if the entry is corrupt.
 func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	if err := l.list.files.fault.check(Operation{Kind: OpRead}); err != nil {
 		return err
@@ -400,16 +401,16 @@ func (l *DiskLog) inMemory() bool {
 	return l.memory != nil
 }
 
-// useMemory makes m hold the log, and ignores any entries on disk. It must be called before raft
-// starts.
+// useMemory makes the DiskLog keep its entries in m, and ignore any that are on disk. It must be
+// called before raft starts.
 func (l *DiskLog) useMemory(m *memoryLog) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.memory = m
 }
 
-// toMemory switches an empty log to memory, and does nothing if the log is not empty. It first
-// calls record, which must persist the decision.
+// toMemory switches an empty log to memory, and does nothing if the log is not empty. Before it
+// switches, it calls the record callback, which must persist the decision.
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -424,8 +425,8 @@ func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 }
 
 // toDisk permanently moves the log from memory to disk, blocking appends in the meantime. Once all
-// entries are durable, it calls record, which must persist the new location. It can be retried
-// after an error, and does nothing if the log is already on disk.
+// entries are durable, it calls the record callback, which must persist the new location. toDisk
+// can be retried after an error, and does nothing if the log is already on disk.
 func (l *DiskLog) toDisk(record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -78,8 +78,8 @@ func (j *testLog) tag(t fixture.TB, index uint64) byte {
 	return l.Data[0]
 }
 
-// TestDiskLogAfterFailures covers the cases that raft-wal v0.4.0 cannot recover from by itself: a
-// failed append, a full segment with no space for the next one, and a restart in that state.
+// TestDiskLogAfterFailures checks that DiskLog recovers in the cases where raft-wal v0.4.0 cannot:
+// a failed append, a full segment with no space for the next one, and a restart in that state.
 func TestDiskLogAfterFailures(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
 		t.Run(op, func(t *testing.T) {
@@ -279,6 +279,7 @@ func TestDiskLogModel(t *testing.T) {
 }
 
 // The very first start created a segment file, but crashed before it stored the segment list.
+// Entries that are appended after the next start must not be lost.
 func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(dir, logName), 0o700))

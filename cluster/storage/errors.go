@@ -9,7 +9,8 @@ import (
 // Error kinds, for use with errors.Is. Any other error from Lock or Open means that the directory
 // is unusable in its current state.
 var (
-	// ErrInUse means that another daemon is using the data directory, or another program the port.
+	// ErrInUse means that another daemon is using the data directory, or that another program is
+	// using the port.
 	ErrInUse   = errors.New("in use")
 	ErrDamaged = errors.New("damaged") // something in the data directory is corrupt
 	ErrNoSpace = errors.New("the disk of the data directory is full")
@@ -21,8 +22,8 @@ var (
 var ErrNothingStored = errors.New("this host has stored nothing: it has not joined a cluster yet, or it had no vote and kept its log in memory; " +
 	"use another host of the cluster")
 
-// kindError matches one of the error kinds under errors.Is, but shows only its own text, which is a
-// complete message for the user.
+// kindError is an error that errors.Is matches with one of this package's sentinel errors. Its
+// message omits the sentinel's text, because it is already a complete explanation for the user.
 type kindError struct {
 	kind error
 	text string

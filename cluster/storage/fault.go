@@ -1,8 +1,8 @@
 package storage
 
 // Fault is a hook with which tests simulate a slow or failing disk. It is called before each
-// Operation, and an error from it fails the operation. It may block, except for OpOpen, during
-// which raft-wal holds a mutex.
+// Operation, and the operation fails if it returns an error. It may block, except when called for
+// OpOpen, because raft-wal holds a mutex then.
 type Fault func(Operation) error
 
 // Operation describes an I/O operation that is about to be performed in the data directory.

@@ -55,13 +55,14 @@ func NewID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// lineageDigits is the length of the prefix that a restored cluster's ID copies from the end of the
-// ID of the cluster that it replaces. Encoding the relationship in the ID works with every version,
-// because they all exchange cluster IDs when they connect.
+// lineageDigits is the number of digits that link a restored cluster's ID to the cluster that it
+// replaces: the new ID starts with the last lineageDigits digits of the old one. Encoding the
+// relationship in the ID works with every version of lockfs, because they all exchange cluster IDs
+// when they connect.
 const lineageDigits = 16
 
-// Replaces reports whether the cluster with ID successor was restored from a snapshot in order to
-// replace the cluster with ID cluster.
+// Replaces reports whether the first cluster was restored from a snapshot in order to replace the
+// second. Both arguments are cluster IDs.
 func Replaces(successor, cluster string) bool {
 	return len(successor) > lineageDigits && strings.HasSuffix(cluster, successor[:lineageDigits])
 }

@@ -49,7 +49,8 @@ type Replay struct {
 	omitted *OmittedEntries
 }
 
-// NewReplay starts a replay from s, which must reflect all entries up to the position at.
+// NewReplay starts a replay from the state s, which must reflect all entries up to the given log
+// position.
 func NewReplay(s *state.State, at LogPosition) *Replay {
 	return &Replay{View: s.View(), End: at, state: s}
 }

@@ -23,8 +23,8 @@ type memoryLog struct {
 	onFull     func() // requests a snapshot; may be nil
 }
 
-// memorySlack limits the in-memory log to this multiple of its normal size between two snapshots.
-// The limit matters only while snapshots cannot be written.
+// memorySlack sets the maximum size of the in-memory log, as a multiple of the size that it
+// normally reaches between two snapshots. The limit matters only while snapshots cannot be written.
 const memorySlack = 4
 
 var errMemoryFull = errors.New("the in-memory log is full, because no snapshot could be written to compact it")

@@ -50,15 +50,16 @@ type SnapshotInfo struct {
 	Bytes uint64 `json:"-"` // total size of their values and attributes
 }
 
-// OmittedEntries describes the tail of a log that could not be applied: see [state.Crash].
+// OmittedEntries describes the entries at the end of a log that an operator's snapshot leaves out,
+// because they could not be applied. See [state.Crash].
 type OmittedEntries struct {
 	Index    uint64 `json:"index"`    // index of the first omitted entry
 	Commands int    `json:"commands"` // number of omitted commands sent on behalf of processes
 }
 
-// LogPosition is a log entry's term and index. Comparing the positions of their last entries shows
-// which of a cluster's logs is the most complete: the one with the highest term and, within that
-// term, the highest index. That log contains every committed entry that any of the others does.
+// LogPosition is a log entry's term and index. It is used to find the most complete of a cluster's
+// logs: the one whose last entry has the highest term and, within that term, the highest index.
+// That log contains every committed entry that any of the others does.
 type LogPosition struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`

@@ -8,9 +8,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// outgoingSnapshots tracks the snapshots that are being sent to other hosts. The recipient next
-// needs the entries that follow the snapshot, so those are kept in the log in the meantime.
-// Otherwise a busy cluster could end up sending a host one snapshot after another.
+// outgoingSnapshots tracks the snapshots that are being sent to other hosts. After installing a
+// snapshot, the recipient needs the entries that follow it, so those entries are kept in the log in
+// the meantime. Otherwise a busy cluster could end up sending a host one snapshot after another.
 type outgoingSnapshots struct {
 	mu      sync.Mutex
 	opening int // number of Open calls in progress

@@ -97,8 +97,8 @@ func (w *pageWalk) readMeta(id uint64) (meta, error) {
 	return meta{root: u64(16), freelist: u64(32), high: u64(40), txid: u64(48)}, nil
 }
 
-// walkBucket validates a bucket, starting at its root page. An inline bucket has root 0, and its
-// page is passed in inline.
+// walkBucket validates a bucket, starting at its root page. A small bucket may be stored inline in
+// its parent. In that case root is 0, and the inline argument holds the bucket's page.
 func (w *pageWalk) walkBucket(root uint64, name string, inline []byte) error {
 	if root == 0 && inline != nil {
 		return w.walkElements(0, inline, name)

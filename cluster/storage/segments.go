@@ -114,8 +114,9 @@ type batch struct {
 
 var errNoBatch = fmt.Errorf("no more entries")
 
-// readBatch reads the batch at byte offset start, whose first entry must have the index next. The
-// batch at offset 0 includes the segment header. It returns errNoBatch if only zeros follow.
+// readBatch reads the batch at the given byte offset, and checks that its first entry has the
+// expected index (next). The batch at offset 0 includes the segment header. readBatch returns
+// errNoBatch if the rest of the file is all zeros.
 func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*batch, error) {
 	if isZero(b[min(start, int64(len(b))):]) {
 		return nil, errNoBatch
@@ -152,7 +153,8 @@ func readBatch(b []byte, start int64, info types.SegmentInfo, next uint64) (*bat
 	}
 }
 
-// decode decodes the batch's entries, which must have consecutive indexes starting at next.
+// decode decodes the batch's entries, and checks that their indexes are consecutive, starting at
+// the given index.
 func (o *batch) decode(b []byte, next uint64) error {
 	if len(o.offsets) == 0 {
 		return fmt.Errorf("a batch has no entries")
@@ -183,7 +185,8 @@ type frame struct {
 	start, end, next int64
 }
 
-// readFrame reads the frame at byte offset at. Past the end of the file, it returns a zero frame.
+// readFrame reads the frame at the given byte offset. Past the end of the file, it returns a zero
+// frame.
 func readFrame(b []byte, at int64) (frame, error) {
 	if at+segFrame > int64(len(b)) {
 		return frame{}, nil
@@ -231,8 +234,9 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 	return nil
 }
 
-// isTorn reports whether the invalid data at byte offset start could be a torn batch rather than
-// corruption. That requires every frame to be plausible up to the first unwritten sector.
+// isTorn reports whether the invalid data at the given byte offset could be a batch that a crash
+// left partly written, rather than corruption. For that, every frame up to the first unwritten
+// sector must be plausible.
 func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	if hasBatchAfter(b, start, info, next) {
 		return false
@@ -280,8 +284,8 @@ func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 }
 
 // lacksSector reports whether any sector that overlaps b[from:to] appears never to have been
-// written: it lies past the end of the file, or is all zeros from start, the batch's offset,
-// onward.
+// written, because it is all zeros or lies past the end of the file. Bytes before the offset start
+// belong to an earlier batch, and are ignored.
 func lacksSector(b []byte, start, from, to int64) bool {
 	if to > int64(len(b)) {
 		return true
@@ -294,8 +298,8 @@ func lacksSector(b []byte, start, from, to int64) bool {
 	return false
 }
 
-// hasBatchAfter reports whether a valid batch of later entries appears anywhere after byte offset
-// start.
+// hasBatchAfter reports whether a valid batch of later entries appears anywhere after the given
+// byte offset.
 func hasBatchAfter(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	for at := start + segFrame; at+2*segFrame < int64(len(b)); at += segFrame {
 		if b[at] != frameEntry || b[at+1]|b[at+2]|b[at+3] != 0 {

@@ -131,8 +131,9 @@ func (s *snapshotSink) Close() error {
 	return err
 }
 
-// prepare runs before a complete snapshot is moved into place. It verifies a snapshot from the
-// leader and records its installation, and it makes the snapshot's file names durable.
+// prepare runs before a complete snapshot is moved into place, and makes the snapshot's file names
+// durable. If the snapshot comes from the leader, prepare first verifies it and records that it is
+// being installed.
 func (s *snapshotSink) prepare() error {
 	if !s.local {
 		s.startVerifier()

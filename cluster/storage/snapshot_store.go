@@ -57,10 +57,11 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 // one go would stall log appends, and thus all lock requests, for several tenths of a second.
 const freeStep = 4 << 20
 
-// openReplaced opens the current snapshots before a new one replaces them, so that deleting them
-// does not free their space all at once. Call the returned function after the replacement to free
-// it gradually. That is skipped while a snapshot is being sent; the space is then freed all at once
-// when the last reader closes the file.
+// openReplaced lets the disk space of the current snapshots be freed gradually when a new snapshot
+// replaces them. It opens their files, because deleting a file does not free its space while it is
+// open. After the replacement, the caller must call the returned function, which shrinks the files
+// step by step and closes them. While a snapshot is being sent, that function only closes the
+// files, and the space is freed all at once when the last reader is done.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
 	names, _ := listSnapshots(s.dir) // on error, the space is just freed all at once

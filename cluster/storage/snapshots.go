@@ -25,8 +25,8 @@ const (
 	snapState = "state.bin"
 )
 
-// retainSnapshots is 1 because an older snapshot is useless once the log after it has been
-// compacted.
+// retainSnapshots is the number of snapshots to keep. One is enough, because an older snapshot is
+// useless once the log after it has been compacted.
 const retainSnapshots = 1
 
 // Snapshot is a verified snapshot.
@@ -41,10 +41,10 @@ type snapshotName struct {
 	name            string
 }
 
-// newestSnapshot verifies and returns the latest snapshot, or nil if there is none. It is an error
-// if that snapshot is unreadable: raft would fall back to an older one, and so lose acknowledged
-// entries. Older snapshots may exist if a crash prevented their removal. continued is the state
-// handed over in a reload, or nil.
+// newestSnapshot verifies and returns the latest snapshot, or nil if there is none. Older snapshots
+// may exist if a crash prevented their removal. It is an error if the latest one is unreadable,
+// because raft would fall back to an older one, and so lose acknowledged entries. The continued
+// argument is the state handed over in a reload, or nil.
 func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {
@@ -143,8 +143,8 @@ func readSnapshot(path string, name snapshotName, continued *state.View) (*Snaps
 	return &Snapshot{meta.SnapshotMeta, s}, nil
 }
 
-// clearSnapshots removes everything in dir except the snapshot named keep. That cleans up the
-// unfinished and outdated snapshots that a crash can leave behind.
+// clearSnapshots cleans up the unfinished and outdated snapshots that a crash can leave behind. It
+// removes everything in dir except the named snapshot.
 func clearSnapshots(dir, keep string) error {
 	list, err := os.ReadDir(dir)
 	if err != nil {

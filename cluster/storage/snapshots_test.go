@@ -106,7 +106,8 @@ func TestSnapshotWithWrongIndexIsRefused(t *testing.T) {
 	}
 }
 
-// TestUnknownSnapshotIsRefused checks the error for a snapshot written by a newer version.
+// TestUnknownSnapshotIsRefused checks that a snapshot written by a newer version is refused with
+// the right error.
 func TestUnknownSnapshotIsRefused(t *testing.T) {
 	var b bytes.Buffer
 	_, err := state.New().View().WriteTo(&b)

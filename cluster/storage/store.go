@@ -67,8 +67,8 @@ type cleanStop struct {
 	Term  uint64 `json:"term"`
 }
 
-// logLocation records whether the log is in memory or on disk. If none is recorded, any log is on
-// disk. A log on disk never moves back to memory.
+// logLocation records whether the log is in memory or on disk. If lockfs.db has no such record, the
+// log is on disk. A log on disk never moves back to memory.
 type logLocation struct {
 	Memory bool `json:"memory"` // the log's files on disk are ignored
 }

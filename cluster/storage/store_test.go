@@ -12,8 +12,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// openTestDirectory creates and opens a data directory whose log has several segments. release
-// closes it.
+// openTestDirectory creates and opens a data directory whose log has several segments. It also
+// returns a function that closes the directory.
 func openTestDirectory(t testing.TB) (d *Directory, release func()) {
 	t.Helper()
 	l, err := Lock(filepath.Join(t.TempDir(), "data"), LockOptions{})

@@ -49,10 +49,10 @@ type Contents struct {
 // is wrong and how to fix it.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
-// VerifyInUse checks, before a reload, a data directory whose daemon is still running with the
-// state in view. Files that change while being read look corrupt, but in a different way each time,
-// so only an error that repeats is returned. For a snapshot that the daemon has already applied, it
-// reads only the metadata, so a reload does not detect corruption in the rest.
+// VerifyInUse checks a data directory before a reload, while its daemon is still running. view is
+// that daemon's state. Files that change while being read look corrupt, but in a different way each
+// time, so only an error that repeats is returned. If the daemon has already applied the snapshot,
+// only its metadata is read, so a reload does not detect corruption in the snapshot's data.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
@@ -76,9 +76,10 @@ func VerifyInUse(dir string, view *state.View) error {
 // changeTime is long enough for a daemon to finish an update that spans several files.
 const changeTime = 200 * time.Millisecond
 
-// verify verifies a data directory. continued is the state handed over in a reload, or nil. Lock
-// requests are paused during a reload, so verify then skips the snapshot and log that the previous
-// daemon was using. Their checksums are still verified whenever they are read.
+// verify verifies a data directory. The continued argument is the state handed over in a reload, or
+// nil. Lock requests are paused during a reload, so to save time, verify then skips the snapshot
+// and log that the previous daemon was using. Their checksums are still verified whenever they are
+// read.
 func verify(dir string, continued *state.View) (*Contents, error) {
 	c := &Contents{values: map[string][]byte{}, handedOverState: continued}
 	for _, step := range []struct {
@@ -291,9 +292,9 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	return nil
 }
 
-// checkUnlistedFiles checks the segment files that lockfs.db does not list, which raft-wal would
-// delete. That is correct if a crash came between updating the list and updating the files, but
-// would lose entries if lockfs.db is older than the log.
+// checkUnlistedFiles checks that it is safe for raft-wal to delete the segment files that lockfs.db
+// does not list. It is safe if a crash came between updating the list and updating the files, but
+// entries would be lost if lockfs.db is older than the log.
 func (c *Contents) checkUnlistedFiles(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -31,8 +31,8 @@ type VoteStore struct {
 var _ raft.StableStore = (*VoteStore)(nil)
 
 // NewVoteStore returns raft's StableStore for the host with the given server ID. address is how
-// raft identifies this host when it votes for itself. Once stop is closed, a failed write exits the
-// calling raft goroutine instead of being retried.
+// raft identifies this host when it votes for itself. Once the stop channel is closed, a failed
+// write is no longer retried, and terminates the calling raft goroutine instead.
 func (d *Directory) NewVoteStore(id raft.ServerID, address []byte, stop <-chan struct{}) *VoteStore {
 	return &VoteStore{Store: d.Store, reserve: d.reserve, stop: stop, id: id, address: address}
 }

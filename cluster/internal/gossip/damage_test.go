@@ -87,7 +87,7 @@ func (t *tappedTransport) DialTimeout(address string, timeout time.Duration) (ne
 
 const answeringAddress = "127.0.11.99:1"
 
-// record adds b to list, unless the list already has a message of that length.
+// record adds the message b to list. It keeps only one message of each length.
 func (t *tappedTransport) record(list *[][]byte, b []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -144,9 +144,9 @@ func damaged(messages [][]byte) iter.Seq[[]byte] {
 	}
 }
 
-// TestDamagedMessagesCostOnlyThemselves replays another host's messages, truncated at each byte and
-// with each bit flipped, as packets, requests and responses. Without a key, the host accepts some
-// of them, and only has to survive.
+// TestDamagedMessagesCostOnlyThemselves checks that a host survives corrupt gossip messages. It
+// replays another host's packets, requests and responses, truncated at each byte and with each bit
+// flipped. If gossip is not encrypted, the host accepts some of them, and only has to keep running.
 func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	for name, keys := range map[string][][]byte{"key": {bytes.Repeat([]byte{1}, 32)}, "no key": nil} {
 		t.Run(name, func(t *testing.T) {
@@ -189,8 +189,8 @@ func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	}
 }
 
-// TestMemberCannotListKeys checks that a member with only the old key cannot list the keys of a
-// host that also has the new one.
+// TestMemberCannotListKeys checks that during a key rotation, a member that has only the old gossip
+// key cannot obtain the new one by asking another host to list its keys.
 func TestMemberCannotListKeys(t *testing.T) {
 	old, next := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
 	a, _ := startTapped(t, "127.0.11.60", "a", [][]byte{old, next})

@@ -158,9 +158,9 @@ func (g *Gossip) Addr() string { return net.JoinHostPort(g.advertise.String(), s
 // Changed returns a channel that is signaled when the result of Members may have changed.
 func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
-// Start starts gossiping, and must be called only once. self describes this host to the others.
-// joinAddresses returns the addresses of the other members, which are joined in addition to those
-// in Config.Join; it is called repeatedly and must return quickly.
+// Start starts gossiping, and must be called only once. self describes this host to the others. The
+// joinAddresses callback returns the addresses of the other members, which this host joins in
+// addition to those in Config.Join. It is called repeatedly and must return quickly.
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
 
@@ -234,8 +234,8 @@ func (g *Gossip) UpdateSelf(self Member) error {
 }
 
 // Forget removes a failed host that will not return, and broadcasts the removal in the background.
-// It does nothing for a host that is not currently marked failed, because a new host replays every
-// past removal from the log, and would otherwise broadcast them all.
+// It does nothing unless the host is currently marked failed. Otherwise a new host, which replays
+// every past removal from the log, would broadcast them all.
 func (g *Gossip) Forget(id string) {
 	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
 		return

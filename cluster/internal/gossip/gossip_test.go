@@ -270,8 +270,8 @@ func waitForLeft(t *testing.T, g *Gossip, id string) {
 	}
 }
 
-// TestLeaveRightAfterJoin makes hosts leave as soon as another host knows them. They must be seen
-// as having left, not as failed.
+// TestLeaveRightAfterJoin checks that a host that leaves immediately after joining is seen as
+// having left, not as failed.
 func TestLeaveRightAfterJoin(t *testing.T) {
 	a := start(t, "127.0.11.60", Member{ID: "a", Cluster: "x"}, nil)
 	for i := range 20 {
@@ -285,8 +285,8 @@ func TestLeaveRightAfterJoin(t *testing.T) {
 	}
 }
 
-// A host that has just started sends an empty member list, which must not be mistaken for that of
-// another cluster.
+// A host that has just started sends an empty member list. The receiver must not conclude that this
+// host belongs to another cluster.
 func TestMergeWithANewHost(t *testing.T) {
 	g := new(Gossip)
 	g.self.Store(&Member{ID: "a", Cluster: "x"})

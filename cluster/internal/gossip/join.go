@@ -21,9 +21,9 @@ const (
 	maxJoinPause = 10 * time.Second
 )
 
-// JoinError returns a message that explains why a host that responds at a join address cannot be
-// joined, and what to do. It is empty if the last round of join attempts found no such host. The
-// text may contain untrusted input from that host.
+// JoinError explains why this host cannot join a host that responds at one of the join addresses,
+// and what to do about it. It returns "" if the last round of join attempts had no such problem.
+// The text may contain untrusted input from the other host.
 func (g *Gossip) JoinError() string {
 	if text := g.joinError.Load(); text != nil {
 		return *text
@@ -49,8 +49,9 @@ func (g *Gossip) CallerWithOtherKey() string {
 }
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
-// If it returns an error, a reachable host at a join address may be missing from both: either ctx
-// was done before the round finished, or a host accepted the connection but did not respond.
+// It returns an error if ctx was done before the round finished, or if a host accepted the
+// connection but did not respond. JoinError and Members may then both overlook a reachable host at
+// a join address.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -68,10 +69,10 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
-// JoinCandidates returns the live hosts that this host, which has no cluster yet, may ask for
-// admission: the members of the clusters that Config.Join leads to. A cluster that merely contacted
-// this host, or that it heard about, qualifies only if a host in Config.Join has responded and none
-// of them belongs to a cluster.
+// JoinCandidates returns the live hosts that this host may ask for admission while it has no
+// cluster. Normally these are the members of the clusters to which the hosts in Config.Join belong.
+// Members of any other cluster that gossip has found are returned only if a host in Config.Join has
+// responded, and no host in Config.Join belongs to a cluster.
 func (g *Gossip) JoinCandidates() []Member {
 	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
@@ -90,8 +91,8 @@ func (g *Gossip) JoinCandidates() []Member {
 	return slices.DeleteFunc(members, func(m Member) bool { return !isNamed[m.Cluster] })
 }
 
-// keepJoined is the goroutine that repeatedly tries to join every join address at which no live
-// member is known.
+// keepJoined is the goroutine that keeps this host in the gossip pool. It repeatedly tries each
+// join address at which no live member is known.
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan error, 1)
 	for {
@@ -120,10 +121,10 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// joinEach tries to join at each address, and updates g.joinError. It returns the hosts that cannot
-// be joined, and the addresses that were joined. silence is an error that names a host that
-// accepted the connection but did not respond. Each such host takes tcpTimeout, so joinEach checks
-// for shutdown between attempts.
+// joinEach tries to join the host at each address, and updates g.joinError. It returns the hosts
+// that cannot be joined, and the addresses that were joined. If a host accepted the connection but
+// did not respond, the returned error names it. Each such host causes a delay of tcpTimeout, so
+// joinEach checks for shutdown between attempts.
 func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joined []string, silence error) {
 	for address := range g.findListening(addresses) {
 		select {
@@ -187,8 +188,8 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteJoinResponses updates hasJoinResponse after a round of joins. named holds the resolved
-// addresses of each entry in Config.Join.
+// noteJoinResponses records whether any host in Config.Join has responded, after a round of join
+// attempts. named holds the resolved addresses of each entry in Config.Join.
 func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
@@ -205,7 +206,8 @@ func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	}
 }
 
-// A joinAttempt is a join in progress. It lets NotifyMerge report back to join.
+// A joinAttempt represents a call to Gossip.join that is in progress. NotifyMerge uses it to tell
+// that call that the other host belongs to a different cluster.
 type joinAttempt struct {
 	address   string
 	isForeign atomic.Bool // NotifyMerge rejected the member at address

@@ -9,7 +9,8 @@ import (
 	"github.com/hashicorp/serf/serf"
 )
 
-// maxPinged is the maximum number of hosts that Leave pings. They spread the news to the rest.
+// maxPinged is the maximum number of hosts that Leave pings to announce this host's departure.
+// Those hosts spread the news to the rest.
 const maxPinged = 8
 
 // pingRoundTime is how long an unresponsive host can delay the next round of pings in Leave.
@@ -54,8 +55,8 @@ func (g *Gossip) Leave() {
 	pings.Wait()
 }
 
-// pingEach pings each host once, and waits up to pingRoundTime for the responses. Pings can outlast
-// the call, so their goroutines are added to pings.
+// pingEach pings each host once, and waits up to pingRoundTime for the responses. A ping may still
+// be running when pingEach returns, so its goroutine is added to the given WaitGroup.
 func (g *Gossip) pingEach(hosts []serf.Member, pings *sync.WaitGroup) {
 	answered := make(chan struct{}, len(hosts))
 	for _, m := range hosts {

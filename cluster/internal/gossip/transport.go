@@ -24,8 +24,8 @@ const (
 	refusalBytes   = 64 << 10    // how much it may send in that time
 )
 
-// refusedPrefix starts the error text of a refused connection, on both sides. It is how we
-// recognize such errors, because memberlist passes on only their text.
+// refusedPrefix starts the error text of a refused connection, on both sides of the connection. We
+// recognize such errors by this prefix, because memberlist passes on only their text.
 const refusedPrefix = "refused: "
 
 // checkedTransport wraps a memberlist transport, and keeps the following from reaching memberlist:
@@ -102,7 +102,8 @@ func (t *checkedTransport) awaitOpen() {
 	}
 }
 
-// checkPackets is the goroutine that checks the packets of the inner transport.
+// checkPackets is the goroutine that filters the inner transport's incoming UDP packets before
+// memberlist sees them.
 func (t *checkedTransport) checkPackets() {
 	for t.awaitOpen(); ; {
 		select {
@@ -120,7 +121,8 @@ func (t *checkedTransport) checkPackets() {
 	}
 }
 
-// checkStreams is the goroutine that checks the connections of the inner transport.
+// checkStreams is the goroutine that filters the inner transport's incoming TCP connections before
+// memberlist sees them.
 func (t *checkedTransport) checkStreams() {
 	for t.awaitOpen(); ; {
 		select {
@@ -167,8 +169,8 @@ func (c *checkedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// refuse closes a connection that failed the user check. If the peer runs as an untrusted user, it
-// is told the reason first.
+// refuse closes a connection whose peer could not be verified to run as this user or as root. If
+// the peer runs as an untrusted user, it is told the reason first.
 func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	if !errors.Is(reason, peeruser.ErrClosed) {
 		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())

@@ -39,9 +39,9 @@ type clusterCheck struct {
 
 func (c *clusterCheck) finish() { c.once.Do(func() { close(c.done) }) }
 
-// WrongCluster returns a message that explains why this host is not in the cluster that Config.Join
-// leads to, or "". The message persists after the host that revealed the problem goes away, because
-// the other cluster may keep running without it.
+// WrongCluster returns an explanation if the addresses in Config.Join belong to a cluster other
+// than this host's, and "" otherwise. The explanation remains even after the host that revealed the
+// problem goes away, because the other cluster may keep running without that host.
 func (g *Gossip) WrongCluster() string {
 	if s := g.check.wrongClusterHost.Load(); s != nil {
 		return s.text
@@ -59,9 +59,10 @@ func (g *Gossip) IsCopy() bool {
 // ClusterCheckDone returns a channel that is closed once WrongCluster has its first result.
 func (g *Gossip) ClusterCheckDone() <-chan struct{} { return g.check.done }
 
-// joinPointsAtOwnCluster reports whether Config.Join is consistent with this host's cluster: it
-// leads to a member, or there is nothing to check. named holds the resolved Config.Join addresses,
-// and known the gossip addresses of the other members.
+// joinPointsAtOwnCluster reports whether Config.Join includes a member of this host's cluster. It
+// also returns true if there is nothing to check, for example because this host has no cluster yet.
+// named holds the resolved addresses of Config.Join, and known holds the gossip addresses of the
+// other members.
 func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	own := g.self.Load().Cluster
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
@@ -81,7 +82,8 @@ func (g *Gossip) mayBeCopy() bool {
 	return g.ConfirmCopy != nil && g.self.Load().Cluster != "" && len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
 }
 
-// findOriginal returns a host whose response proves that this host is a clone, or nil.
+// findOriginal looks for the host from which this one was cloned. It returns a host whose response
+// proves that this host is a clone, or nil if there is none.
 func (g *Gossip) findOriginal() *unjoinableHost {
 	if !g.mayBeCopy() {
 		return nil
@@ -103,9 +105,10 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 // maxSuspects is the maximum number of hosts that findOriginal contacts.
 const maxSuspects = 4
 
-// checkCluster updates the result of WrongCluster after a round of joins, given the hosts that
-// could not be joined. A different gossip key counts only if this host is alone, because the
-// members of a cluster rotate their keys one at a time.
+// checkCluster updates the result of WrongCluster after a round of join attempts. strangers lists
+// the hosts that could not be joined. A host with a different gossip key is taken to be in another
+// cluster only if this host is alone, because the members of a cluster rotate their keys one at a
+// time.
 func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {

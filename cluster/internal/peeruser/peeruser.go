@@ -23,7 +23,8 @@ type UntrustedPeerError struct {
 	IsRemote bool // the peer is outside this network namespace, so UID is unknown
 }
 
-// Error returns the reason and the remedy, worded for this host's log: "it" refers to the peer.
+// Error returns the reason for the refusal and how to fix it. The text is meant for this host's
+// log, so the word "it" in the text refers to the peer.
 func (s *UntrustedPeerError) Error() string {
 	if s.IsRemote {
 		return "it is not on this machine, and this host has no certificates: " + remedy
@@ -32,8 +33,8 @@ func (s *UntrustedPeerError) Error() string {
 		s.UID, os.Geteuid(), remedy)
 }
 
-// MessageForPeer returns the reason and the remedy, worded for the refused peer: "it" refers to
-// this host.
+// MessageForPeer returns the reason for the refusal and how to fix it. The text is sent to the
+// refused peer, so the word "it" in the text refers to this host.
 func (s *UntrustedPeerError) MessageForPeer() string {
 	return fmt.Sprintf("it runs as user %d, and a daemon without certificates talks only to its own user and root: %s",
 		os.Geteuid(), remedy)

@@ -12,8 +12,8 @@ import (
 
 const otherUser = 61002
 
-// dialAs returns a loopback listener, and a connection to it that user uid has dialed and that is
-// not accepted yet.
+// dialAs opens a loopback listener and connects to it as the user with the given ID. It returns the
+// listener and the connection, which has not been accepted yet.
 func dialAs(t *testing.T, uid int) (net.Listener, net.Conn) {
 	t.Helper()
 	fixture.NeedRoot(t)
@@ -50,7 +50,8 @@ func TestEachEndLearnsTheUserOfTheOther(t *testing.T) {
 	}
 }
 
-// The kernel reports a socket that no process has open as owned by root.
+// The kernel reports a socket that no process has open as owned by root. Such a peer must not be
+// trusted.
 func TestSocketWithoutProcessIsNotBelieved(t *testing.T) {
 	l, dialed := dialAs(t, otherUser)
 	ended, cancel := context.WithCancel(t.Context())

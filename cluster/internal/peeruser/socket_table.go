@@ -24,9 +24,9 @@ const (
 
 var errNoSocket = errors.New("no such socket")
 
-// findSocket returns the socket with the given local and remote addresses. sock_diag(7) takes
-// constant time, but a kernel without it returns the same error as for a missing socket, so any
-// failure falls back to /proc.
+// findSocket returns the socket with the given local and remote addresses. It tries sock_diag(7)
+// first, which takes constant time. After any failure it searches /proc, because a kernel without
+// sock_diag returns the same error as for a missing socket.
 func findSocket(local, remote netip.AddrPort) (socket, error) {
 	if s, err := querySockDiag(local, remote); err == nil {
 		return s, nil

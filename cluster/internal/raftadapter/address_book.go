@@ -78,7 +78,8 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	a.sources = sources
 }
 
-// NoteListed records one host's address from the host list, without waiting for the next Update.
+// NoteListed records the address that the replicated host list has for one host, without waiting
+// for the next Update.
 func (a *AddressBook) NoteListed(h state.Host) {
 	if h.ID == a.Self {
 		return
@@ -91,8 +92,9 @@ func (a *AddressBook) NoteListed(h state.Host) {
 }
 
 // NoteAddress records an address that a host has reported for itself. This lets the other hosts
-// find a moved voter before the host list has its new address. They must be able to, because an
-// election may depend on its vote, and committing the new address may depend on its log.
+// find a voter that has moved before the host list has its new address. Waiting for the list could
+// take forever, because an election may depend on that voter's vote, and committing the new address
+// may depend on its log.
 func (a *AddressBook) NoteAddress(id, address string) {
 	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return

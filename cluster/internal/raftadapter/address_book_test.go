@@ -9,7 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The book must keep every possible address of a host, whatever order its sources change in.
+// The address book must keep every possible address of a host, regardless of the order in which its
+// sources are updated.
 func TestAddressesOfAllSources(t *testing.T) {
 	listed := func(address string) *state.View {
 		s := state.New()

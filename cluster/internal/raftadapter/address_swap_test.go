@@ -35,8 +35,9 @@ func TestHostsSwapAddresses(t *testing.T) {
 	t.Run("beside 2620714", func(t *testing.T) { swapAddresses(t, seed, true) })
 }
 
-// swapAddresses runs the test for one seed. If released is set, at most one host at a time behaves
-// like commit 2620714, because two such hosts are known to be unsafe (vote.go).
+// swapAddresses runs TestHostsSwapAddresses for one seed. If released is true, some hosts behave
+// like the first release (commit 2620714), but only one at a time, because two such hosts are known
+// to be unsafe (see vote.go).
 func swapAddresses(t *testing.T, seed uint64, released bool) {
 	defer func() {
 		if t.Failed() {

@@ -28,10 +28,10 @@ func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	return &limited
 }
 
-// skipCommitted returns r without the entries that this host knows to be committed. If the entry
-// preceding the remaining ones is committed, the reference to it is dropped too. checkHistory has
-// already compared all of these. Raft would look them up in its log, from which they may have been
-// compacted, and would then reject the message forever.
+// skipCommitted returns r without the entries that this host knows to be committed. If r's previous
+// entry is then a committed one, the reference to it is dropped too. Raft would look all of these
+// entries up in its log, and would reject the message forever if they had been compacted. Skipping
+// them is safe, because checkHistory has already compared them.
 func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendEntriesRequest {
 	if r.PrevLogEntry > committed {
 		return r
@@ -114,9 +114,10 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	return nil
 }
 
-// adoptTerm makes this host a follower in the later term that a response reported. Raft ignores the
-// term in heartbeat responses, and after other responses it steps down but keeps its own term. A
-// spare that is many terms ahead would then depose one leader after another.
+// adoptTerm makes this host a follower in the given term, after a response has reported a later
+// term than this host's. Raft does not do this itself: it ignores the term in heartbeat responses,
+// and after other responses it steps down but keeps its own term. A spare that is many terms ahead
+// would then depose one leader after another.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
@@ -180,13 +181,13 @@ func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesReque
 	return req, nil
 }
 
-// nextMessage returns the message that follows before, and carries the given entries.
+// nextMessage returns a message that carries the given entries, and continues where the earlier
+// message (before) ends.
 func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	req, last := *before, before.Entries[len(before.Entries)-1]
 	req.PrevLogEntry, req.PrevLogTerm, req.Entries = last.Index, last.Term, entries
 	return &req
 }
 
-// lastIndex returns the index of the last entry that r covers: its last entry or, if it has none,
-// its previous entry.
+// lastIndex returns the index of r's last entry, or r.PrevLogEntry if r carries no entries.
 func lastIndex(r *raft.AppendEntriesRequest) uint64 { return r.PrevLogEntry + uint64(len(r.Entries)) }

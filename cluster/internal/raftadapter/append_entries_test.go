@@ -42,9 +42,10 @@ func TestSplitMessage(t *testing.T) {
 	})
 }
 
-// In TestMessageCommitsWhatItVouchesFor, a former leader has an entry that no other host has. The
-// new leader has committed a different entry at that index, but has not sent it yet. The follower
-// must not commit its own entry, as long as either host runs this version.
+// TestMessageCommitsWhatItVouchesFor checks that a message commits only the entries that it covers.
+// The follower is a former leader, and has an entry that no other host has. The new leader has
+// committed a different entry at that index, but has not sent it yet. The follower must not commit
+// its own entry, provided that at least one of the two hosts runs this version.
 func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 	for _, old := range []string{"leader", "follower"} {
 		t.Run("old "+old, func(t *testing.T) {

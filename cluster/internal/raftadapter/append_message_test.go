@@ -21,7 +21,8 @@ func sampleMessage() appendMessage {
 	}}
 }
 
-// This pins the wire format, which later versions must keep understanding.
+// TestLayoutOfAppendMessages checks the exact bytes of the wire format, which later versions must
+// keep understanding.
 func TestLayoutOfAppendMessages(t *testing.T) {
 	const zeros = "\x00\x00\x00\x00\x00\x00\x00"
 	const message = "\x00\x00\x00\x65\x01\x03" + "\x00\x00\x00\x01a" + "\x00\x00\x00\x03h:1" +

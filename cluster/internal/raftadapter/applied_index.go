@@ -68,9 +68,9 @@ func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, err
 // restart.
 func (t *Transport) AppliedIndex() uint64 { return max(t.raft().AppliedIndex(), t.appliedBefore) }
 
-// reapply makes raft commit the entries that this host had applied before its restart. It does so
-// in the name of the leader that sent r, because raft counts any such request as contact with a
-// leader. The caller must hold t.requestTurn.
+// reapply makes raft commit the entries that this host had applied before its restart. It submits a
+// request that appears to come from the leader that sent r, because raft counts any such request as
+// contact with a leader. The caller must hold t.requestTurn.
 func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if t.appliedBefore <= t.raft().AppliedIndex() || r.Term < t.raft().CurrentTerm() {
 		return nil

@@ -64,8 +64,8 @@ type hintedFollower struct {
 	sent       atomic.Pointer[entryID] // last commit passed to CommitSent, or nil
 }
 
-// needsHint reports whether the follower still has to be told that c is committed, because no
-// regular message has carried that commit.
+// needsHint reports whether the follower still has to be told that entry c is committed. No hint is
+// needed if a regular message has already told it.
 func (f *hintedFollower) needsHint(c *entryID) bool {
 	sent := f.sent.Load()
 	return sent == nil || sent.term != c.term || sent.index < c.index
@@ -103,8 +103,9 @@ func (h *CommitHinter) NoteCommit(index, term uint64) {
 	}
 }
 
-// CommitSent records that a message to a follower carries both an entry and its commit, so no hint
-// is needed. If that message is lost, a hint would not help either.
+// CommitSent records that a message to a follower both carries an entry and marks it as committed,
+// so the follower needs no hint for that entry. If the message is lost, a hint would not help
+// either.
 func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	if !h.active.Load() {
 		return

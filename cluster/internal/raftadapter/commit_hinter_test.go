@@ -41,8 +41,8 @@ func (fakeConfiguration) Error() error                        { return nil }
 func (fakeConfiguration) Index() uint64                       { return 1 }
 func (f fakeConfiguration) Configuration() raft.Configuration { return f.c }
 
-// fakeTransport records hints. answer, if set, produces the follower's response to the nth hint,
-// and may block.
+// fakeTransport is a raft transport that records the hints sent through it. If its answer function
+// is set, that function produces the follower's response to the nth hint, and may block.
 type fakeTransport struct {
 	raft.Transport
 	answer func(n int, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error

@@ -85,8 +85,9 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	return 0
 }
 
-// hasAppliedOtherTerm reports whether a log that contains the leader's entry cannot also contain
-// the entries that this host has applied, judging by their terms. applied is the last of those.
+// hasAppliedOtherTerm reports whether the term of an entry in the leader's log conflicts with the
+// terms of the entries that this host has applied, so that they cannot belong to the same log. The
+// applied argument identifies the last entry that this host has applied.
 func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	if entry.index >= applied.index {
 		return applied.excludes(entry)
@@ -111,7 +112,8 @@ func (t *Transport) lastApplied() entryID {
 	return entryInStats(t.raft().Stats(), "last_snapshot")
 }
 
-// hasOtherContents reports whether this host has a different entry with the same index and term.
+// hasOtherContents reports whether this host's log has an entry with the same index and term as l,
+// but with different contents.
 func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	var own raft.Log
 	if t.log.cache.GetLog(l.Index, &own) != nil || own.Term != l.Term {
@@ -121,7 +123,8 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
-// maxOverlap is the size of the largest entry that is sent again only to be compared.
+// maxOverlap is the size limit, in bytes, for an entry that is resent only so that the follower can
+// compare it with its own copy (see sendWithOverlap).
 const maxOverlap = 16 << 10
 
 // sendWithOverlap sends a non-pipelined message. If possible, it includes the previous entry too,

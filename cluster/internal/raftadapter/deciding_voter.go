@@ -47,7 +47,8 @@ func decidesCommit(r Leadership, to raft.ServerID, req *raft.AppendEntriesReques
 	return copies > voters/2
 }
 
-// withCommit returns req with the highest commit index that is safe for the given follower to use.
+// withCommit returns req with its commit index set to the highest value that the given follower can
+// safely use.
 func (t *Transport) withCommit(to raft.ServerID, req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if t.OnCommitSent == nil || !decidesCommit(t.raft(), to, req) {
 		return limitCommit(req) // receivers do this too, but not in older versions

@@ -29,7 +29,9 @@ func (l fixedLeadership) GetConfiguration() raft.ConfigurationFuture {
 	return fakeConfiguration{c}
 }
 
-// In every case, host A sends a message in term 5.
+// A message may commit its own entries only if the leader and the receiver form a majority, and its
+// last entry is a command from the leader's term. In every test case, host A sends a message in
+// term 5.
 func TestOnlyAMajorityDecidesACommit(t *testing.T) {
 	leads := func(members string) Leadership { return fixedLeadership{raft.Leader, 5, members} }
 	command := []*raft.Log{{Term: 4}, {Term: 5}}

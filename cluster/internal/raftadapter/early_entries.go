@@ -43,8 +43,8 @@ func (s *pipelineSet) remove(p *pipeline) {
 	s.list = slices.DeleteFunc(s.list, func(other *pipeline) bool { return other == p })
 }
 
-// offerEarly queues entries that the leader is about to store for early sending to idle voters, and
-// reports whether any voter may get them. It never blocks.
+// offerEarly takes entries that the leader is about to store, and queues them to be sent early to
+// each idle voter. It reports whether any voter may receive them, and never blocks.
 func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s := &t.pipelines
 	s.mu.Lock()
@@ -81,10 +81,10 @@ func (p *pipeline) sendEarlyEntries() {
 	}
 }
 
-// earlyMessage returns the message that sends entries early, following last, raft's previous
-// message to that follower. It returns nil unless the entries directly follow last and are all
-// commands from its term. Configuration changes are left to raft, because a follower uses a
-// configuration as soon as it receives it.
+// earlyMessage builds the message that sends entries to a follower while the leader is still
+// storing them. last is raft's previous message to that follower. The result is nil unless the
+// entries directly follow that message and are all commands from its term. Configuration changes
+// are left to raft, because a follower uses a configuration as soon as it receives it.
 func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	if last == nil || entries[0].Index != lastIndex(last)+1 ||
 		slices.ContainsFunc(entries, func(l *raft.Log) bool { return l.Term != last.Term || l.Type != raft.LogCommand }) {

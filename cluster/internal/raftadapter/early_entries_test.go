@@ -95,8 +95,8 @@ func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
 	e.awaitValue("early")
 }
 
-// The early message gets no response, so its failure must show up in the response to raft's own
-// message.
+// An entry must not be committed if the voter failed to store it from the early message. That
+// message gets no response, so the failure must show up in the response to raft's own message.
 func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	e, leader := startIdleCluster(t, 2)
 	index := leader.raft.LastIndex() + 1
@@ -141,8 +141,8 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 	}
 }
 
-// dropEntries must keep the message's last index, and set the previous entry to match the first
-// remaining one.
+// TestDropEntries checks that dropEntries leaves a message's last index unchanged, and sets its
+// previous entry to the one just before the first remaining entry.
 func TestDropEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		termOf := func(index uint64) uint64 { return index / 2 }

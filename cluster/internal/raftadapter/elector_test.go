@@ -45,7 +45,8 @@ type electorate struct {
 	leaders map[uint64]raft.ServerID // by term
 }
 
-// elector is one host of an electorate. raft is nil while it is stopped.
+// elector is one host in an electorate test cluster. Its raft field is nil while the host is
+// stopped.
 type elector struct {
 	all   *electorate
 	id    raft.ServerID
@@ -109,8 +110,8 @@ func at(ip string) raft.ServerAddress {
 	return raft.ServerAddress(fmt.Sprintf("%s:%d", ip, loopaddr.Port))
 }
 
-// start starts the host at the given address. calm is how long raft waits for a leader before it
-// campaigns.
+// start starts the host at the given address. The calm argument sets how long raft waits for a
+// leader before it campaigns.
 func (h *elector) start(ip string, calm time.Duration) {
 	t := h.all.t
 	t.Helper()
@@ -188,8 +189,8 @@ func (h *elector) observe(o *raft.Observation) bool {
 	return false
 }
 
-// stand makes the host campaign immediately, as cluster/election.go does. It gives up if raft is
-// busy for longer than within.
+// stand makes the host campaign immediately, as cluster/election.go does. It gives up if raft stays
+// busy for longer than the given duration.
 func (h *elector) stand(within time.Duration) {
 	answer := make(chan raft.RPCResponse, 1)
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id)}
@@ -210,7 +211,7 @@ func (e *electorate) tell(h *elector) {
 	h.book.Update(heard, state.New().View())
 }
 
-// running returns the running hosts if are is true, and the stopped hosts otherwise.
+// running returns the running hosts if its argument is true, and the stopped hosts otherwise.
 func (e *electorate) running(are bool) (all []*elector) {
 	for _, h := range e.hosts {
 		if (h.raft != nil) == are {
@@ -220,7 +221,8 @@ func (e *electorate) running(are bool) (all []*elector) {
 	return all
 }
 
-// free returns the addresses with an index below of that no running host is using.
+// free returns the addresses that no running host is using. Its argument says how many addresses to
+// consider, starting with the first.
 func (e *electorate) free(of int) (all []string) {
 	for i := range of {
 		ip := e.address(i)
@@ -285,8 +287,8 @@ func (v *valueList) get() map[string]bool {
 func (*valueList) Snapshot() (raft.FSMSnapshot, error) { return nil, errors.New("there are none") }
 func (*valueList) Restore(io.ReadCloser) error         { return errors.New("there are none") }
 
-// releasedTransport mimics the transport of commit 2620714: vote requests identify candidates by
-// address, and it does not offer wire.Appends pipelines.
+// releasedTransport mimics the transport of the first release (commit 2620714). Its vote requests
+// identify candidates by address, and it does not offer wire.Appends pipelines.
 type releasedTransport struct {
 	*raft.NetworkTransport
 	requests chan raft.RPC
@@ -379,8 +381,8 @@ func (l faultyLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// hangNextAppend makes the host's next append block until end supplies its result. await waits
-// until that append has started.
+// hangNextAppend makes the host's next log append block. It returns two functions: await waits
+// until that append has started, and end lets it finish with the given result.
 func (h *elector) hangNextAppend() (await func(), end func(error)) {
 	t, result := h.all.t, make(chan error, 1)
 	var hasBegun atomic.Bool

@@ -36,9 +36,9 @@ type heartbeat struct {
 // goroutine.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// handleHeartbeat responds to a heartbeat within heartbeatWait. A host that cannot store entries
-// responds with an error. Otherwise it might keep a leader in office that cannot commit anything,
-// although a different majority of the voters could.
+// handleHeartbeat responds to a heartbeat within heartbeatWait. If this host cannot store entries,
+// the response is an error. Otherwise this host might help a leader stay in office although that
+// leader cannot commit anything, while a different majority of the voters could.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {
@@ -76,8 +76,8 @@ type Leader struct {
 	Address raft.ServerAddress
 }
 
-// missedLeader returns the sender of a heartbeat that raft was too busy to handle, if its term is
-// later than raft's.
+// missedLeader returns a new leader that raft does not know about yet, because it was too busy to
+// handle that leader's heartbeat. The heartbeat counts only if its term is later than raft's.
 func (t *Transport) missedLeader() (l Leader, exists bool) {
 	if h := t.missedHeartbeat.Load(); h != nil && h.term > t.raft().CurrentTerm() {
 		return h.leader, true

@@ -58,9 +58,10 @@ func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	})
 }
 
-// stallReader calls stalled if a Read takes longer than limit. While raft waits for snapshot data,
-// it does nothing else: it neither follows another leader nor votes. If the sender were stopped or
-// partitioned, raft would wait for as long as the connection lasted.
+// stallReader is a reader for snapshot data that calls its stalled function if a Read takes longer
+// than the limit. While raft waits for snapshot data, it does nothing else: it neither follows
+// another leader nor votes. If the sender were stopped or partitioned, raft would wait for as long
+// as the connection lasted.
 type stallReader struct {
 	from    io.Reader
 	limit   time.Duration

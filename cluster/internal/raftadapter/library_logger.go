@@ -53,7 +53,8 @@ var routineMessages = map[string]bool{
 // They are dropped, because the leader also logs any rejection of real entries.
 var hintRefusals = map[string]bool{"failed to get previous log": true, "previous log term mis-match": true}
 
-// hostArgs are the log keys whose value names another host. Rate limiting is per host.
+// hostArgs are the log keys whose values name another host. They let the logger rate-limit messages
+// separately for each host.
 var hostArgs = map[any]bool{"peer": true, "target": true, "from": true, "candidate": true, "server-id": true}
 
 // isDue reports whether the rate limit allows a line to be logged, and how many similar lines were

@@ -54,8 +54,9 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 	return first, nil
 }
 
-// StoreLogs appends entries. Only raft's main goroutine calls it. It retries until success if the
-// entries follow a truncation, or if a leader is appending a configuration.
+// StoreLogs appends entries. Only raft's main goroutine calls it. A failed append is retried until
+// it succeeds in two cases: if the log has just been truncated, and if this host is the leader and
+// is appending a configuration.
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	defer s.timeWrite()()
 	// an append means that there is a leader, possibly this host
@@ -171,7 +172,8 @@ func (v timedVotes) SetUint64(key []byte, value uint64) error {
 	return v.StableStore.SetUint64(key, value)
 }
 
-// timeWrite records the start of a write by raft's main goroutine, until done is called.
+// timeWrite starts timing a disk write by raft's main goroutine, so that a hung disk can be
+// detected. The caller must call done when the write has finished.
 func (s *logStore) timeWrite() (done func()) {
 	s.appendStart.Store(new(time.Now()))
 	return func() { s.appendStart.Store(nil) }

@@ -87,9 +87,9 @@ func (a *pendingAppend) Error() error {
 
 var errPipelineBroken = errors.New("the follower rejected earlier entries, or the connection was closed")
 
-// AppendEntries sends entries, in several messages if necessary. Consumer delivers one response per
-// message. It returns once only the last message is unacknowledged, so raft batches the entries
-// that arrive meanwhile into its next request.
+// AppendEntries sends entries, in several messages if necessary. Each message gets its own response
+// on the Consumer channel. AppendEntries returns once all messages but the last have been
+// acknowledged, so that raft batches the entries that arrive meanwhile into its next request.
 //
 // Raft sends only one request per local append, however far the follower is behind. So after a full
 // request, the pipeline sends the rest of the log too. It leaves the last entries that it sent in

@@ -22,15 +22,16 @@ func openPipeline(t *testing.T) (p raft.AppendPipeline, from, to *elector) {
 	return p, from, to
 }
 
-// messageAfter returns a term 2 message with one entry, which follows the given previous entry.
+// messageAfter returns a message in term 2 that carries one entry. The given index and term
+// identify the entry before it.
 func (h *elector) messageAfter(index, term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{
 		RPCHeader: h.header(), Term: 2, PrevLogEntry: index, PrevLogTerm: term, Entries: []*raft.Log{{Index: index + 1, Term: 2}},
 	}
 }
 
-// After a rejection, raft stops consuming responses but may keep sending. Those sends must fail
-// rather than block.
+// After a follower rejects a message, raft stops reading the pipeline's responses but may keep
+// sending on it. Those sends must fail rather than block.
 func TestPipelineEndsAtARefusal(t *testing.T) {
 	p, from, _ := openPipeline(t)
 	for index, isAccepted := range []bool{true, false} {

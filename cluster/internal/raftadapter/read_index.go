@@ -47,8 +47,8 @@ type confirmations struct {
 }
 
 // LastCommand returns the index of the last command entry that this host has stored, or 0 if that
-// entry is not from the given term. A voter that completes the majority may apply that entry before
-// the leader does (deciding_voter.go).
+// entry is not from the given term. A linearizable read must include that entry, because a voter
+// may apply it before the leader does (see deciding_voter.go).
 func (r *Raft) LastCommand(term uint64) uint64 {
 	if last := r.trans.log.lastCommand.Load(); last != nil && last.term == term {
 		return last.index
@@ -56,10 +56,10 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 	return 0
 }
 
-// ConfirmLeader calls done with nil if no leader of a later term had been elected when
-// ConfirmLeader was called. This host must already have committed an entry in term, because until
-// then its configuration may be one that no later leader knows. done must return quickly, and may
-// be called before ConfirmLeader returns.
+// ConfirmLeader confirms this host's leadership for a linearizable read. It calls done with nil if
+// no leader of a later term had been elected at the time of the call. This host must already have
+// committed an entry in the given term, because until then its configuration may be one that no
+// later leader knows. done must return quickly, and may be called before ConfirmLeader returns.
 func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.isLeaderIn(term) || asker.Term > term {
@@ -96,7 +96,8 @@ func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error))
 	}
 }
 
-// probeVoter sends heartbeats to a voter for as long as a read waits for it.
+// probeVoter sends heartbeats to a voter for as long as any linearizable read is waiting for that
+// voter's confirmation.
 func (r *Raft) probeVoter(id raft.ServerID) {
 	for pause := minSendPause; ; {
 		upTo, term := r.confirmations.newestPendingFor(id)
@@ -132,8 +133,8 @@ func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64
 	return 0, 0
 }
 
-// complete finishes, with the given outcome, each pending read of term for which isOver returns
-// true.
+// complete finishes each pending read that belongs to the given term and satisfies isOver. It
+// passes outcome to the reads' callbacks.
 func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confirmation) bool) {
 	var over []*confirmation
 	cs.mu.Lock()

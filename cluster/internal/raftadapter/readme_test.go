@@ -15,8 +15,8 @@ func readFile(t *testing.T, path string) string {
 	return string(b)
 }
 
-// The corrections depend on the internals of these libraries, so a routine update could break
-// mutual exclusion.
+// This test fails when a library's version differs from the one that was reviewed. Our corrections
+// depend on the internals of these libraries, so a routine update could break mutual exclusion.
 func TestLibrariesAreThoseThatWereRead(t *testing.T) {
 	modules := readFile(t, "../../../go.mod")
 	read := regexp.MustCompile(`(?m)^\| (\S+) \| (v[\d.]+) \|$`).FindAllStringSubmatch(readFile(t, "README.md"), -1)

@@ -62,8 +62,8 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 	return t.send(ctx, rpc)
 }
 
-// takeTurn acquires turn, a semaphore of capacity 1, or returns ErrClosed if ctx is done first. The
-// caller releases it by receiving from the channel.
+// takeTurn acquires a semaphore, which is a channel of capacity 1, or returns ErrClosed if ctx is
+// done first. The caller releases the semaphore by receiving from the channel.
 func takeTurn(ctx context.Context, turn chan<- struct{}) error {
 	select {
 	case turn <- struct{}{}:
@@ -83,8 +83,9 @@ func (t *Transport) send(ctx context.Context, rpc raft.RPC) error {
 	}
 }
 
-// call submits a request to raft with give, which is send or passToRaft, and waits for the
-// response. After ErrClosed, raft may still be using the request.
+// call submits a request to raft and waits for the response. The give argument is the function that
+// submits it, either Transport.send or Transport.passToRaft. If call returns ErrClosed, raft may
+// still be using the request.
 func call(ctx context.Context, give func(context.Context, raft.RPC) error, rpc raft.RPC) (response any, err error) {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer

@@ -28,9 +28,9 @@ func (refusedFuture) Error() error  { return raft.ErrLeadershipTransferInProgres
 func (refusedFuture) Index() uint64 { return 0 }
 func (refusedFuture) Response() any { return nil }
 
-// LeadershipTransfer transfers leadership to whichever other voter first has the whole log, by
-// making it start an election. It returns nil once this host has stepped down, or an error after
-// limit.
+// LeadershipTransfer transfers leadership to the first other voter that catches up with the log, by
+// making that voter start an election. It returns nil once this host has stepped down, or an error
+// if that takes longer than limit.
 func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 	var voters []raft.ServerID
 	for _, s := range r.trans.book.Configured() {
@@ -41,8 +41,9 @@ func (r *Raft) LeadershipTransfer(limit time.Duration) error {
 	return r.LeadershipTransferToServer(limit, voters...)
 }
 
-// LeadershipTransferToServer transfers leadership to whichever of the given voters first has the
-// whole log. It returns nil once this host has stepped down, or an error after limit.
+// LeadershipTransferToServer transfers leadership to whichever of the given voters catches up with
+// the log first. It returns nil once this host has stepped down, or an error if that takes longer
+// than limit.
 func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.ServerID) error {
 	term, leads := leaderTerm(r.Raft)
 	if !leads {
@@ -71,7 +72,8 @@ func (r *Raft) LeadershipTransferToServer(limit time.Duration, voters ...raft.Se
 	return nil
 }
 
-// runTransfer tells the first of the voters that has the whole log to start an election.
+// runTransfer waits until one of the given voters has caught up with the log, and tells it to start
+// an election.
 func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.ServerID) {
 	req := &raft.TimeoutNowRequest{RPCHeader: r.trans.header()}
 	for id := range r.findWriters(ctx, term, voters) {

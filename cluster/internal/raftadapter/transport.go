@@ -165,9 +165,9 @@ func (t *Transport) closeOnStop(conn io.Closer) (cancel func() bool) {
 	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }
 
-// retryStaleConn retries a call that raft would make only once. After the other host restarts, the
-// pool still holds connections to its previous daemon. Each of them fails once, which could lose an
-// election.
+// retryStaleConn runs an RPC that raft itself would not retry, and repeats it if it failed on a
+// stale pooled connection. After the other host restarts, the pool still holds connections to its
+// previous daemon. Each of them fails once, which could cost this host an election.
 func retryStaleConn(call func() error) error {
 	err := call()
 	for range transportPool {

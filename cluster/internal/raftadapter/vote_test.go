@@ -20,8 +20,8 @@ const (
 // patient is a timeout longer than any test, so that no host campaigns on its own.
 const patient = 10 * time.Minute
 
-// ask makes h request voter's vote. If by is set, h identifies itself by that address, as commit
-// 2620714 does. Otherwise it uses its ID.
+// ask makes h request a vote from the given voter. h identifies itself by its ID, unless the by
+// argument holds an address. It then uses that address, as the first release (commit 2620714) does.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)
@@ -40,9 +40,9 @@ func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	return resp.Granted
 }
 
-// TestVoteAfterAnAddressChange requests a vote in a term in which the voter has already voted. Only
-// the original candidate may get it again, whichever host now has its address, and whichever
-// versions stored the vote, read it and request it.
+// TestVoteAfterAnAddressChange checks that a voter grants a second vote in the same term only to
+// the original candidate, even if another host now has that candidate's address. This must hold for
+// every mix of versions that store, read and request the vote.
 func TestVoteAfterAnAddressChange(t *testing.T) {
 	e := newElectorate(t, 3)
 	voter, first, second := e.hosts[0], e.hosts[1], e.hosts[2]
@@ -109,9 +109,9 @@ func TestVotesAreStoredByID(t *testing.T) {
 	}
 }
 
-// TestVoteIsStoredWhole simulates a crash between raft's two writes of a vote, which must leave the
-// previous vote intact. It also checks that a second vote in the same or an earlier term is
-// refused.
+// TestVoteIsStoredWhole checks that a vote is stored atomically: a crash between raft's writes of
+// the term and of the candidate must leave the previous vote intact. It also checks that a second
+// vote in the same or an earlier term is refused.
 func TestVoteIsStoredWhole(t *testing.T) {
 	e := newElectorate(t, 1)
 	h := e.hosts[0]
@@ -172,9 +172,10 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	})
 }
 
-// In TestDeposedLeaderAppendsNothing, a leader learns of its successor from a heartbeat while
-// raft's main goroutine is idle. If it then appended an entry, that would carry the successor's
-// term, and the host would later mistake it for the successor's entry and apply it.
+// TestDeposedLeaderAppendsNothing checks that a leader appends no more entries once a heartbeat has
+// told it about its successor, even if raft's main goroutine was idle at the time. Such an entry
+// would carry the successor's term, so the host would later mistake it for the successor's entry
+// and apply it.
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]

@@ -13,8 +13,9 @@ import (
 // one that leaves the working hosts in a minority. No entry could then be committed, not even one
 // that undoes the change.
 
-// AwaitWriters appends an empty entry, and reports whether at least count of the given followers
-// store it within limit.
+// AwaitWriters checks that enough followers are currently able to store entries. It appends an
+// empty entry, and reports whether at least count of the given followers store it before the time
+// limit.
 func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Duration) bool {
 	if count <= 0 {
 		return true

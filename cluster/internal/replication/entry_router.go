@@ -98,8 +98,9 @@ func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
 
-// LeaderIndex returns the highest state index that a remote leader has reported in a response. It
-// covers every forwarded entry that has a result, unless that leader runs an older version.
+// LeaderIndex returns the highest state index that the leader has reported in a response to this
+// host. A state at that index reflects every forwarded entry whose result has arrived, unless the
+// leader runs an older version.
 func (r *EntryRouter) LeaderIndex() uint64 { return r.leaderIndex.Load() }
 
 // enqueue submits an entry to raft directly if that preserves the order and cannot block, and
@@ -211,8 +212,8 @@ func (r *EntryRouter) feed() {
 	}
 }
 
-// takeQueue removes from the queue the entries to submit to raft (send) and those that must fail
-// (fail). wait is the time until the oldest remaining entry times out.
+// takeQueue removes entries from the queue, and returns them in two lists: those to submit to raft,
+// and those that must fail. It also returns the time until the oldest remaining entry times out.
 func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, closed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -339,8 +340,9 @@ func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []pro
 	return behind
 }
 
-// takeForStream removes the next batch of queued entries for s to send. The batch respects the
-// entries and bytes limits, except that a single entry may exceed bytes.
+// takeForStream removes and returns the next batch of queued entries for s to send. The arguments
+// limit the number of entries in the batch and their total size, but the first entry is included
+// however large it is.
 func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []proposal {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -30,7 +30,8 @@ var (
 	ErrQuorum      = errors.New("the cluster would be without a quorum")
 )
 
-// wireKinds lists the errors that still match with errors.Is after being sent to another host.
+// wireKinds lists the sentinel errors that keep their identity when they are sent to another host,
+// so that errors.Is still matches them there.
 var wireKinds = []struct {
 	err  error
 	kind clusterpb.ErrorKind

@@ -40,10 +40,10 @@ type FeedSender struct {
 	ticks <-chan time.Time
 }
 
-// Run sends everything after the given index, until the stream ends. It starts with the last entry
-// that both hosts have, so that the follower can compare it (raftadapter.ErrContradiction). If this
-// relay has compacted that entry, it sends the snapshot instead, because the later entries alone
-// would be consistent with any history.
+// Run sends the follower the committed log after the given index, until the stream ends. It starts
+// with the last entry that both hosts have, so that the follower can check that their logs agree
+// (raftadapter.ErrContradiction). If this relay has compacted that entry, it sends the snapshot
+// instead, because the later entries alone could not reveal a divergence.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
@@ -164,7 +164,8 @@ func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser
 	}
 }
 
-// sendData sends size bytes from r in chunks, as announced by the previous message.
+// sendData reads size bytes from r and sends them in chunks. The previous message must have
+// announced this data.
 func (s *FeedSender) sendData(r io.Reader, size int64) error {
 	for ; size > 0; size -= feedBytes {
 		part := make([]byte, min(size, feedBytes))

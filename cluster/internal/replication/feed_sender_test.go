@@ -12,8 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 )
 
-// firstFeed is a stream that fails on the first entry or snapshot sent, with an error that
-// describes it.
+// firstFeed is a fake stream that reveals what a FeedSender sends first. It fails on the first
+// entry or snapshot, with an error that describes what was sent.
 type firstFeed struct{ clusterpb.Cluster_FollowServer }
 
 func (firstFeed) Context() context.Context { return context.Background() }
@@ -28,8 +28,8 @@ func (firstFeed) Send(m *clusterpb.Feed) error {
 	return nil
 }
 
-// A follower with a diverged history must receive something that it can compare, even if its log
-// ends just before the relay's starts.
+// A feed must start with an entry or a snapshot that lets the follower detect a diverged history,
+// even if the follower's log ends just before the relay's log starts.
 func TestFeedStartsWithSomethingToCompare(t *testing.T) {
 	log, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	sink, err := snapshots.Create(raft.SnapshotVersionMax, 6, 1, raft.Configuration{}, 1, nil)

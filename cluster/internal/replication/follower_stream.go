@@ -13,8 +13,8 @@ import (
 )
 
 // FollowerStream is the leader's end of a follower's Forward stream. It proposes the follower's
-// entries like local ones, except that they fail rather than wait for another leader. A relay also
-// has a FollowerStream for each of its followers, and there the entries do wait.
+// entries like local ones, except that they fail if this host loses leadership. A relay also has a
+// FollowerStream for each of its followers, but on a relay the entries wait for the next leader.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -52,8 +52,8 @@ type FollowerStreamConfig struct {
 	Level   func() uint32 // returns the format level of the cluster
 }
 
-// NewFollowerStream returns the serving end of a follower's stream. full is what the follower has
-// already been told about whether the leader's disk is full.
+// NewFollowerStream returns the serving end of a follower's stream. full is true if the follower
+// has already been told that the leader's disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
 		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, hasReportedFull: full,
@@ -65,7 +65,7 @@ func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c Foll
 var ErrNotLeading = status.Error(codes.FailedPrecondition, "this host is not the leader")
 
 // Receive processes the follower's entries, renewals and reads until the stream ends, the follower
-// violates the protocol, or over is closed.
+// violates the protocol, or the given channel is closed.
 func (f *FollowerStream) Receive(over <-chan struct{}) error {
 	sender := f.expirer.addSender(f.queueReceipt)
 	defer f.expirer.removeSender(sender)
@@ -143,8 +143,9 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	signal(f.wake)
 }
 
-// fullUpdatePeriod is how often a follower that was told that the leader's disk is full gets an
-// update. Such a follower sends few entries, so it cannot rely on their results for the news.
+// fullUpdatePeriod is how often a follower gets an update about the leader's disk, once it has been
+// told that the disk is full. The news normally comes with the results of its entries, but such a
+// follower sends few entries.
 const fullUpdatePeriod = time.Second
 
 // Send sends results to the follower until the stream ends. It sends them in order, batching all
@@ -171,8 +172,9 @@ func (f *FollowerStream) Send() error {
 	}
 }
 
-// takeResults builds the next response from the pending receipts, the read response, and the entry
-// results up to the first one that has not arrived.
+// takeResults builds the next response to the follower. It includes the pending renewal receipts,
+// any read index, and the results of entries, stopping at the first entry whose result has not
+// arrived.
 func (f *FollowerStream) takeResults() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -45,8 +45,9 @@ type SessionExpirer struct {
 	isGathering bool // a gatherTime timer is pending
 }
 
-// NewSessionExpirer returns a SessionExpirer for a host that is not the leader. propose proposes
-// commands. wakeStream, which may be nil, is called when there are renewals to send to the leader.
+// NewSessionExpirer returns a SessionExpirer for a host that is not the leader. It submits its
+// commands through the propose callback. It calls wakeStream, which may be nil, when there are
+// renewals to send to the leader.
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
@@ -56,7 +57,8 @@ func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeS
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
-// A ClockReading is a value of the state's clock, and a time by which this host had applied it.
+// A ClockReading pairs a value of the replicated state's clock with a local time by which this host
+// had applied that value. It is handed over in a reload, so that the clock loses no time.
 type ClockReading struct {
 	Value  time.Duration
 	SeenAt time.Time // zero: unknown
@@ -135,7 +137,9 @@ func (e *SessionExpirer) HandleSnapshot(view *state.View) {
 	}
 }
 
-// Renew adds a session and its stamp to the next renewal entry, or buffers them for the leader.
+// Renew queues the renewal of a session, together with the timestamp that its host supplied. On the
+// leader, it goes into the next renewal entry. On any other host, it is buffered to be sent to the
+// leader.
 func (e *SessionExpirer) Renew(session uint64, stamp int64) {
 	e.mu.Lock()
 	e.tracker.Renew(e.now(), session, stamp)
@@ -154,7 +158,7 @@ func (e *SessionExpirer) wake() {
 }
 
 // takeRenewals removes and returns the renewals to forward to the leader, as a map from session ID
-// to stamp. It returns none on the leader.
+// to timestamp. On the leader itself, the result is empty.
 func (e *SessionExpirer) takeRenewals() map[uint64]int64 {
 	e.mu.Lock()
 	defer e.mu.Unlock()

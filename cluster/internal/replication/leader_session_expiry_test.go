@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// expirerTest wraps a SessionExpirer. It applies each proposal to a state immediately, and records
-// it in lines with its time.
+// expirerTest wraps a SessionExpirer for testing. It applies each proposal to a state immediately,
+// and records the proposal and its time in the lines field.
 type expirerTest struct {
 	*SessionExpirer
 	start time.Time
@@ -129,7 +129,7 @@ func TestSessionsExpire(t *testing.T) {
 }
 
 // A leader that wakes from a pause proposes to expire all sessions, although it has been deposed.
-// It must not log expiries that never happen.
+// Those proposals are never applied, so it must not log that the sessions expired.
 func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newExpirerTest()

@@ -43,8 +43,8 @@ type LeaderStream struct {
 	isClosed             bool
 }
 
-// NewLeaderStream returns a stream that, once running, sends entries from p and renewals from e. It
-// keeps full updated with whether the leader's disk is full.
+// NewLeaderStream returns a stream that, once running, sends entries from p and renewals from e.
+// The stream sets the full flag for as long as the leader reports that its disk is full.
 func NewLeaderStream(p *EntryRouter, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
 	return &LeaderStream{router: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
 }
@@ -178,7 +178,7 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	return nil
 }
 
-// failAll fails all in-flight entries, followed by behind, the entries that were queued after them.
+// failAll fails all in-flight entries, and then the given entries, which were queued behind them.
 func (s *LeaderStream) failAll(err error, behind []proposal) {
 	s.mu.Lock()
 	all := append(s.inFlight, behind...)

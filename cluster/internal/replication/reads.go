@@ -10,8 +10,9 @@ import (
 // back. A stream has at most one request in flight. All reads that start meanwhile share the next
 // one.
 
-// ReadDone receives the index for a linearizable read. It is at least the index of every entry that
-// any host had applied when the read started. The function must return quickly.
+// ReadDone is a callback that receives the log index that a linearizable read must wait for. That
+// index covers every entry that any host had applied when the read started. The callback must
+// return quickly.
 type ReadDone func(index uint64, err error)
 
 // ErrNoReadIndex means that a linearizable read must go through the log instead: there is no

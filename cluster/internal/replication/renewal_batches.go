@@ -11,8 +11,9 @@ import (
 // This file contains the part of SessionExpirer that carries batches of renewals up to the leader,
 // and their receipts back down.
 
-// gatherTime is how long a relay waits to combine one follower's batch with those of its other
-// followers. All hosts renew at about the same time.
+// gatherTime is how long a relay holds a follower's batch of renewals, in order to combine it with
+// the batches of its other followers. A short wait is enough, because all hosts renew at about the
+// same time.
 const gatherTime = 10 * time.Millisecond
 
 // RenewOwn renews this host's own session. view is this host's current state.
@@ -32,8 +33,8 @@ func (e *SessionExpirer) ResendBatches() {
 	e.proposeDue()
 }
 
-// HandlePublishedView is called after the Host has received view, by the goroutine that applies
-// entries. It delivers the receipts and lease renewals that were waiting for that view.
+// HandlePublishedView delivers the renewal receipts and lease extensions that were waiting for the
+// given view. The goroutine that applies entries calls it after the Host has received that view.
 func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.mu.Lock()
 	e.hostView = view

@@ -195,8 +195,8 @@ func (m *StateMachine) Restore(r io.ReadCloser) error {
 	return nil
 }
 
-// errReplaying refuses a snapshot while raft is redelivering old entries. The state would be newer
-// than the index that raft records for the snapshot.
+// errReplaying is returned for an attempt to take a snapshot while raft is redelivering old
+// entries. The state in such a snapshot would be newer than the index that raft records for it.
 var errReplaying = errors.New("entries that are already in the state are still being replayed")
 
 // ImportState starts from the state that the previous daemon process handed over in a reload. It

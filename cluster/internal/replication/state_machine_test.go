@@ -41,8 +41,8 @@ type levelHost struct{ level uint32 }
 func (h *levelHost) HandleEntry(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }
 func (h *levelHost) HandleSnapshot(view *state.View)                          { h.level = view.Level() }
 
-// The host must not see a level that its data directory does not record. If the record cannot be
-// written, the node stops.
+// A new format level must be recorded in the data directory before the Host sees it. If the record
+// cannot be written, the node must stop.
 func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 	raise := &raft.Log{Index: 1, Data: state.EncodeEntry([]*statepb.Command{
 		{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}},

@@ -135,7 +135,7 @@ func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 }
 
 // handshake performs the TLS handshake and reads the dialer's preface. It returns the connection if
-// this host accepts it. Otherwise it tells the dialer why not, if the connection allows that.
+// this host accepts it. Otherwise it sends the dialer the reason, if possible.
 func (p *Port) handshake(ctx context.Context, raw net.Conn) (*Conn, error) {
 	setUserTimeout(raw)
 	conn := raw
@@ -227,8 +227,8 @@ func (p *Port) refuse(c net.Conn, code Code, pre preface, self Identity) error {
 	return &RefusedError{Code: code, Address: c.RemoteAddr().String(), Peer: pre.from, Text: acceptorText}
 }
 
-// refuseUser tells an untrusted peer why it is refused, without revealing this host's identity. It
-// returns the error for this host's log.
+// refuseUser tells a peer that runs as an untrusted user why it is refused, without revealing this
+// host's identity. It returns the error for this host to log.
 func refuseUser(c net.Conn, userErr error) error {
 	stranger, ok := errors.AsType[*peeruser.UntrustedPeerError](userErr)
 	if !ok {

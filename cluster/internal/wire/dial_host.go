@@ -9,7 +9,8 @@ import (
 
 // dialHost dials all of a host's possible addresses concurrently, and returns the first connection
 // on which that host responds. A stale address therefore costs no time, even if nothing responds
-// there. While it waits, it also dials any new addresses that find returns. find may be nil.
+// there. While it waits, dialHost also dials any new addresses that the AddressFinder returns,
+// unless the finder is nil.
 func dialHost(ctx context.Context, host string, addresses []string, find AddressFinder,
 	dial func(context.Context, string) (*Conn, error),
 ) (*Conn, error) {

@@ -159,7 +159,8 @@ func newCA(t testing.TB) *ca {
 	return a
 }
 
-// issue returns the TLS configuration of a host. change may make the certificate invalid.
+// issue issues a certificate and returns a host's TLS configuration that uses it. The change
+// callback can modify the certificate first, for example to make it invalid.
 func (a *ca) issue(t testing.TB, change func(*x509.Certificate)) *tls.Config {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {

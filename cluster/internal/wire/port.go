@@ -74,7 +74,8 @@ type Port struct {
 	listeners map[Purpose]*listener
 	portID    uint64 // random number that identifies this Port
 
-	// appendOffers maps a host ID to Conn.offersAppends of raft's latest connection to that host.
+	// appendOffers records, by host ID, whether each host offered Appends connections when raft
+	// last connected to it.
 	appendOffers sync.Map
 	// foreignCaller is the last dialer that was refused because it belongs to another cluster.
 	foreignCaller atomic.Pointer[ForeignCaller]
@@ -212,7 +213,7 @@ func (p *Port) remove(c *Conn) {
 }
 
 // addPending registers a connection before its handshake. It returns false if the port is closed or
-// there are too many.
+// too many handshakes are in progress.
 func (p *Port) addPending(c net.Conn, ip netip.Addr) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

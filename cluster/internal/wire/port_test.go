@@ -136,8 +136,8 @@ func TestRefusals(t *testing.T) {
 	})
 }
 
-// TestInvalidPrefaceReplies dials servers that are not lockfs daemons of this cluster, or that send
-// invalid replies.
+// TestInvalidPrefaceReplies checks that Dial fails with the right error if the server is not a
+// lockfs daemon of this cluster, or sends an invalid reply.
 func TestInvalidPrefaceReplies(t *testing.T) {
 	noLeaks(t)
 	id := Identity{"c1", "b"}

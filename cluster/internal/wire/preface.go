@@ -29,7 +29,8 @@ const (
 // connections. Older versions ignore it.
 const appendsOffer = "appends"
 
-// needsMembers reports whether both hosts must be members of the cluster.
+// needsMembers reports whether a connection for this purpose requires both hosts to be members of
+// the cluster.
 func (p Purpose) needsMembers() bool { return p == Raft || p == Appends }
 
 func (p Purpose) String() string {

@@ -66,9 +66,9 @@ func idOrNone(id string) string {
 	return id
 }
 
-// refusalTexts returns two explanations of why the acceptor refuses a connection: one for the
-// dialer, in which "it" is the acceptor, and one for the acceptor's log, in which "it" is the
-// dialer. pre is the dialer's preface, and self is the acceptor's identity.
+// refusalTexts returns two explanations of why a connection is refused. The first is sent to the
+// dialer, and the second goes to the accepting host's log. In each text, the word "it" refers to
+// the other host. pre is the dialer's preface, and self is the accepting host's identity.
 func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) {
 	switch c {
 	case Malformed:

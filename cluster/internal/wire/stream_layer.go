@@ -25,7 +25,8 @@ type AddressFinder func(host string) []string
 // verifies that the host with that ID responds. Otherwise raft could attribute another host's
 // responses, and its vote, to the expected host.
 //
-// A dial can take seconds, during which any new address that find returns is dialed too.
+// A dial can take seconds. If the AddressFinder returns a new address during that time, it is
+// dialed too.
 func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 	return streamLayer{p.Listen(Raft), p, Raft, find}
 }

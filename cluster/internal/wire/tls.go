@@ -80,15 +80,17 @@ func (p *Port) dialerTLSError(address string, err error) error {
 		"the cluster's CA, valid for its address, or the same secret", err)}
 }
 
-// certificateRefused returns the error for an alert in which the other side rejects this host's
-// certificate. In TLS 1.3 the dialer gets it only after the handshake.
+// certificateRefused returns the error to report when the other side rejects this host's
+// certificate with a TLS alert. In TLS 1.3, the dialer receives that alert only after the
+// handshake.
 func (p *Port) certificateRefused(address string, err error) error {
 	return &RefusedError{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
 		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 
-// certificateAdvice returns what to do when another host rejects this host's certificate: renew it
-// if it has expired, which the TLS alert does not always reveal, and otherwise usual.
+// certificateAdvice tells the operator what to do when another host rejects this host's
+// certificate. If the certificate has expired, which the TLS alert does not always reveal, the
+// advice is to renew it. Otherwise it returns the given default advice.
 func (p *Port) certificateAdvice(usual string) string {
 	for _, c := range p.config.TLS().Certificates {
 		if len(c.Certificate) == 0 {

@@ -48,8 +48,8 @@ func TestOwnUserOnlyRefusesOthersInBothDirections(t *testing.T) {
 	eventually(t, "the host logs the user", func() bool { return host.log.count("is refused: it runs as user 61002") > 0 })
 }
 
-// A host stops permanently when told that it was removed, so it must not believe that from another
-// user.
+// A host stops permanently when it is told that it was removed, so it must not believe such a
+// refusal if it comes from another user's process.
 func TestRefusalOfOtherUserIsNotBelieved(t *testing.T) {
 	fixture.NeedRoot(t)
 	host := newPort(t, Identity{"x", "host"}, ownUserOnly)
