@@ -102,20 +102,21 @@ func TestExclusion(t *testing.T) {
 // semaphore's files whenever lockfs allows it. Two commands must never run in the same slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
+	// Descriptor 8 makes a waiting run give up when its daemon dies, instead of waiting for the next.
 	const script = `
 		inside='flock -n $WORK/$LOCKFS_SLOT sh -c "echo $LOCKFS_SLOT >>$WORK/runs; sleep 0.01" || echo two in $LOCKFS_SLOT >>$WORK/wrong'
 		over() { [ -e $WORK/stop ] || [ -e $T/killed ]; }
 		for worker in 1 2 3; do
 			until over; do
 				timeout -s KILL 0.0$((RANDOM % 10)) $BIN run --slots 2 $M/sem -- sh -c "$inside"
-				$BIN run --slots 2 $M/sem -- sh -c "$inside"
+				$BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M
 			done >/dev/null 2>&1 &
 		done
 		until over || [ -e $WORK/runs ]; do sleep 0.1; done
 		until over; do
 			rm -f $P/sem/1 $P/sem/.queue $P/sem/away
 			mv $P/sem/2 $P/sem/away
-			! $BIN run --slots 3 $M/sem true || echo one of three >>$WORK/wrong
+			! $BIN run --slots 3 $M/sem true 8<$M || echo one of three >>$WORK/wrong
 		done >/dev/null 2>&1
 		wait`
 
