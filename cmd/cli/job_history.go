@@ -84,10 +84,10 @@ func readRuns(file string, listed control.Fields) (job.History, error) {
 
 	record, _ := job.ParseRecord(recordText) // the history ignores a zero record
 	outcome := job.State(cmp.Or(listed.Get("last-run"), listed.Get("state")))
-	switch {
-	case outcome == job.OK || outcome == job.Failed:
+	switch outcome {
+	case job.OK, job.Failed:
 		outcome = job.Running // a record with no end is newer than the listing
-	case outcome == job.Overdue:
+	case job.Overdue:
 		outcome = job.Unknown // a 0.6 daemon does not report last-run
 	}
 	return history.With(record.Run(outcome)), err

@@ -84,7 +84,7 @@ func ParseHistory(text []byte) (History, error) {
 
 // IsNewest reports whether the run is the newest one in the history.
 func (h History) IsNewest(r Run) bool {
-	return len(h) > 0 && h[0].Token == r.Token && h[0].Start.equal(r.Start)
+	return len(h) > 0 && h[0].Token == r.Token && h[0].equal(r.Start)
 }
 
 // With returns the history with r as its newest run. If r is the zero Run, the history is
