@@ -174,9 +174,9 @@ func TestLeaderUsesNoConfigurationThatItFailedToStore(t *testing.T) {
 	})
 }
 
-// A voter must vote for hosts that its stale configuration does not list. It is down while two new
-// hosts are promoted. Later, these three are the only survivors of five voters, and must elect a
-// leader.
+// A voter must vote for hosts that its stale configuration does not list. In this test, one voter is
+// down while two new hosts are promoted. That voter and the two new ones are later the only
+// survivors of five voters, and must elect a leader.
 func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	simulateFault(t, 3, fiveVoters, func(s *simulation, h []*simHost) {
 		h[1].kill()

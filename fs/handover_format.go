@@ -35,8 +35,8 @@ type Handover struct {
 	View    string
 
 	Aliases []AliasHandover
-	// ExtendedAliases are aliases with an option that version 0.6 would ignore. They have a
-	// separate list because that version drops it. After a downgrade, OPENs that are waiting on
+	// ExtendedAliases are aliases with an option that version 0.6 would ignore. They are in a
+	// separate list so that 0.6 drops them altogether. After a downgrade, OPENs that are waiting on
 	// these aliases therefore fail, instead of getting a different lock than they asked for. Locks
 	// that were already granted are in Files and are unaffected.
 	ExtendedAliases []AliasHandover

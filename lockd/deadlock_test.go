@@ -252,8 +252,8 @@ func TestNoSelfDeadlockForUnrelatedProcesses(t *testing.T) {
 	})
 }
 
-// TestWaitingThreadsShareOneProcessCheck checks that when many threads wait for a lock of their own
-// process, they share one inspection of the processes.
+// TestWaitingThreadsShareOneProcessCheck has many threads wait for a lock that their own process
+// holds. The host must inspect that process once for all of them, not once per thread.
 func TestWaitingThreadsShareOneProcessCheck(t *testing.T) {
 	const threads = 100
 	bubble(t, func(r *rig) {

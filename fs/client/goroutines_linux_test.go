@@ -56,7 +56,7 @@ func TestUnlockDoesNotWaitForCopiesOfTheDescriptor(t *testing.T) {
 	})
 }
 
-// tryElsewhere makes a try-lock from another goroutine, and releases the lock if it is granted.
+// tryElsewhere attempts a try-lock from another goroutine, and releases the lock if it is granted.
 func tryElsewhere(ctx context.Context, path string, mode client.Mode) error {
 	result := make(chan error)
 	go func() {

@@ -145,8 +145,8 @@ func (s *State) addSuspicion(links []CycleLink) {
 	s.emit(Change{Kind: CycleSuspected, ID: x.ID})
 }
 
-// suspicionBits is the number of low bits in a suspicion ID that number the suspicions within one
-// entry. The high bits are the entry's index.
+// A suspicion ID has the index of a log entry in its high bits, and a counter within that entry in
+// its low suspicionBits.
 const suspicionBits = 16
 
 func (s *State) setSuspicions(list []*Suspicion) {

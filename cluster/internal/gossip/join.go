@@ -21,7 +21,7 @@ const (
 	maxJoinPause = 10 * time.Second
 )
 
-// JoinError explains why this host cannot join a host that responds at one of the join addresses,
+// JoinError explains why a peer that responds at one of the join addresses cannot be joined,
 // and what to do about it. It returns "" if the last round of join attempts had no such problem.
 // The text may contain untrusted input from the other host.
 func (g *Gossip) JoinError() string {

@@ -14,8 +14,8 @@ import (
 
 // SessionExpirer renews and expires the sessions of all hosts while this host is the leader.
 // Package lockd/expiry contains the rules, and this type supplies the clock and the timer. While
-// another host is the leader, it buffers the renewals of this host and its followers for the
-// LeaderStream.
+// another host is the leader, the SessionExpirer buffers renewals for the LeaderStream: this host's
+// own, and those of the hosts that use it as their relay.
 //
 // It uses CLOCK_MONOTONIC, which stops while the machine is suspended. A leader that was suspended
 // therefore expires sessions late, never early.

@@ -45,7 +45,7 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.port.config.Advertise }
 
-// The range of delays after accept(2) fails, which happens if the process has too many open files.
+// These bound the delay before accept(2) is retried after an error, such as too many open files.
 const (
 	minAcceptPause = 5 * time.Millisecond
 	maxAcceptPause = time.Second

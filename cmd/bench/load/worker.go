@@ -15,7 +15,8 @@ type round struct {
 	Workload string `json:"workload"`
 	Name     string `json:"name"`    // prefix for the round's lock names
 	Address  string `json:"address"` // service address for this worker
-	// Beside is the next worker's service address, which is another host if there are several.
+	// Beside is the service address of the next worker. With several hosts, that worker uses a
+	// different host than this one.
 	Beside  string        `json:"beside"`
 	Worker  int           `json:"worker"`  // this worker's index, from 0
 	Workers int           `json:"workers"` // number of workers

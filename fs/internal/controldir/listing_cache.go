@@ -34,8 +34,8 @@ type lockListing struct {
 }
 
 // newLockListing builds a listing for the cache, or returns nil if it is not worth caching. A
-// listing is cached if it is long, or if it contains held locks with a "#2"-style suffix, whose
-// names would otherwise shift when another lock is released.
+// listing is cached if it is long, or if it numbers duplicate names of held locks ("#2" and so on).
+// Without the cache, those numbers would shift when another lock is released.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
 	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.showsWaiters }
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {

@@ -63,8 +63,8 @@ func (t *Table) refuseQueriedTryLocks(r *resource) {
 	t.refuseTryLocks(tries, func(l *Lock) bool { return l.waiting.inUseQuery == queryApplied && l.isTryLockBehindRaise() })
 }
 
-// checkTryLocks refuses the try-locks that have timed out. It also proposes AskInUse for those that
-// could not ask earlier because the raise ahead of them was still in flight.
+// checkTryLocks refuses the try-locks that have timed out. It also proposes the AskInUse queries
+// that had to be postponed while an earlier request to raise the host lock was in flight.
 func (t *Table) checkTryLocks() {
 	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline })
 	for _, l := range t.allTryLocks() {
