@@ -116,3 +116,19 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	}
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }
+
+// A message whose first entry replaces a stored one has matched the logs only by a term. The host
+// must make the leader step back to an entry that it can compare, but must not insist.
+func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
+	n := startWithUncommittedEntries(t)
+	for attempt, want := range []bool{false, true} {
+		response, err := n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 2,
+			PrevLogEntry: 3, PrevLogTerm: 1, Entries: sessionEntries(4, 2),
+		}, 6*requestTimeout)
+		must(t, err)
+		if got := response.(*raft.AppendEntriesResponse).Success; got != want {
+			t.Errorf("attempt %d: success = %v, want %v", attempt+1, got, want)
+		}
+	}
+}

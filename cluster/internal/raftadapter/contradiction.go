@@ -123,6 +123,25 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
+// demandOverlap returns the message to pass to raft. If the first entry of r would replace one of
+// this host's, the two logs have been matched only by the term of the entry before it. Raft then
+// gets a message that it rejects, so that the leader steps back and sends that entry for
+// comparison. Each message is rejected only once, because the leader may have compacted the entry.
+func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	demand := entryID{r.PrevLogEntry, r.Term}
+	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {
+		return r
+	}
+
+	var own raft.Log
+	first := r.Entries[0]
+	if t.log.cache.GetLog(first.Index, &own) != nil || own.Term == first.Term {
+		return r
+	}
+	t.lastDemand = demand
+	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: first.Index, PrevLogTerm: first.Term}
+}
+
 // maxOverlap is the size limit, in bytes, for an entry that is resent only so that the follower can
 // compare it with its own copy (see sendWithOverlap).
 const maxOverlap = 16 << 10
