@@ -572,9 +572,9 @@ test_outages() {
 	[ "$(show single InvocationID)$(show long InvocationID)" = "$invocations" ]
 
 	# The reaper must outlive run. Otherwise the restarted service waits for its own lock to expire.
-	holder=$(on lockfs why /locks/single | grep -o 'host1:[0-9]*')
+	holder=$(on lockfs ls /locks/single | grep -o '[a-z0-9]*:[0-9][0-9]*' | head -n 1)
 	on kill -KILL "$(show single MainPID)"
-	await eval "on lockfs why /locks/single | grep -v '$holder ' | grep -v run-reaper | grep -q 'is held EX by host1:'"
+	await eval "on lockfs ls /locks/single | grep -v '$holder ' | grep -v run-reaper | grep -q ' held '"
 	on systemctl stop single
 	on touch /run/finish
 	await prints ' ok ' on lockfs jobs /locks/long
