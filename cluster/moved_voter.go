@@ -31,9 +31,6 @@ func (n *Node) reviewMove() {
 	if n.isMoveUnconfirmed.Load() {
 		n.log.Info("this host has a new address and a new machine UUID, so it does not vote until a leader admits it", "uuid", n.config.Machine)
 	}
-	if n.isReloaded { // a running daemon proves that the machine was migrated, not cloned
-		n.roster.confirmMachine()
-	}
 }
 
 // confirmMachine saves the current machine UUID and address as this host's own, and lets the host

@@ -148,6 +148,9 @@ func (n *Node) Start(host Host) error {
 		r.machine.Replace(first)
 	}
 
+	if n.isReloaded { // a running daemon proves that the machine was migrated, not cloned
+		n.roster.confirmMachine()
+	}
 	n.isMoveUnconfirmed.Store(n.mayBeClone())
 	err := n.startRaft()
 	if err == nil && roster.gossip != nil {
