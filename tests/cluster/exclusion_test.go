@@ -108,7 +108,7 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 		over() { [ -e $WORK/stop ] || [ -e $T/killed ]; }
 		for worker in 1 2 3; do
 			until over; do
-				timeout -s KILL 0.0$((RANDOM % 10)) $BIN run --slots 2 $M/sem -- sh -c "$inside"
+				timeout -s KILL 0.0$((RANDOM % 10)) $BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M
 				$BIN run --slots 2 $M/sem -- sh -c "$inside" 8<$M
 			done >/dev/null 2>&1 &
 		done
