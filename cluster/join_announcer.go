@@ -182,7 +182,7 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 			}
 		case <-time.After(nextTargetDelay):
 			// The unresponsive host may be a failed leader, whose successor the other hosts know.
-			// But it may also be busy admitting many hosts at once. So unless the announcement is
+			// But it may also be busy admitting many other hosts. So unless the announcement is
 			// urgent, retry only once per leaderTimeout, and with a single host.
 			isUrgent := an.isAnnouncementUrgent()
 			if len(targets) > 0 || !isUrgent && time.Since(lastRequest) < an.config.leaderTimeout {

@@ -161,7 +161,7 @@ func TestHostLeavesSilentRelay(t *testing.T) {
 	g, silent, d := startInnerRelay(t)
 	g.net.Freeze(silent.ip())
 	g.mustWork(d)
-	fixture.Eventually(t, "the host that is cut off knows it", func() bool { return !silent.Contact().LostAt.IsZero() })
+	fixture.Eventually(t, "the partitioned host notices", func() bool { return !silent.Contact().LostAt.IsZero() })
 	g.net.Thaw(silent.ip())
 	g.mustWork(silent)
 }

@@ -25,7 +25,7 @@ import (
 // exits. It stands in for lockd: it maintains a session, proposes entries and performs linearizable
 // reads.
 //
-// Goroutines cannot be killed, so a killed daemon is instead cut off from the network and from its
+// Goroutines cannot be killed, so a killed daemon is instead detached from the network and from its
 // successor's disk, and stops in the background. Whatever it does meanwhile is ignored.
 type simDaemon struct {
 	sim     *simulation
