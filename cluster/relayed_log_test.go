@@ -3,7 +3,10 @@ package cluster
 import (
 	"bytes"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -28,9 +31,12 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 
 // startWithUncommittedEntries returns a host that has acknowledged five entries in term 1, and
 // knows only that the first is committed.
-func startWithUncommittedEntries(t *testing.T) *Node {
+func startWithUncommittedEntries(t *testing.T, options ...func(*Config)) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
 	config.memberOf = storage.NewID()
+	for _, apply := range options {
+		apply(&config)
+	}
 	n, err := Open(config)
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Close()) })
@@ -130,5 +136,37 @@ func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 		if got := response.(*raft.AppendEntriesResponse).Success; got != want {
 			t.Errorf("attempt %d: success = %v, want %v", attempt+1, got, want)
 		}
+	}
+}
+
+// The transport decides to reject a message while raft may still be working on the previous one,
+// which can remove the conflict. The leader must not take the response for an acknowledgment.
+func TestRejectedMessageIsNeverAcknowledged(t *testing.T) {
+	var isArmed atomic.Bool
+	blocked := make(chan struct{})
+	n := startWithUncommittedEntries(t, func(c *Config) {
+		c.fault = func(op storage.Operation) error {
+			if op.Kind == storage.OpStore && isArmed.Swap(false) {
+				close(blocked)
+				time.Sleep(300 * time.Millisecond) // a slow disk, while raft stores the new term
+			}
+			return nil
+		}
+	})
+	send := func(term, previous uint64, entries []*raft.Log) (isAcknowledged bool) {
+		response, err := n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term,
+			PrevLogEntry: previous, PrevLogTerm: 1, Entries: entries,
+		}, 6*requestTimeout)
+		return err == nil && response.(*raft.AppendEntriesResponse).Success
+	}
+
+	isArmed.Store(true)
+	var oldLeader sync.WaitGroup
+	defer oldLeader.Wait()
+	oldLeader.Go(func() { send(2, 2, sessionEntries(3, 1, 2)) })
+	<-blocked
+	if send(3, 3, sessionEntries(4, 2, 3)) && n.Status().Last != 5 {
+		t.Errorf("entry 5 is acknowledged, but the log ends at entry %d", n.Status().Last)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/hashicorp/raft"
 
@@ -139,7 +140,10 @@ func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntr
 		return r
 	}
 	t.lastDemand = demand
-	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: first.Index, PrevLogTerm: first.Term}
+
+	// The leader would take a success to mean that r is stored. Raft may still be appending an
+	// earlier message, so only an index that no log can have is certain to be rejected.
+	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: math.MaxUint64, PrevLogTerm: r.Term}
 }
 
 // maxOverlap is the size limit, in bytes, for an entry that is resent only so that the follower can
