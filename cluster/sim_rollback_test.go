@@ -196,7 +196,14 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 				}
 			}
 			simulateFault(t, 4, options, func(s *simulation, hosts []*simHost) {
-				if !s.rollBackDisk() || !slices.ContainsFunc(hosts, (*simHost).isDown) {
+				// The original history can win, and reach the rolled-back side as a snapshot. That side
+				// may then have nothing to compare (see state.View.CanDescendFrom).
+				maySkipStop := func() bool {
+					return seed%2 == 1 && !slices.ContainsFunc(hosts, func(h *simHost) bool {
+						return h.node().replica.view().Lookup(state.Root, lostFile) == nil
+					})
+				}
+				if !s.rollBackDisk() || (!slices.ContainsFunc(hosts, (*simHost).isDown) && !maySkipStop()) {
 					t.Errorf("no host has stopped:\n%s", s.describe())
 				}
 			})
