@@ -77,8 +77,8 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 		const s = "it uses protocol version %d, this host version %d; install the same version of lockfs on both"
 		return fmt.Sprintf(s, Version, pre.version), fmt.Sprintf(s, pre.version, Version)
 	case SameHost:
-		const s = "it has the same host id as this host: one of the two data directories is a copy of the other; let the copy join as a " +
-			"new host, with --reset"
+		const s = "it has the same host id as this host: one of the two data directories is a copy of the other; " +
+			"run lockfs join --reset on the copy to add it as a new host"
 		return s, s
 	case DialedSelf:
 		const s = "it is this host itself"
