@@ -104,7 +104,7 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 		// Waiting for the dead host to time out would take longer than the election, and could let
 		// a short session expire.
 		if errors.Is(err, errReferred) && len(next) == 0 && lastRelay != "" && time.Since(lastLink) < u.config.leaderTimeout {
-			search.DropReserves()
+			search.DropFallbacks()
 		}
 	}
 	return "", err

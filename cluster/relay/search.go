@@ -46,8 +46,8 @@ func (s *Search) Add(hosts []string) {
 	}
 }
 
-// DropReserves keeps this search from falling back to the leader or to the host's previous relay.
-func (s *Search) DropReserves() { s.fallbacks = nil }
+// DropFallbacks keeps this search from falling back to the leader or to the host's previous relay.
+func (s *Search) DropFallbacks() { s.fallbacks = nil }
 
 // Next returns the next host to ask. It returns false if all candidates have been asked.
 func (s *Search) Next() (host string, exists bool) {

@@ -50,7 +50,7 @@ type Transport struct {
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
 	// lastDemand is the last message that demandOverlap refused, by its previous index and its
-	// leader's term. Only the holder of turn uses it.
+	// leader's term. Only the holder of requestTurn uses it.
 	lastDemand entryID
 
 	requests chan raft.RPC // consumed by raft
