@@ -36,8 +36,8 @@ func hostsCommand() *cobra.Command {
 
 On a terminal, the last line shows the failure-tolerance: how many more voters can fail before the
 cluster loses its quorum. hosts prints a warning if that is 0 because a voter is down or there are
-only two voters, and if a host from another cluster responds. A witness, or a daemon that is still
-waiting for its cluster, is located through its data directory.`,
+only two voters, if this host cannot reach a quorum, and if a host from another cluster responds. A
+witness, or a daemon that is still waiting for its cluster, is located through its data directory.`,
 		Example: `  lockfs hosts
   lockfs hosts --data-dir /var/lib/lockfs   # on a witness, which has no mount`,
 		Args: argumentCount(0, 1, "PATH"),
@@ -93,13 +93,16 @@ waiting for its cluster, is located through its data directory.`,
 }
 
 // hostWarnings returns the warnings that `lockfs hosts` prints. It warns if the daemon is still
-// waiting for its cluster, if it has an address or join error, or if the cluster cannot tolerate a
-// voter failure.
+// waiting for its cluster, if it has an address or join error, if it has lost contact with the
+// cluster, or if the cluster cannot tolerate a voter failure.
 func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}
 	}
 	warnings = slices.DeleteFunc([]string{status.Get("address-error"), status.Get("join-error")}, func(text string) bool { return text == "" })
+	if text := control.DescribeLostContact(status); text != "" {
+		return append(warnings, text+"; showing the last known roles and sessions")
+	}
 
 	var absent []string
 	voters, hasCandidate := 0, false

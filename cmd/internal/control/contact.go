@@ -14,6 +14,11 @@ func (m Mount) DescribeLostContact() string {
 	if err != nil {
 		return ""
 	}
+	return DescribeLostContact(status)
+}
+
+// DescribeLostContact is like Mount.DescribeLostContact, for status fields that are already known.
+func DescribeLostContact(status Fields) string {
 	since := ParseTime(status.Get("contact-lost"))
 	if since.IsZero() {
 		return ""
