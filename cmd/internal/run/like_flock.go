@@ -83,8 +83,11 @@ func findProgram(name string) (string, error) {
 		// Do not wrap err, because isOutage would mistake another file system's errno for one of
 		// ours.
 		e := &exit.Error{Op: "run", Path: name, What: "cannot be executed", Do: "check the name and its permissions", Code: exit.Unavailable}
-		if strings.HasPrefix(name, "-") {
+		switch {
+		case strings.HasPrefix(name, "-"):
 			e.What, e.Do = "it follows PATH, so it was taken for CMD", "options go before PATH"
+		case !strings.Contains(name, "/"):
+			e.Do = "$PATH has no program with that name, so give its full path"
 		}
 		return "", e
 	}
