@@ -36,7 +36,7 @@ func TestMountPoints(t *testing.T) {
 		if err := os.Remove(d.LockMount); err != nil {
 			t.Fatal(err)
 		}
-		mustRefuseStart(t, d, 66, d.LockMount, "create the directory first")
+		mustRefuseStart(t, d, 66, d.LockMount, "create the directory first, or pass --mkdir")
 		if _, err := os.Stat(filepath.Join(d.Dir, "data", "lockfs.db")); err == nil {
 			t.Error("the daemon created a cluster before it refused")
 		}
