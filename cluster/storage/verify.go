@@ -103,8 +103,8 @@ func verify(dir string, continued *state.View) (*Contents, error) {
 
 // damageAdvice tells the operator how to recover from corruption. Restoring an older copy of the
 // directory is unsafe, because it lacks votes and entries that this host has since acknowledged.
-const damageAdvice = "join the other hosts again with lockfs join --reset or, where there are none, create a new cluster from a snapshot " +
-	"(lockfs snapshot restore); " +
+const damageAdvice = "remove this host with lockfs leave NAME on another one, then run lockfs join --reset here; " +
+	"if there is no other host, create a new cluster from a snapshot (lockfs snapshot restore); " +
 	"do not put an older copy of the directory in its place"
 
 // maxStoreBytes is the size above which lockfs.db is considered corrupt.
