@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -131,14 +132,15 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	return harness.WaitFirst(waits...)
 }
 
-// mustAllSucceed waits for all requests and checks that none fails with EDEADLK. Each participant
-// releases its locks once its request has finished.
+// mustAllSucceed waits for all requests and checks that each is granted, or is ended by
+// killWaiterLater. Each participant releases its locks once its request has finished.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()
 	for len(participants) > 0 {
 		i, r := waitFirstAnswer(participants)
-		if r.Code == 65 {
-			t.Errorf("another request got EDEADLK: %s: %s", participants[i].request, r.Out)
+		isKilled := r.Code == 128+int(syscall.SIGTERM) && strings.Contains(participants[i].request, killWaiterLater)
+		if r.Code != 0 && !isKilled {
+			t.Errorf("%s exited with %d, want 0: %s", participants[i].request, r.Code, r.Out)
 		}
 		if participants[i].release != "" {
 			participants[i].shell.MustRun(participants[i].release)
