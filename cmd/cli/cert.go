@@ -59,7 +59,7 @@ To rotate the CA, first install both CA certificates in one file on every host (
 new/ca.pem), then host certificates signed by the new CA, and finally the new CA certificate alone.
 Daemons pick up the new files without a restart.`,
 		Example: `  lockfs cert ca
-  lockfs cert ca --dir new   # a second CA, for a rotation`,
+  mkdir new && lockfs cert ca --dir new   # a second CA, for a rotation`,
 		Args:        argumentCount(0, 0, ""),
 		Annotations: exitCodes("0   success", "64  usage error", "73  a file already exists, or cannot be created"),
 	}

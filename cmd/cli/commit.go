@@ -33,7 +33,8 @@ holds EX on DIR, that lock is used. To read a consistent set of values, take PR 
 With --if, nothing is stored unless the file has the given generation, a number that increases with
 every commit to its value. Read it with getfattr -n user.lockfs.generation FILE. A file that is
 missing or has never been written has generation 0.`,
-		Example: `  lockfs commit /locks/db host=db2 port=5433
+		Example: `  mkdir -p /locks/db
+  lockfs commit /locks/db host=db2 port=5433
   lockfs commit --if host=7 /locks/db host=db3             # only if host has not changed
   lockfs commit --file cert=new.pem --file key=- /locks/tls <new.key`,
 		Args: func(_ *cobra.Command, args []string) error {

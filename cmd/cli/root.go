@@ -79,13 +79,14 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 writing locks it on every host until the file is closed. The file's contents are its value, which is
 replicated to all hosts.
 
-On a single host, starting the daemon is all the setup you need. To form a cluster, run
-lockfs invite on one host and lockfs join on another. lockfs help tutorial shows a failover.
+On a single host, starting the daemon is all the setup you need. To form a cluster, start the
+lockfs service on one host, run lockfs invite there, and lockfs join on the others: see
+lockfs help cluster. lockfs help tutorial shows a failover.
 
 Commands that show locks locate the daemon through the path you pass or through LOCKFS_MOUNT.
 Failing that, they use the only daemon running. FD is the number of a file descriptor that is open
 in the calling shell.`,
-		Example: `  lockfs mount /locks &                   # start the daemon
+		Example: `  lockfs mount --mkdir /locks &           # start the daemon
   lockfs run /locks/nightly -- ./job.sh   # wait for the lock, and hold it while the job runs
   exec 9<>/locks/orders || exit           # take a lock in a script
   cat /locks/orders                       # read the value; this never blocks

@@ -34,7 +34,9 @@ configuration file. It then enables and starts the service, waits until this hos
 and lists the hosts. If the host fails to become a member, join rolls back its changes. On a host
 that is already a running member, it changes nothing.
 
-If the host has its own files or locks, or belongs to another cluster, you must pass --reset.
+If the host has its own files or locks, or belongs to another cluster, you must pass --reset. If
+that cluster is to keep running, run lockfs leave here first: --reset does not remove this host from
+it, so it may lose its quorum.
 
 With --witness, this host provides the third vote for a two-host cluster: it votes and stores the
 log, but mounts nothing. With --transient, it is disposable, like an autoscaled worker: it never
@@ -42,7 +44,7 @@ votes, and the cluster removes it once it is gone. A host stays a witness or tra
 again, even with --reset. To change that, pass --reset with the other flag, --witness=false or
 --transient=false.`,
 		Example: "  " + pipeExample + `
-  lockfs join --no-start --config /srv/lockfs.toml invitation`,
+  touch my.toml && lockfs join --no-start --config my.toml invitation`,
 		Annotations: map[string]string{"exit": `  0    this host is a member; with --no-start, its settings were saved
   64   usage error or invalid setting
   65   the invitation is missing or invalid, the cluster rejects this host, or --reset is needed
