@@ -43,12 +43,14 @@ func fillLeadersDisk(s *simulation) bool {
 		limit += max(time.Until(last.Add(sessionsPerYield*s.options.ttl)), 0)
 	}
 	s.within(limit, "another leader", func() bool { return s.leader() != nil && s.leader() != full })
-	s.pause(s.promptly(0))
-	for _, h := range s.hosts {
-		if n := h.node(); h != full && n != nil && !h.isRemoved() && n.CheckSpace() != nil {
-			s.fail("%s has no room: %v", h, n.CheckSpace())
-		}
-	}
+
+	// Each relay on a host's path can delay the news by a second (see replication.FollowerStream).
+	s.within(s.promptly(time.Duration(len(s.hosts))*time.Second), "room on the other hosts", func() bool {
+		return !slices.ContainsFunc(s.hosts, func(h *simHost) bool {
+			n := h.node()
+			return h != full && n != nil && !h.isRemoved() && n.CheckSpace() != nil
+		})
+	})
 	return true
 }
 
