@@ -41,7 +41,6 @@ var removals = []removal{
 		"own.Term != entry.term", "false",
 		// checkLeaderHasApplied would detect the same thing a moment later.
 		"if !t.isContradicted.Swap(true) {", `if !bytes.Contains([]byte(err.Error()), []byte("lacks entry")) && !t.isContradicted.Swap(true) {`}},
-	{"leader's log ends early", "divergence.go", []string{"if index < applied {", "if false {"}},
 	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
 	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
 	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},

@@ -35,18 +35,7 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	others := slices.DeleteFunc(slices.Clone(s.hosts), func(h *simHost) bool { return slices.Contains(side, h) || h.isRemoved() })
 	present := append(slices.Clone(others), restored)
 
-	s.logf("back up the disk of %s, while %v are down", restored, absent)
-	restored.powerOff()
-	image, err := restored.disk.leave(s.newDirectory())
-	must(s.t, err)
-	restored.disk, err = restored.disk.leave(s.newDirectory())
-	must(s.t, err)
-	restored.disk.segments = cloneSegments(image.segments)
-	for _, h := range absent {
-		h.powerOff()
-	}
-	restored.start()
-	s.writePause.Store(int64(500 * time.Millisecond))
+	image := s.backUpDisk(restored, absent...)
 	s.makeHistory(present)
 	lostIndex := s.createLostFile(present)
 	s.makeHistory(present)
@@ -83,6 +72,24 @@ func (s *simulation) rollBackDisk() (suits bool) {
 		s.checkKeepsLostFile(h, lostIndex)
 	}
 	return true
+}
+
+// backUpDisk returns a copy of a voter's disk. The absent hosts are powered off at the same moment,
+// and stay down. It also slows down the writers.
+func (s *simulation) backUpDisk(restored *simHost, absent ...*simHost) *simDisk {
+	s.logf("back up the disk of %s, while %v are down", restored, absent)
+	restored.powerOff()
+	image, err := restored.disk.leave(s.newDirectory())
+	must(s.t, err)
+	restored.disk, err = restored.disk.leave(s.newDirectory())
+	must(s.t, err)
+	restored.disk.segments = cloneSegments(image.segments)
+	for _, h := range absent {
+		h.powerOff()
+	}
+	restored.start()
+	s.writePause.Store(int64(500 * time.Millisecond))
+	return image
 }
 
 // makeHistory puts the given hosts through a few routine events, such as restarts and snapshots.
@@ -218,15 +225,7 @@ func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()
 		restored, keeper, worker := followers[0], followers[1], hosts[3]
-		restored.powerOff()
-		absent.powerOff()
-		image, err := restored.disk.leave(s.newDirectory())
-		must(t, err)
-		restored.disk, err = restored.disk.leave(s.newDirectory())
-		must(t, err)
-		image.segments = cloneSegments(image.segments)
-		restored.start()
-		s.writePause.Store(int64(500 * time.Millisecond))
+		image := s.backUpDisk(restored, absent)
 		s.createLostFile([]*simHost{restored, keeper, worker})
 		must(t, worker.node().Snapshot())
 		s.pause(3 * time.Second)
@@ -255,6 +254,38 @@ func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 		saved, err := os.ReadFile(filepath.Join(worker.disk.dir, storage.DivergedName))
 		if !bytes.Contains(saved, []byte(lostFile)) {
 			s.fail("%s has not saved the lost file (%v)", worker, err)
+		}
+	})
+}
+
+// A host must notice that the cluster has lost its entries even if it has compacted its log beyond
+// the end of the leader's, so that there is no entry to compare.
+func TestHostAheadOfTheLeaderNoticesLostHistory(t *testing.T) {
+	options := func(o *simOptions) { o.ttl, o.limits.Entries, o.limits.TrailingEntries = 30*time.Second, 500, 1 }
+	simulateFault(t, 3, options, func(s *simulation, _ []*simHost) {
+		absent, followers := s.settle()
+		restored, keeper := followers[0], followers[1]
+		image := s.backUpDisk(restored, absent)
+		s.createLostFile(followers)
+		for range 10 {
+			proposeEmpty(s.leaderAmong(followers).node(), 200)
+			s.awaitProgress(followers)
+		}
+		must(t, keeper.node().Snapshot())
+
+		s.history.hasLostEntries.Store(true)
+		keeper.powerOff()
+		restored.powerOff()
+		restored.disk = image
+		restored.start()
+		absent.start()
+		s.awaitProgress([]*simHost{restored, absent})
+
+		keeper.start()
+		s.within(commitLimit, "the stop of the host with the lost history", keeper.isDown)
+		saved, err := os.ReadFile(filepath.Join(keeper.disk.dir, storage.DivergedName))
+		if !bytes.Contains(saved, []byte(lostFile)) {
+			s.fail("%s has not saved the lost file (%v)", keeper, err)
 		}
 	})
 }
