@@ -114,8 +114,8 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 // heir must get the lock even when its try-locks exceed that limit.
 func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	t.Parallel()
-	host := harness.StartHosts(t, 1, neverExpires, "lock")[0]
-	opener := host.Shell(t)
+	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
+	host, opener := hosts[0], hosts[0].Shell(t)
 	opener.MustRun("mkdir $M/d; touch $M/d/a $M/d/b; GO=" + t.TempDir() + "/go; mkfifo $GO")
 
 	for i := range 24 {
@@ -124,7 +124,9 @@ func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 		}
 	}
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
-	opener.WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
+
+	// Only reported locks count as a crowd, and only another host's listing shows that they are.
+	hosts[1].Shell(t).WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
 	for _, files := range []string{"$M/d/b@pr,wait=0", "$M/d/b@pr", "$(yes $M/d/b@pr,wait=0 | head -3000)"} {
 		// The command substitution waits for the heir, which holds its pipe open.
 		opener.MustRun(`test "$(setsid --fork sh -c 'read x <$0; cat "$@" && echo done' $GO ` + files + ` 5<&9 9<&-; echo >$GO)" = done`)
