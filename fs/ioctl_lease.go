@@ -40,8 +40,8 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 }
 
 // leaseReaders tracks the holders on this host that poll the lease. When the lease runs out, they
-// all need CPU time at once to stop their work. The more of them there are, the more the daemon
-// therefore shortens the lease that it reports.
+// all compete for the CPU to stop their work. The daemon therefore reports a shorter lease when
+// there are many of them.
 type leaseReaders struct {
 	mu       sync.Mutex
 	handles  map[*handle]struct{}

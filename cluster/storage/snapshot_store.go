@@ -61,10 +61,10 @@ const freeStep = 4 << 20
 // replaces them. It opens their files, because deleting a file does not free its space while it is
 // open. After the replacement, the caller must call the returned function, which shrinks the files
 // step by step and closes them. While a snapshot is being sent, that function only closes the
-// files, and the space is freed all at once when the last reader is done.
+// files, and the space is freed in one step when the last reader is done.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
-	names, _ := listSnapshots(s.dir) // on error, the space is just freed all at once
+	names, _ := listSnapshots(s.dir) // on error, the space is just freed in one step
 	for _, n := range names {
 		if h, err := os.OpenFile(filepath.Join(s.dir, n.name, snapState), os.O_RDWR, 0); err == nil {
 			files = append(files, h)

@@ -56,7 +56,8 @@ func TestUnlockDoesNotWaitForCopiesOfTheDescriptor(t *testing.T) {
 	})
 }
 
-// tryElsewhere attempts a try-lock from another goroutine, and releases the lock if it is granted.
+// tryElsewhere makes a non-blocking request from another goroutine, and releases the lock if it is
+// granted.
 func tryElsewhere(ctx context.Context, path string, mode client.Mode) error {
 	result := make(chan error)
 	go func() {

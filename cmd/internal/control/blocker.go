@@ -16,13 +16,13 @@ const NoResponseReason = "the cluster has not answered in time"
 // DescribeBlocker explains why a lock cannot be granted even though no process may be holding it:
 // because of a lock delay, or an unresponsive host. It returns "" if neither applies.
 //
-// The caller sets isUnanswered if a try-lock has just timed out. A try-lock can also time out by
-// losing a race with a healthy host, so DescribeBlocker then probes the other hosts with
+// Pass hasTimedOut if the caller's non-blocking request has just timed out. That can also happen
+// when it loses a race with a healthy host, so DescribeBlocker then probes the other hosts with
 // ProbeBlocker.
-func (m Mount) DescribeBlocker(path string, isUnanswered bool) string {
-	if isUnanswered && strings.Trim(computedAttribute(path, "holders"), "0") == "" {
-		if obstacle := m.ProbeBlocker(path); obstacle != "" || isInUse(path) {
-			return obstacle
+func (m Mount) DescribeBlocker(path string, hasTimedOut bool) string {
+	if hasTimedOut && strings.Trim(computedAttribute(path, "holders"), "0") == "" {
+		if reason := m.ProbeBlocker(path); reason != "" || isInUse(path) {
+			return reason
 		}
 		return NoResponseReason
 	}

@@ -45,10 +45,10 @@ func (d *daemon) reload(c *socket.Conn) {
 
 	// The error can be ignored: if SetDeadline fails, so does Send.
 	_ = c.SetDeadline(time.Now().Add(reloadTimeout + requestTimeout))
-	answered := make(chan struct{})
-	if a := d.reloadWhileWaiting(answered); a != nil {
+	responseSent := make(chan struct{})
+	if a := d.reloadWhileWaiting(responseSent); a != nil {
 		err := c.Send(a)
-		close(answered)
+		close(responseSent)
 		if err == nil && a.Restarts {
 			_ = c.Receive(&struct{}{}) // keeps the connection open until the exec closes it
 		}

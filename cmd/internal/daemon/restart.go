@@ -54,8 +54,8 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 	select {
 	case err := <-ended:
 		return err
-	case answered := <-d.restartRequests:
-		<-answered
+	case responseSent := <-d.restartRequests:
+		<-responseSent
 		d.log.Info("restarting, as requested by lockfs reload")
 		cancel()
 		<-ended
@@ -69,8 +69,8 @@ const restartWaitTimeout = time.Second
 
 // reloadWhileWaiting restarts a daemon that is waiting for its cluster, provided that the new
 // settings are usable. It returns nil if the daemon is not waiting. The restart is delayed until
-// the caller closes the answered channel, because it would otherwise cut off the response.
-func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
+// the caller closes responseSent, because the client would otherwise get no response.
+func (d *daemon) reloadWhileWaiting(responseSent <-chan struct{}) *reloadResponse {
 	if d.isServing() || d.isReloaded {
 		return nil
 	}
@@ -78,7 +78,7 @@ func (d *daemon) reloadWhileWaiting(answered <-chan struct{}) *reloadResponse {
 		return &reloadResponse{Failed: strings.TrimPrefix(err.Error(), "lockfs: ") + "; " + stillRunningText, Code: exit.Code(err)}
 	}
 	select {
-	case d.restartRequests <- answered:
+	case d.restartRequests <- responseSent:
 		return &reloadResponse{Text: "restarted the daemon, which was waiting for its cluster", Restarts: true}
 	case <-time.After(restartWaitTimeout):
 		return nil
