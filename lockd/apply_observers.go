@@ -40,8 +40,8 @@ func (h *Host) AwaitObservers(wait func()) {
 }
 
 // originsOf returns, for each tree change in an entry, the Call.Origin of the local caller that
-// caused it. A command's changes are followed by its CommandDone, so the session's next CommandDone
-// identifies the caller. The returned slice is reused for the next entry.
+// caused it. It finds the caller through the session's next CommandDone change, which always
+// follows the other changes of a command. The returned slice is reused for the next entry.
 func (h *Host) originsOf(changes []state.Change) []any {
 	o := &h.observers
 	session := h.session.currentID.Load()
@@ -61,8 +61,8 @@ func (h *Host) originsOf(changes []state.Change) []any {
 	return o.origins
 }
 
-// appendOrigins extends the from slice until it has one element per change. The new element is
-// origin if the given session made that change to the tree, and nil otherwise.
+// appendOrigins extends the from slice until it has one element per change. For each tree change
+// that the given session made, it appends origin. For any other change, it appends nil.
 func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {

@@ -9,8 +9,8 @@ import (
 )
 
 // A cached lock must be released soon after its last use, so that another host's try-lock succeeds
-// even if the caching host then fails. A host that has held a lock for a long time ticks slowly, so
-// the release must wake its ticker.
+// even if the caching host then fails. A host's ticker slows down while a lock is held for a long
+// time, so the end of that use must wake the ticker.
 func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	for _, c := range []struct {
 		mode             queue.Mode

@@ -226,8 +226,9 @@ func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait wai
 	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
 }
 
-// countCommit adds by, which is +1 or -1, to the number of commands in flight under lock l. When
-// the last command finishes, countCommit revokes the lock if its TTL expired in the meantime.
+// countCommit adjusts the number of commands in flight under lock l. Pass 1 when a command starts
+// and -1 when it finishes. When the last one finishes, countCommit revokes the lock if its TTL has
+// expired in the meantime.
 func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()

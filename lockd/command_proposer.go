@@ -113,8 +113,8 @@ func (p *proposer) proposeEntry() bool {
 	return true
 }
 
-// handleProposalResult records the outcome of a proposal made at time start. After a failure, the
-// queue backs off before it proposes its commands again.
+// handleProposalResult records the outcome and latency of a proposal, given its start time. After a
+// failure, the queue backs off before it proposes its commands again.
 func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error) {
 	took := time.Duration(p.cfg.Now() - start)
 	p.mu.Lock()

@@ -243,7 +243,7 @@ func TestCommitUnderLostLock(t *testing.T) {
 }
 
 // mustWaitUnparked fails the test unless the operation is blocked. Unlike mustWait, it does not
-// require the call to have parked.
+// require the operation to have called Call.Park.
 func (a *pendingCall) mustWaitUnparked() *pendingCall {
 	a.parked.Store(1)
 	return a.mustWait()

@@ -83,9 +83,9 @@ func (p *proposer) originOf(session, seq uint64) any {
 	return nil
 }
 
-// committingLock returns the local lock under which the commit behind change c was made, or nil if
-// there is none. rest is the remainder of the entry's changes; the session's next CommandDone in it
-// identifies the commit.
+// committingLock returns the local lock under which a value was committed, or nil if there is none.
+// c is the change that the commit produced, and the rest slice holds the entry's later changes. The
+// session's first CommandDone among those identifies the commit command.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

@@ -87,8 +87,8 @@ type Config struct {
 	// OtherNamespaceWait is how long a process in another PID namespace may be blocked by another
 	// such process before it gets ErrDeadlock. Zero means forever. See other_pid_namespace.go.
 	OtherNamespaceWait time.Duration
-	// TryLockTimeout is how long a try-lock waits for cached locks to be recalled. The default is 1
-	// s.
+	// TryLockTimeout is how long a try-lock waits for cached locks to be recalled. The default is
+	// one second.
 	TryLockTimeout time.Duration
 
 	Limits Limits

@@ -58,9 +58,10 @@ func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File,
 	return former, now, file, err
 }
 
-// openWriteCountsForReload creates the write counts for the new daemon in a reload. It first
-// removes the previous daemon's file, even if creating the new one then fails, because the old file
-// describes the same session and would be wrong after our first grant.
+// openWriteCountsForReload creates the shared-memory file in which the new daemon in a reload
+// tracks the write locks in use. The previous daemon's file describes the same session, and would
+// be wrong after our first grant. It is therefore removed first, even though creating the new file
+// may then fail.
 func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(writeCountsPath(run)); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err

@@ -15,9 +15,9 @@ import (
 // CrowdSize is the minimum number of locks that counts as a crowd.
 const CrowdSize = 1024
 
-// IsCrowded reports whether a resource has at least CrowdSize local locks, or at least CrowdSize of
-// any of the following across the cluster: reports, persistent locks, byte ranges or byte-range
-// waits.
+// IsCrowded reports whether a resource has a crowd: at least CrowdSize local locks, or that many
+// reports, persistent locks, byte ranges or byte-range waits across the cluster. Each kind is
+// counted separately.
 func (h *Host) IsCrowded(ino uint64) bool {
 	h.mu.Lock()
 	count := h.table.LockCount(ino)
@@ -88,9 +88,11 @@ type inspectLimits struct {
 	uid          uint32 // user whose rate limit is charged for a full scan
 }
 
-// inspectRequester reads a process's open files. If any of them has a crowd of locks, it also
-// decides whether the process will be compared with every lock in the crowd. The caller must not
-// hold the mutex.
+// inspectRequester reads a process's open files, so that the locks that it holds or has inherited
+// can be found. If one of those files has a crowd of locks, checking each lock against the
+// process's descriptors is expensive. inspectRequester enables that full scan only if the process
+// may have inherited a lock from outside its ancestry, and its user's rate limit covers the cost
+// (see chargeForFullScan). The caller must not hold the mutex.
 func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
@@ -124,8 +126,9 @@ func (rp *reporter) lockCountOn(file process.File) int {
 	return rp.table.HeldCount(file.Ino) + rp.byOtherFile[file].Len()
 }
 
-// locksOpenInProcess yields the held locks on the files that a process has open. For a crowded
-// file, it yields only the reported locks of the process's ancestors.
+// locksOpenInProcess yields the held locks on the files that a process has open. If a file has a
+// crowd of locks and no full scan was allowed, it yields only those of the file's reported locks
+// that belong to the process's ancestors.
 func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {

@@ -13,17 +13,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// The per-user rate limit on descriptor comparisons, each of which takes about 25 µs.
+// These constants limit how often, for each user, the host may check whether a lock's descriptor is
+// open in a process. Each such comparison takes about 25 µs.
 const (
 	comparisonBurst      = 16384
 	comparisonsPerSecond = 1024
 )
 
-// chargeForFullScan reports whether a process should be compared with every lock on its crowded
-// files, and if so charges the cost to its user's rate limit. Such a scan is needed only if the
-// process has more descriptors than its own and its ancestors' locks account for. When a scan is
-// needed, by.crowdSize is raised to limits.freeScanSize, so that smaller crowds are scanned for
-// free.
+// chargeForFullScan decides whether to check every lock on a process's crowded files against its
+// descriptors, in order to find the locks that it has inherited. Such a full scan is needed only if
+// the process has more descriptors of a file than it and its ancestors have locks on that file.
+// chargeForFullScan returns true if the scan is needed and the user's rate limit has paid for it.
+//
+// If a scan is needed, by.crowdSize is raised to limits.freeScanSize. Files with fewer locks then
+// no longer count as crowded, and are scanned without a charge.
 func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
 	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
@@ -49,8 +52,9 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 	return by.comparisonDeficit == 0
 }
 
-// largestUnexplainedCrowd finds the crowded files on which a process has more descriptors than it
-// and its ancestors have locks. It returns the largest lock count among those files, or 0.
+// largestUnexplainedCrowd looks for crowded files on which a process may have inherited a lock from
+// outside its ancestry. That is possible if it has more descriptors of a file than it and its
+// ancestors have locks on that file. The result is the largest lock count among those files, or 0.
 func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
 	unexplained := make(map[process.File]int)
 	for i, file := range by.files {
@@ -86,9 +90,10 @@ func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
-// reserveComparisons reports whether a wait that was denied a full scan of a crowd could now afford
-// one under its user's rate limit. If so, it adds the scan's cost to the promised map, which
-// records for each user how much other waits are about to spend.
+// reserveComparisons is for a waiting request whose search for inherited locks in a crowd was
+// denied by its user's rate limit. It reports whether the limit would now allow that search. If so,
+// it adds the search's cost to the promised map, which records how much of each user's allowance is
+// already reserved for other requests.
 func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
 	rp.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {

@@ -170,8 +170,8 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	})
 }
 
-// littleMemory is a configuration in which each user has only enough memory for one request to list
-// 200 locks as belonging to its own process.
+// littleMemory is a configuration with a low memory limit per user. The limit is just enough for
+// one request to record 200 conflicting locks as belonging to its process.
 var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
 
 func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {

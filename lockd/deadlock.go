@@ -23,9 +23,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The processes in a suspected cycle are rechecked every suspicionTick. To limit the load, the
-// interval grows by another suspicionTick each time the number of cycles being checked grows by
-// fewSuspicions.
+// The processes in a suspected cycle are rechecked every suspicionTick. To limit the load when many
+// cycles are being checked, the interval is multiplied by 1 + cycles/fewSuspicions.
 const (
 	suspicionTick = 250 * time.Millisecond
 	fewSuspicions = 64
@@ -76,8 +75,8 @@ func (d *deadlockDetector) concernsHost(l state.CycleLink) bool {
 	return d.session.id() != 0 && (l.Wait.Session == d.session.id() || l.Blocker.Session == d.session.id())
 }
 
-// confirmSuspicion checks the local part of a suspected cycle periodically, and replies to each
-// round of the suspicion, until the suspicion is resolved.
+// confirmSuspicion periodically checks the local part of a suspected cycle until the suspicion is
+// resolved. It replies each time that the state starts a new round of confirmations.
 func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
@@ -129,9 +128,9 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 }
 
 // evaluateCycle inspects the local processes in a suspected cycle, and returns the reply to send,
-// or nil if the host should not reply yet. begin is the time at which this host first saw the
-// cycle. If mayDeny is false, a process that can still make progress delays the reply instead of
-// causing a denial.
+// or nil if the host should not reply yet. The begin argument is when this host first saw the
+// cycle. If a process can still make progress, the reply normally denies that the cycle is a
+// deadlock. If mayDeny is false, evaluateCycle returns nil in that case.
 func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
@@ -156,10 +155,11 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 }
 
 // breakCycleByOvertaking reports whether this host will break a cycle without a victim, by letting
-// one of its requests jump the queue. That is possible if the request is blocked only by other
-// waiters, like a reader behind a waiting writer, which a local file system would grant. Either the
-// caller must expect local semantics, or the writer must be waiting for the caller's own lock on
-// that file. The request overtakes once all other hosts have confirmed the cycle.
+// one of its requests jump the queue. The request must be blocked only by other waiters, like a
+// reader behind a waiting writer. In addition, either the caller must expect the semantics of a
+// local file system, which would grant such a request, or the writer must be waiting for a lock
+// that the caller holds on the same file. The request jumps the queue once all other hosts have
+// confirmed the cycle.
 func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	d.mu.AssertHeld()
 	v := d.View()

@@ -17,9 +17,9 @@ import (
 // checks may reuse a scan that is no older than this.
 const maxScanAge = suspicionTick / 2
 
-// isStuck reports whether no process can release any of the descriptors, treating the waits in
-// cycle as stuck. Reads of /proc are not atomic, so it checks twice and requires that no thread ran
-// in between.
+// isStuck reports whether no process can release any of the descriptors, assuming that the requests
+// in the given cycle never finish. Reads of /proc are not atomic, so it checks twice, and returns
+// true only if no thread ran between the two checks.
 func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
@@ -58,9 +58,9 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 }
 
 // findReleasableLinks returns a bit mask of the cycle's links whose local locks can still be
-// released (see state.SuspicionReply.ReleasableLinks). The remaining locks may still be part of
-// another deadlock. It first checks only the processes that opened the descriptors, and considers
-// their heirs only if that finds no releasable lock.
+// released (see state.SuspicionReply.ReleasableLinks). The other locks may be part of a different
+// deadlock. It first checks only the processes that opened the descriptors. If that finds no
+// releasable lock, it also checks the processes that have inherited them.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
@@ -87,10 +87,10 @@ type cycleWaits struct {
 // maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
 const maxWaitBlockers = 4
 
-// WaitOf describes the request in which a thread is blocked. The wait is stuck if it is part of the
-// cycle or is blocked by one of the cycle's locks, because the hosts of those locks confirm that
-// they won't be released. Otherwise WaitOf lists the local locks that block the wait; it does not
-// know about remote ones.
+// WaitOf describes the request in which a thread is blocked. The request counts as stuck if it is
+// part of the suspected cycle, or is blocked by one of the cycle's locks. That is safe because each
+// host confirms separately that its locks in the cycle won't be released. For a request that is not
+// stuck, WaitOf lists the local locks that block it, but not the remote ones.
 func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,15 +126,17 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	return w
 }
 
-// processCheck identifies a group of waits that share one inspection of the processes: either the
-// waits for one lock, or all waits of a process that has many.
+// processCheck identifies a group of waiting requests for which a single deadlock check in /proc is
+// enough. A group is either the requests that wait for one lock, or all requests of a process that
+// has many.
 type processCheck struct {
 	lock    *Lock
 	process uint32
 }
 
-// isProcessCheckDue rate-limits process inspections to about one per suspicionTick for each group
-// of waits. If it returns true, the caller is expected to run the check.
+// isProcessCheckDue reports whether it is time to check in /proc whether a group of waiting
+// requests is deadlocked. It returns true about once per suspicionTick for each group, and the
+// caller is then expected to run the check.
 func (d *deadlockDetector) isProcessCheckDue(check processCheck) bool {
 	d.mu.AssertHeld()
 	if d.recentChecks[check] {

@@ -283,8 +283,8 @@ func (c *crowd) look() {
 	}
 }
 
-// above reports whether p's request for a file is still waiting at the file's directory. The
-// process that blocks it there may not be waiting itself.
+// above reports whether p's request for a file is still waiting for its intent on the file's
+// directory. The process that blocks it there is not necessarily waiting itself.
 func (c *crowd) above(p *person) bool {
 	for r := range c.hosts[0].View().Reports(p.waits.ino) {
 		if r.IsWait() && r.Tgid == p.pid && r.WaitsAt != r.Ino {

@@ -320,8 +320,8 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 
 // TestCrowdWithThreadsEndsAfterOneDeadlockWait has many multithreaded processes of one user convert
 // a shared lock to EX. All but the oldest conversion must fail after a single Config.DeadlockWait.
-// Until then the host may deny only a few of the suspected cycles, because each denial makes every
-// host search for other cycles.
+// Until then the host may reject only a few of the suspected cycles as breakable, because each
+// rejection makes every host search for other cycles.
 func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 	const readers, user = 200, 7
 	bubble(t, func(r *rig) {

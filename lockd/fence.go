@@ -195,16 +195,16 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 
 // checkMissedClose tells the guard if an heir may have closed the holder's descriptor while the
 // holder was being registered. NoteClose could not forward such a close, because the holder was not
-// recorded yet. asked is the time at which registration started.
+// recorded yet. The asked argument is the time at which registration started.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
 	}
 }
 
-// undoGrant reverts a grant that the requester has not seen yet, and fails the request with err.
-// After a conversion, the lock falls back to the strongest mode that both its old and new modes
-// cover.
+// undoGrant reverts a grant that the requester has not seen yet, and fails the request with err. If
+// the request was a conversion, the lock falls back to the strongest mode that is covered by both
+// the old mode and the new one.
 func (h *Host) undoGrant(l *Lock, err error) {
 	held, wasPersistent := l.Mode(), l.wait.isPersistent
 	h.finishWait(l, err)

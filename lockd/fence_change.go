@@ -38,8 +38,8 @@ func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	return err
 }
 
-// tryInternalLock takes a try-lock on the daemon's own behalf. The lock belongs to no process and
-// is never fenced.
+// tryInternalLock attempts a try-lock on the daemon's own behalf. The lock belongs to no process
+// and is never fenced.
 func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
 	c.ParkOnce()
 	l := &Lock{rare: &rareFields{isInternal: true}}

@@ -25,7 +25,7 @@ func reencode[T any](r *rig, x T) (y T) {
 }
 
 // takeOver simulates a reload, replacing r.h with a new host that imports the given locks. The
-// again callback must replay the requests that were waiting.
+// callback must replay the requests that were waiting.
 func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 	r.Helper()
 	r.takeOverWithTTL(0, locks, again)

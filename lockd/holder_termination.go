@@ -30,8 +30,8 @@ func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
 	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
 }
 
-// limitWait is called when a lock is revoked while the host is waiting for a dead holder's
-// remaining processes to exit. It limits that wait to one session TTL.
+// limitWait limits to one session TTL how long the host keeps waiting for a dead holder's remaining
+// processes to exit. It is called if the lock is revoked during that wait.
 func (e *holderTermination) limitWait(why string) {
 	select {
 	case e.killReason <- why:
@@ -53,9 +53,9 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// termination returns the termination in progress for l's holder, or nil. Both the substitute and
-// the lost lock refer to the termination; the lost lock needs it because closing that lock ends the
-// grace period.
+// termination returns the termination in progress for l's holder, or nil. l may be either the lock
+// that was lost or its substitute. The lost lock keeps a reference to the termination because
+// closing its descriptor ends the grace period.
 func (l *Lock) termination() *holderTermination {
 	if l.rare == nil {
 		return nil
@@ -173,8 +173,9 @@ func (h *Host) finishTermination(e *holderTermination) {
 }
 
 // revokeIfInGracePeriod treats the close of a fenced lock as a loss if the lease is about to
-// expire. A holder with a grace period, such as lockfs run, stops on its own at that point. Its
-// close must not count as a normal release, because its other processes still have to be killed.
+// expire. At that point, a holder with a grace period, such as lockfs run, stops on its own and
+// closes the lock. This must not count as a normal release, because the holder's other processes
+// still have to be killed.
 func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) {
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"

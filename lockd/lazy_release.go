@@ -104,8 +104,8 @@ func (p *proposer) pendingLazyReleases() []lazyRelease {
 	return z.pending
 }
 
-// findLazyRelease returns the latest pending lazy release of the file ino or, if ino is a
-// directory, of any file in it.
+// findLazyRelease returns the latest pending lazy release of a file. If ino is a directory, it
+// considers all files in that directory.
 func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -125,10 +125,10 @@ func (h *Host) IsReleasingLazily(file uint64) bool {
 	return found
 }
 
-// AwaitLazyReleases proposes the lazy release of the file ino, or of the files in ino if it is a
-// directory, and waits until the release is applied. Without a quorum, it gives up once the release
-// is older than Config.OpTimeout, and it is then unknown whether the files still exist. It returns
-// false only if the caller is interrupted.
+// AwaitLazyReleases proposes the pending lazy release of a file, and waits until it is applied. If
+// ino is a directory, it does so for all files in that directory. Without a quorum, it gives up
+// once the release is older than Config.OpTimeout, and the files may or may not still exist. It
+// returns false only if the caller is interrupted.
 func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
 	r, found := h.findLazyRelease(ino)
 	if !found {

@@ -73,10 +73,10 @@ func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 	}
 }
 
-// resumeInterrupted deals with any interrupted request on l before a new operation starts. If r
-// repeats that request, it returns the waiter to resume or, if the lock was granted in the
-// meantime, sets claimed to true. If r is nil or a different request, it cancels the interrupted
-// one. The held argument is the lock's current mode.
+// resumeInterrupted resumes or cancels any interrupted request on l before a new operation starts.
+// If r repeats that request, it returns the waiter to resume. If the repeated request was granted
+// in the meantime, it returns true instead. If r is nil or a different request, it cancels the
+// interrupted one. The held argument is the lock's current mode.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {

@@ -28,9 +28,9 @@ func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 }
 
 // notifyBlocking announces that l blocks the request in e. Subscriptions get one notice per blocked
-// request, and the lock's own listener gets one per requested mode. Once the request behind a
-// notice has stopped waiting, the listener can be notified of that mode again, though not
-// necessarily for a request that was already queued.
+// request, and the lock's listener gets one per requested mode. The listener can get another notice
+// for a mode once the request that caused the first has stopped waiting. A request that was already
+// queued by then does not necessarily trigger that second notice.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return

@@ -66,8 +66,8 @@ func TestWaitAndRelease(t *testing.T) {
 	})
 }
 
-// TestOnlySlowRequestsPark checks that a request calls Call.Park if it has to inspect processes,
-// but not if it is granted or refused immediately.
+// TestOnlySlowRequestsPark checks that a request calls Call.Park if the host has to inspect
+// processes in /proc for it, but not if it is granted or refused immediately.
 func TestOnlySlowRequestsPark(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

@@ -30,11 +30,12 @@ type waitTarget struct {
 	ino     uint64
 }
 
-// Each waiting request keeps a list of its process's other waiting requests, so that they do not
-// block it. These lists have a quadratic cost. If a process has more than fewWaits waiting
-// requests, each one therefore lists only those that could block it: requests for an ancestor or a
-// descendant of its resource. A list has at most maxOwnWaits entries, plus another maxOwnWaits for
-// each file that the process may have inherited.
+// A waiting request must not be blocked by other waiting requests from the same process, so it
+// keeps a list of them. The total size of these lists is quadratic, so two limits apply. If a
+// process has more than fewWaits waiting requests, a list includes only those that could block the
+// request, which are the ones for an ancestor or a descendant of its resource. A list also has at
+// most maxOwnWaits entries, plus another maxOwnWaits for each file whose descriptor the process may
+// have inherited.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128
@@ -58,16 +59,17 @@ func (w *waitingLocks) drop(l *Lock) {
 	}
 }
 
-// noteTruncatedList records that one of a process's requests could not list all of its other
-// waiting requests.
+// noteTruncatedList records that a search for the waiting requests of a process stopped at
+// maxOwnWaits, and so missed some of them. See searchAgainAfterGrant.
 func (w *waitingLocks) noteTruncatedList(process uint32) {
 	if _, isKnown := w.truncatedLists[process]; !isKnown && process != 0 {
 		w.truncatedLists[process] = false
 	}
 }
 
-// waitersOfProcess yields the waiting requests that may belong to the same process as l. files are
-// the process's open files, whose descriptors it may have inherited.
+// waitersOfProcess yields the waiting requests that may belong to the same process as l. These
+// include other processes' requests on the given open files, because l's process may have inherited
+// their descriptors.
 func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All

@@ -35,8 +35,8 @@ func TestProcessWithManyWaitsDoesNotBlockItself(t *testing.T) {
 	}
 }
 
-// TestWaitsBelowDirectoryNeedLittleMemory checks that one process's requests do not all list each
-// other as own locks, which would take quadratic memory.
+// TestWaitsBelowDirectoryNeedLittleMemory has one process make many requests below a directory.
+// They must not each store a list of all the others, because that would take quadratic memory.
 func TestWaitsBelowDirectoryNeedLittleMemory(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.make("/db/")
@@ -77,8 +77,8 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 }
 
 // One process waits for a directory and for hundreds of files in it. All of the requests must be
-// granted, even though there are too many for each to list all the others as belonging to its
-// process.
+// granted, even though there are too many for each one to keep a complete list of the process's
+// other requests (see maxOwnWaits).
 func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
 	for _, dirPlace := range []int{0, 200, 400} {
 		bubble(t, func(r *rig) {

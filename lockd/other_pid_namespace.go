@@ -57,8 +57,8 @@ func (h *Host) OtherNamespaceRequests() uint64 {
 }
 
 // blockingGrant identifies a held lock that blocks a request, so that a later check can tell
-// whether the same lock still blocks it. A local lock is identified by the lock and since fields,
-// and a remote one by report.
+// whether the same lock still blocks it. A local lock is identified by its pointer and the time of
+// its grant, and a remote lock by the key of its report.
 type blockingGrant struct {
 	lock   *Lock
 	since  int64 // time of the grant
@@ -78,10 +78,10 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	}
 }
 
-// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if any
-// of its current blockers, passed as before, still blocks it. The ended argument is the number of
-// waits that have timed out so far. If another wait times out in the meantime, the timer restarts,
-// because that may have broken this request's cycle too.
+// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if one
+// of the given locks still blocks it. The ended argument is the number of requests on this host
+// that have failed this way so far. If that number has grown by the time of the check, the timer
+// restarts instead, because the other failure may have broken this request's cycle too.
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()

@@ -34,11 +34,11 @@ type conflictingLock struct {
 }
 
 // collectOwnLocks returns the locks that conflict with l's request but belong to the same process.
-// It gives up, with isComplete false, if it would have to examine more than maxRivals locks or
-// files in one round. If the user's memory limit cannot cover the list, it fails the request.
+// It gives up and returns false if one pass would have to examine more than maxRivals locks or
+// files. If the list would exceed the user's memory limit, it fails the request.
 //
-// The caller must hold the mutex. collectOwnLocks releases it and parks the call while it reads
-// /proc.
+// The caller must hold the mutex. While collectOwnLocks reads /proc, it releases the mutex and lets
+// the mount keep reading requests (see Call.Park).
 func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.OwnLocks, isComplete bool) {
 	w := l.wait
 	pid := cmp.Or(w.owner, l.tgid, l.entry.PID) // an asynchronous request's thread may have exited
@@ -125,9 +125,9 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	return own
 }
 
-// findNewConflicts returns the locks that may block l's request but would not if they belonged to
-// the same process. It skips the locks that are already in the seen set, and adds the returned ones
-// to that set.
+// findNewConflicts returns the locks that may block l's request unless they turn out to belong to
+// the requesting process. It skips the locks that are already in the seen set, and adds the
+// returned ones to that set.
 func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
 	for _, t := range h.findPotentialConflicts(l, mode, by) {
 		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
@@ -138,8 +138,8 @@ func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen ma
 	return rivals
 }
 
-// mayBeOwn reports whether the rival lock would count as one of the requester's own locks, and so
-// would not block l's request, if both turned out to belong to the same process.
+// mayBeOwn reports whether a conflicting lock would stop blocking l's request if the two turned out
+// to belong to the same process.
 func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !h.areConflictingTasks(l, mode, rival)
 }
@@ -150,10 +150,10 @@ func (l *Lock) hasOutlivedDescriptor() bool {
 	return l.entry.IsBecomingOrphan() || l.termination() != nil
 }
 
-// areConflictingTasks reports whether l and rival belong to different tasks of one process and
-// conflict through a directory: one holds or requests the directory in a mode that excludes the
-// other's lock below it. For all other purposes the tasks count as one owner, because one may be
-// waiting for the other.
+// areConflictingTasks reports whether two locks belong to different tasks of one process (see
+// Request.Task) and conflict through a directory. That is the case if one task holds or requests a
+// directory in a mode that excludes the other's lock below it. For all other purposes the tasks
+// count as one owner, because one may be waiting for the other.
 func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.entry.Task == 0 || rival.entry.Task == 0 || l.entry.Task == rival.entry.Task || l.tgid != rival.tgid {
 		return false
@@ -163,9 +163,10 @@ func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// waitsForSameResource reports whether rival holds nothing and is waiting for the same resource as
-// l. Its owner is then irrelevant, because one process's requests for a resource queue behind each
-// other like anyone else's. Skipping them matters, since a process may have thousands.
+// waitsForSameResource reports whether another lock is not held, but is waiting for the same
+// resource as l. Its owner is then irrelevant, because one process's requests for a resource queue
+// behind each other like anyone else's. Skipping such requests saves time, since a process may have
+// thousands.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.IsHeld()
 }

@@ -15,8 +15,9 @@ import (
 const fewConflicts = 64
 
 // findPotentialConflicts returns the locks that conflict with l's request and might belong to its
-// process. The by argument describes that process, and is nil if it has not been inspected yet. In
-// a crowd, the search covers either the process's locks or the resource's, whichever are fewer.
+// process. The by argument describes that process, and is nil if it has not been inspected yet. If
+// there are many conflicts, the search goes through either the process's locks or the resource's,
+// whichever are fewer.
 func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
 	h.mu.AssertHeld()
 	count := h.table.PotentialConflictCount(&l.entry, mode)
@@ -41,8 +42,9 @@ func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) [
 	return h.table.OmitIndexed(by.processIndex, &l.entry, mode, l.wait.flags, rivals)
 }
 
-// findWaitersWithIntents returns a process's waiting requests that may hold intents on l's path,
-// and an estimate of their number. If l's resource has no children, a sample of them is enough.
+// findWaitersWithIntents returns a process's waiting requests that may hold intents on the
+// directories leading to l's resource, and an estimate of their number. If the resource has no
+// children, a sample of those requests is enough.
 func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock], count int) {
 	all := h.waiting.byProcess[process]
 	switch count = all.Len(); {
@@ -62,8 +64,8 @@ func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock
 	}, count
 }
 
-// unindexedLocks returns the locks that a process has requested and that are not in its process
-// index. The newest locks may be missing.
+// unindexedLocks returns the locks that a process has requested, except for those that are already
+// in its table.ProcessIndex. The newest locks may be missing.
 func (h *Host) unindexedLocks(by *requester) lockSet {
 	if by.processIndex != nil {
 		return h.reporter.processIndexes.unindexed[by.process]
@@ -71,9 +73,9 @@ func (h *Host) unindexedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayInheritMoreThan reports whether the number of locks that the requester might have inherited
-// exceeds the given limit. It counts the locks that other processes requested on the requester's
-// open files.
+// mayInheritMoreThan reports whether the requesting process might have inherited more than the
+// given number of locks. A lock counts if another process requested it on a file that the requester
+// has open.
 func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	for l := range h.reporter.locksOpenInProcess(by) {
 		if l.tgid == by.process {
@@ -87,8 +89,8 @@ func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	return false
 }
 
-// findCandidates returns the given requests plus every lock outside the process's index that the
-// process might hold. The result may contain duplicates.
+// findCandidates returns the given requests, plus every lock that the requesting process might hold
+// and that is not in its table.ProcessIndex. The result may contain duplicates.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {
 	rp := &h.reporter
 	for _, set := range [...]iter.Seq[*Lock]{requests, h.unindexedLocks(by).All, rp.byOpener[by.process].All, rp.locksOpenInProcess(by), rp.newestLocks} {

@@ -70,9 +70,9 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 }
 
 // TestManyWaitsSkipUnrelatedInheritedWait has one process request many files below a locked
-// directory. The descriptor of the first request looks as if it might be inherited. Later requests
-// must not list that request among their own locks, or each of them would make the table scan all
-// waits.
+// directory. The descriptor of the first request looks as if it might be inherited. Even so, later
+// requests must not record the first as belonging to their process, or each of them would make the
+// table scan all waiting requests.
 func TestManyWaitsSkipUnrelatedInheritedWait(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {

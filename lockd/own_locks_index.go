@@ -17,9 +17,9 @@ type chargedProcessIndex struct {
 	charge memory.Charge
 }
 
-// processIndexSet holds an index for each process that has many locks and has made a request in a
-// crowd. New locks are indexed lazily, at the process's next such request, so that grants from the
-// cache stay cheap. It is guarded by core.mu.
+// processIndexSet holds a per-process index of locks. A process gets an index if it has many locks
+// and makes a request that conflicts with a crowd. Locks that it takes later are indexed only at
+// its next such request, so that grants from the cache stay cheap. The set is guarded by core.mu.
 type processIndexSet struct {
 	memory        *memory.Ledger
 	byProcess     map[uint32]*chargedProcessIndex
@@ -45,9 +45,9 @@ func (t *processIndexSet) dropLock(l *Lock) {
 	}
 }
 
-// setProcess changes the process that l belongs to. If a held lock changes process, the old process
-// has usually exited, so its index is retired to keep a new process with the same PID from getting
-// it.
+// setProcess changes the process that l belongs to. When a held lock moves to another process, the
+// old process has usually exited. setProcess therefore retires the old process's index of locks, so
+// that a new process with the same PID does not get it.
 func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	if l.tgid == process || !l.entry.IsHeld() {
 		l.tgid = process
@@ -100,8 +100,8 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 	return t.byProcess[process]
 }
 
-// updateProcessIndex adds a process's unindexed locks to its index, and returns the index, or nil
-// if the process has none. It stops adding locks once the index would be larger than the user's
+// updateProcessIndex brings the index of a process's locks up to date and returns it, or nil if the
+// process has no index. It stops adding locks once the index would be larger than the user's
 // remaining free memory. The caller must hold the mutex, which is released between batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()

@@ -20,8 +20,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns limits how many searches for a process's own locks can run concurrently: each user
-// may run one short search and one long search at a time.
+// searchTurns limits the concurrency of the searches that find which conflicting locks belong to a
+// requesting process. Each user may run one short search, which gives up if there are many
+// candidates, and one long search at a time.
 type searchTurns struct{ short, long pace.Turns }
 
 // findOwnLocks finds the conflicting locks that belong to the requesting process, before the
@@ -97,10 +98,10 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	})
 }
 
-// searchAsDetachedHeir repeats the search for a request's own locks more thoroughly, at most once
-// per request. It is called when building the request's report has revealed inherited locks in a
-// crowd. The first, cheaper search misses inherited descriptors that were moved to another
-// descriptor number.
+// searchAsDetachedHeir searches again, more thoroughly, for the conflicting locks that belong to a
+// waiting request's process. The first, cheaper search misses inherited descriptors that were moved
+// to another descriptor number. searchAsDetachedHeir is called when the request's report reveals
+// that the process has inherited locks in a crowd, and searches at most once per request.
 func (h *Host) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
 		w.isDetached = true
@@ -108,13 +109,15 @@ func (h *Host) searchAsDetachedHeir(l *Lock) {
 	}
 }
 
-// searchAgainAfter is how long searchAgainAfterGrant waits, so that several grants to one process
-// share one round of searches.
+// searchAgainAfter is how long searchAgainAfterGrant waits before it searches for a process's locks
+// again. The delay lets one search cover several grants to that process.
 const searchAgainAfter = 50 * time.Millisecond
 
-// searchAgainAfterGrant is called after a grant to a process. If that process's waiting requests
-// could not list all of its other requests, it schedules new searches for their own locks.
-// Otherwise the newly granted lock could block some of those requests forever.
+// searchAgainAfterGrant is called after a grant to a process. A waiting request records which other
+// locks and requests belong to its process, so that they do not block it. If the process has more
+// than maxOwnWaits waiting requests, that record may omit the one that was just granted. The new
+// lock would then be taken for another process's, and could block the request forever. For such a
+// process, searchAgainAfterGrant schedules a search that refreshes each request's record.
 func (h *Host) searchAgainAfterGrant(process uint32) {
 	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
@@ -130,9 +133,9 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 	})
 }
 
-// runInTurn releases the mutex, waits for the requesting user's turn, and then calls search with
-// the mutex held again. It skips the search if the wait function gives up, or if the request has
-// finished in the meantime.
+// runInTurn releases the mutex, waits for the requesting user's turn, and then runs the search
+// callback with the mutex held again. It skips the search if the wait callback gives up, or if the
+// request has finished in the meantime.
 func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
 	h.unlock()
@@ -148,7 +151,8 @@ func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc
 	turn.Leave(h.isPacingAllowed())
 }
 
-// awaitTurnUntil returns a pace.WaitFunc that gives up once it can receive from the end channel.
+// awaitTurnUntil returns a pace.WaitFunc that gives up when the given channel is closed or delivers
+// a value.
 func awaitTurnUntil[T any](end <-chan T) pace.WaitFunc {
 	return func(free <-chan struct{}) bool {
 		select {

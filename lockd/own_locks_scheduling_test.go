@@ -36,8 +36,9 @@ func (o slowOwner) Has(d process.Descriptor) bool {
 }
 
 // An heir's request is queued behind another process, which waits for locks that the heir has
-// inherited. This looks like a deadlock until the host has searched for the heir's own locks. While
-// that search awaits its turn, the request must keep waiting, and must still be able to time out.
+// inherited. This looks like a deadlock until the host has searched for the locks that belong to
+// the heir. While that search is queued behind another, the request must keep waiting, and must
+// still be able to time out.
 func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
 	procs := &slowProcesses{processes: newProcesses(), slow: slowHeir}
@@ -68,8 +69,9 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	})
 }
 
-// Even a short search for a process's own locks can be slow, if it must first read thousands of
-// descriptors. Another request from the same user must still be able to time out in the meantime.
+// Even a short search for the locks that belong to a process can be slow, if it must first read
+// thousands of descriptors. Another request from the same user must still be able to time out in
+// the meantime.
 func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 	const slow, other = 1, 2
 	procs := &slowProcesses{processes: newProcesses(), slow: slow}

@@ -23,8 +23,8 @@ func persistent(ino uint64) lockd.Request {
 	return lockd.Request{Ino: ino, Mode: queue.EX, Flags: queue.Persistent}
 }
 
-// mustHaveRecords fails the test unless the state has one persistent lock per argument, and each is
-// an orphan exactly if its argument is true.
+// mustHaveRecords fails the test unless the state has one persistent lock per argument. Each
+// argument says whether the corresponding lock must be an orphan.
 func (r *rig) mustHaveRecords(areOrphans ...bool) {
 	r.Helper()
 	synctest.Wait()

@@ -83,8 +83,8 @@ const (
 	Unchecked Verdict = iota // the value to send in the request
 	// Stands means that the sequencer is valid: its lock is still held, with the same token.
 	Stands
-	// Passed means that the sequencer is NOT valid: its time has passed, and the lock is not held
-	// with that token. Reject the request that carries the sequencer.
+	// Passed means that the sequencer is NOT valid: its lock is no longer held with that token.
+	// Reject the request that carries the sequencer.
 	Passed
 )
 

@@ -111,9 +111,9 @@ func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isO
 	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// extraWait returns how much longer to wait for the daemon's reply if this process has been
-// delayed. If the process can still stop its work before the lease expires, the wait is shortened
-// to leave time for stopping.
+// extraWait returns how much longer to wait for the daemon's reply, given how late this process is
+// running. If there is still time to stop the work before the lease expires, the wait is shortened
+// so that it does not use up that time.
 func (c *countdown) extraWait(now, late time.Duration) time.Duration {
 	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {

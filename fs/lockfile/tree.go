@@ -35,9 +35,9 @@ func Mounts() ([]mountinfo.Mount, error) {
 	return slices.DeleteFunc(all, func(m mountinfo.Mount) bool { return m.Type != mountinfo.LockfsType }), err
 }
 
-// WholeMount finds a mount that shows the whole tree of m's file system. That is m itself, unless m
-// is a bind mount of part of the tree. In that case, it is the first mount in the list that has the
-// same FUSE connection and shows the whole tree, if there is one.
+// WholeMount finds a mount that shows the whole tree of m's file system. It returns m itself,
+// unless m is a bind mount of part of the tree. For such a bind mount, it returns the first mount
+// in the list that has the same FUSE connection and shows the whole tree, if there is one.
 func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mount, exists bool) {
 	if m.Root == "/" {
 		return m, true

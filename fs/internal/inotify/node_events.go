@@ -65,9 +65,10 @@ func (r *Emitter) emitByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber makes a system call that addresses a node by inode number. A deleted node can be
-// reached that way only once its deletion is in the backlog, which may be slightly after it
-// disappears from the tree. If the call falls into that gap, callByNumber waits and retries.
+// callByNumber runs the call callback, which makes a system call that addresses a node by inode
+// number. A deleted node can be reached that way only once its deletion is in the backlog, which
+// may be slightly after it disappears from the tree. If the system call fails and the node has no
+// name, callByNumber therefore waits for the backlog to catch up, and retries once.
 func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -77,8 +78,9 @@ func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error 
 	return err
 }
 
-// emitAtStagedName emits events for a name only to the watchers of its directory. The name resolves
-// to a staged placeholder node, so this works even if the file no longer has that name.
+// emitAtStagedName emits events for a name, but only to the watchers of its directory. During the
+// system call, the name resolves to a placeholder node, so this works even if the file no longer
+// has that name.
 func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	setStaged := func(e *Entry) {
 		r.mu.Lock()

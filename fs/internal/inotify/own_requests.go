@@ -18,7 +18,7 @@ const (
 )
 
 // NoteLookup records a LOOKUP caused by the Emitter's current system call, and says how to reply.
-// For Staged and Moved, e is the node to reply with.
+// If the reply is [Staged] or [Moved], e is the node that the name must resolve to.
 func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -60,8 +60,9 @@ func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 }
 
 // PermitsRemove reports whether the Emitter's current system call is meant to remove the name n.
-// The kernel must also have looked up the name during this very call. The request does not say
-// which node it removes, and only that lookup guarantees that it is the staged placeholder.
+// The kernel must also have looked up the name during the same call. A removal request does not
+// identify its node, so only that lookup guarantees that the kernel removes the placeholder node
+// that the Emitter supplied, rather than a real one.
 func (r *Emitter) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
@@ -110,9 +111,9 @@ func (r *Emitter) PermitsTouch(node uint64) bool {
 	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
-// permittedStep returns the current step if it has the given kind and name, and the kernel has
-// looked up all of its names during the current call. Once a step has been returned, MarkEmitted
-// can no longer drop it.
+// permittedStep returns the step that is being emitted, if it has the given kind and name and the
+// kernel has looked up all of its names during the current system call. Otherwise it returns nil.
+// Once a step has been returned, MarkEmitted can no longer drop it from the backlog.
 func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -44,8 +44,9 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 // cache anyway. That is true of names and attributes, but not of pages.
 func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
 
-// fallBehind disables caching after a Wait call has timed out. It returns the time left until the
-// kernel's cache has expired, or 0 if the invalidations up to index have been written by now.
+// fallBehind disables kernel caching after a Wait call has timed out, and returns the time left
+// until the kernel's cache expires. If the invalidations up to the given log index have been
+// written in the meantime, it does nothing and returns 0.
 func (q *Queue) fallBehind(index uint64) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -83,10 +84,10 @@ func (q *Queue) forgetDropped() {
 	q.wakeWaiters()
 }
 
-// MarkOverdue records that a reply is being sent before the invalidations up to index have been
-// written, and disables caching until they are. It calls dropAttributes for each inode that has an
-// unwritten invalidation, and for the directory of each name that has one. Inodes covered by an
-// earlier call are skipped if nothing has been cached since.
+// MarkOverdue records that a reply is being sent before the invalidations up to the given log index
+// have been written, and disables caching until they are. It calls dropAttributes for each inode
+// that an unwritten invalidation affects; for a name, that is the directory. It skips the inodes
+// that an earlier call covered, unless the kernel has cached something since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	q.markMu.Lock()
 	defer q.markMu.Unlock()
@@ -119,9 +120,10 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	return inodes
 }
 
-// addInodes adds the inodes that an invalidation affects to a set for MarkOverdue. It includes the
-// parent directory, v.Dir, because the kernel cannot drop the attributes of an inode that it is
-// still looking up, and every path to such an inode leads through that directory.
+// addInodes adds the inodes that an invalidation affects to the set whose cached attributes
+// MarkOverdue drops. It also adds the parent directory, v.Dir. The kernel cannot drop the
+// attributes of an inode that it is still looking up, but every path to that inode leads through
+// the parent.
 func (v *Invalidation) addInodes(set map[uint64]bool) {
 	set[v.Ino] = true
 	if v.Dir != 0 {

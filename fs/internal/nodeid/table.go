@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table assigns node IDs to nodes that are not in the tree: aliases and control nodes. A node keeps
-// its ID for as long as the kernel references it. The kernel forgets unused nodes only under memory
-// pressure, so the table makes it evict the oldest ones: see DropOldNames.
+// Table assigns node IDs to nodes that are not in the tree: aliases, and the files and directories
+// of .lockfs. A node keeps its ID for as long as the kernel references it. Left alone, the kernel
+// forgets unused nodes only under memory pressure, so DropOldNames makes it evict the oldest ones.
 type Table[T comparable] struct {
 	FileOf func(T) uint64 // returns the file that a node belongs to, or 0; needed only for OfFile
 	Memory *memory.Ledger
@@ -49,8 +49,9 @@ type countedNode[T comparable] struct {
 	charge         memory.Charge // charged to the user who first looked it up
 }
 
-// Add counts a LOOKUP of a node and returns the node's ID. If the node is new, its ID includes bit,
-// which indicates the kind of node. Add fails if the node is new and the user is out of memory.
+// Add counts a LOOKUP of a node and returns the node's ID. The bit argument indicates the kind of
+// node, and is set in the ID of a new node. Add fails if a new node would exceed the user's memory
+// limit.
 func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -152,8 +153,8 @@ func (t *Table[T]) set(id uint64, node T) {
 	t.index(id, node)
 }
 
-// index makes an ID findable by its node and by its file. After Replace, two IDs can have equal
-// nodes, in which case LOOKUP returns the one indexed last. The caller holds mu.
+// index adds an ID to the maps that find it by node and by file. After Replace, two IDs can have
+// equal nodes, in which case LOOKUP returns the ID that was indexed last. The caller holds mu.
 func (t *Table[T]) index(id uint64, node T) {
 	t.ids[node] = id
 	if t.FileOf == nil || t.FileOf(node) == 0 {

@@ -75,8 +75,8 @@ func (o *Table) Add(ino uint64, uid uint32, isWriter bool) {
 	}
 }
 
-// countOther adjusts how many descriptors a user has open on a node that another user opened first.
-// The caller holds mu.
+// countOther adjusts a user's count of open descriptors on a node. It is for users other than the
+// node's first opener, who is counted separately. The caller holds mu.
 func (o *Table) countOther(ino uint64, uid uint32, by int) {
 	others := o.others[ino]
 	others.Add(uid, by)
@@ -261,8 +261,9 @@ func (o *Table) Import(x ExportedNode) {
 	}
 }
 
-// Export returns the copies of deleted nodes that the next daemon needs. It includes every node
-// that is still open, and those recently deleted nodes whose inode numbers the caller passes in.
+// Export returns the copies of deleted nodes that the next daemon needs. It includes every deleted
+// node that is still open. A recently deleted node that is not open is included only if the caller
+// passes its inode number.
 func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -113,9 +113,9 @@ func (o User) ListGroups() []uint32 {
 // IsInGroup reports whether gid is the user's primary group or a supplementary group.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// permissionsOf returns a user's permissions on a file. The result always includes the permissions
-// that the kernel has already checked (proven). Those may exceed what the permission bits grant, if
-// the process has capabilities.
+// permissionsOf returns a user's permissions on a file. The proven argument holds the permissions
+// that the kernel has already checked, which the result always includes. If the process has
+// capabilities, they may exceed what the permission bits grant.
 func permissionsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:

@@ -81,7 +81,8 @@ func (s *StaleSet) Add(node uint64, isOpen func() bool) {
 	s.updateCounts()
 }
 
-// FileOpened records that a file has been opened, which makes any deferred refresh of it due.
+// FileOpened records that a file has been opened. If the refresh of its size was deferred because
+// it was not open, the next round includes it.
 func (s *StaleSet) FileOpened(node uint64) {
 	if s.deferredCount.Load() == 0 {
 		return
@@ -130,10 +131,10 @@ func (s *StaleSet) Close() {
 	}
 }
 
-// StartRound starts refreshing the files that are due, unless a round is already in progress. It
-// returns a channel that is closed when the round completes, or nil if nothing is due. If the last
-// result is false, some due files are not part of that round, and the caller must wait for another.
-// Call StartRound only after IsDue has returned true.
+// StartRound starts a round that refreshes the sizes of all stale open files, unless one is already
+// in progress. It returns a channel that is closed when the round completes, or nil if there is
+// nothing to refresh. If the second result is false, the round does not cover all of those files,
+// and the caller must wait for another. Call StartRound only after IsDue has returned true.
 func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

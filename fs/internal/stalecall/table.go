@@ -111,9 +111,9 @@ func (t *Table) Add(thread uint32) {
 	t.count.Store(int64(len(t.calls)))
 }
 
-// ExpectLookup arranges for a call's retry period (MaxRetryTime) to restart when its thread next
-// looks up the given name. This is needed for RMDIR and RENAME, where the kernel first waits for
-// the directory lock, which other calls may hold for longer than MaxRetryTime.
+// ExpectLookup restarts the MaxRetryTime period of a thread's system call when the thread next
+// looks up the given name. RMDIR and RENAME need this, because the kernel waits for the directory
+// lock before that lookup, and other calls may hold the lock for longer than MaxRetryTime.
 func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -193,9 +193,9 @@ func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 	}
 }
 
-// HoldDuringOpen keeps a thread's call and its pinned file from expiring while its OPEN waits for a
-// lock, because a reload may have to replay that OPEN. The caller must invoke the returned function
-// when the OPEN completes.
+// HoldDuringOpen keeps the record of a thread's retried system call from expiring while its OPEN
+// waits for a lock, because a reload may have to replay that OPEN. Any file that the system call
+// has pinned stays pinned. The caller must invoke the returned function when the OPEN completes.
 func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	call, repeated := t.Get(thread)
 	if !repeated {

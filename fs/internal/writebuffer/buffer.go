@@ -102,8 +102,8 @@ var valueSeed = maphash.MakeSeed()
 
 func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
 
-// Truncate resets the buffer to an empty value for O_TRUNC. granted is false if the handle's lock
-// has not been granted yet.
+// Truncate resets the buffer to an empty value for O_TRUNC. The granted argument says whether the
+// handle's lock has been granted yet.
 func (d *Buffer) Truncate(value []byte, generation uint64, granted bool) {
 	*d = Buffer{state: Truncated, baseGeneration: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
@@ -149,14 +149,14 @@ func (d *Buffer) SetTime(mtime int64) {
 	}
 }
 
-// Replace sets the buffer's contents to v, and takes ownership of v. generation is that of the
-// value that the commit will replace.
+// Replace sets the buffer's contents to v, and takes ownership of v. The generation argument
+// identifies the committed value that the buffer will replace.
 func (d *Buffer) Replace(v []byte, generation uint64) {
 	*d = Buffer{state: Dirty, baseGeneration: generation, data: v}
 }
 
-// AddWriter records the lock owner of a WRITE. known is false if the kernel sent none, which means
-// that the write came from a memory mapping.
+// AddWriter records the lock owner ID that the kernel sent with a WRITE. The known argument is
+// false if the kernel sent none, which means that the write came from a memory mapping.
 func (d *Buffer) AddWriter(owner uint64, known bool) {
 	switch {
 	case !known:
