@@ -15,8 +15,8 @@ func (v *View) CanDescendFrom(earlier *View) bool {
 		}
 	}
 
-	// Inode numbers are never reused, and generations only grow. Unlinked files are the exception,
-	// because a host can recreate one from its own copy.
+	// Inode numbers are never reused, and generations only grow. These rules do not hold for an
+	// unlinked file, because a host can recreate such a file from its own copy.
 	for ino, n := range v.nodes.Scan {
 		if ino >= earlier.nextIno || n.IsUnlinked() {
 			continue

@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// The attributes that change how the state treats a node. All other names with XattrPrefix are
-// refused.
+// These extended attributes change how the state treats a node. Unsupported names that start with
+// XattrPrefix are refused.
 const (
 	XattrPrefix = "user.lockfs."
 	// XattrEphemeral is "0" or "1" on a directory. With "1", each file in it is removed when its
@@ -20,7 +20,7 @@ const (
 	XattrFence       = "user.lockfs.fence"       // "kill" or "reset", see [View.FenceOf]
 )
 
-// XattrRule describes one attribute with XattrPrefix.
+// XattrRule describes one supported extended attribute whose name starts with XattrPrefix.
 type XattrRule struct {
 	IsRootOnly bool // only root may set or remove it; otherwise the owner of the node may, too
 
@@ -28,8 +28,8 @@ type XattrRule struct {
 	isValid func(n *Node, value []byte) bool
 }
 
-// xattrRules lists every supported attribute with XattrPrefix. A new attribute must be assigned the
-// newest format level, because hosts that run an older version reject it.
+// xattrRules lists every supported attribute whose name starts with XattrPrefix. A new attribute
+// must be assigned the newest format level, because hosts that run an older version reject it.
 var xattrRules = map[string]XattrRule{
 	XattrEphemeral: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
 		return n.Dir && isZeroOrOne(value)
@@ -56,16 +56,16 @@ const (
 	maxSlots            = 1 << 20
 )
 
-// FindXattrRule returns the rule for an attribute with XattrPrefix. ok is false if the attribute is
-// not supported.
+// FindXattrRule returns the rule for an attribute whose name starts with XattrPrefix. ok is false
+// if the attribute is not supported.
 func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	rule, ok = xattrRules[name]
 	return rule, ok
 }
 
 // LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not,
-// SetXattr fails with Invalid. Older versions fail in the same way, so levelOf need not check
-// attribute names.
+// SetXattr fails with Invalid. Older versions, which do not know the attribute, fail in the same
+// way. All hosts therefore get the same result, and levelOf need not check attribute names.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
 // checkXattr reports whether the node may have the attribute with this value.

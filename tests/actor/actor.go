@@ -104,7 +104,8 @@ func (a *Actor) WaitResultWithin(limit time.Duration) string {
 	}
 }
 
-// MustResult waits for the call in progress to finish, and fails the test unless it returns want.
+// MustResult waits for the call in progress to finish, and fails the test unless it returns the
+// expected result.
 func (a *Actor) MustResult(want string) {
 	a.t.Helper()
 	call := a.pendingCall
@@ -120,8 +121,8 @@ func (a *Actor) Call(call string) string {
 	return a.WaitResult()
 }
 
-// MustReturn makes the calls in order. It fails the test unless the last call returns want and all
-// earlier calls return "ok".
+// MustReturn makes the calls in order. It fails the test unless the last call returns the expected
+// result and all earlier calls return "ok".
 func (a *Actor) MustReturn(want string, calls ...string) {
 	a.t.Helper()
 	for i, call := range calls {

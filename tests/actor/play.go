@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// playLine matches one line of a play. It captures the actor, the suffix (&, =, ! or none), the
-// call and the expected result.
+// playLine matches one line of an actor script. It captures the actor, the suffix (&, =, ! or
+// none), the call and the expected result.
 var playLine = regexp.MustCompile(`^(\w+)([&=!]?)\s*(.*?)\s*=>\s*(.*)$`)
 
 // Play runs the actor script in file (see the package comment for the format). The first actor
@@ -55,7 +55,7 @@ func Play(t *testing.T, file string, dirs ...string) {
 	}
 }
 
-// playStep executes one line of a play and returns its result.
+// playStep executes one line of an actor script and returns its result.
 func (a *Actor) playStep(mark, call string) string {
 	a.t.Helper()
 	switch mark {

@@ -37,7 +37,7 @@ func eventNames(events uint32) (list []string) {
 	return list
 }
 
-// retryInterrupted retries call for as long as it fails with EINTR.
+// retryInterrupted retries the given system call for as long as it fails with EINTR.
 func retryInterrupted(call func() (int, error)) (n int, err error) {
 	for err = unix.EINTR; err == unix.EINTR; {
 		n, err = call()

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// awaitWaiters waits until each language's key in dir has n waiting requests.
+// awaitWaiters waits until n requests are waiting for each of the keys in dir. There is one key for
+// each client language.
 func awaitWaiters(t *testing.T, shell *harness.Shell, dir string, n int) {
 	t.Helper()
 	for _, l := range languages(t) {
@@ -108,8 +109,8 @@ func TestPartition(t *testing.T) {
 }
 
 // TestStoppedDaemonLosesItsLocks checks that clients notice the loss of their locks while their
-// daemon is stopped. Other hosts will take over those locks, and the daemon cannot report that, so
-// the clients must detect it themselves.
+// daemon is stopped. Other hosts will take over those locks. A stopped daemon cannot report the
+// loss, so the clients must detect it themselves.
 func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// runGoClient is the main function of the Go client program. Its commands are documented in the
-// comment on the type named language.
+// runGoClient is the main function of the Go client program. It implements the lock, lead and
+// contend commands; see [language].
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{"lock": lockInGo, "lead": leadInGo, "contend": contendInGo}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})

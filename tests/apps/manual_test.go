@@ -25,8 +25,9 @@ func examples(t *testing.T, d *harness.Daemon, page, language string, count int)
 
 const manualPage = "cmd/manual/applications.md"
 
-// These templates wrap the manual's examples into complete programs. Their charge function prints
-// the key, whether it received a fencing token, and the number of the key's holders.
+// These templates wrap the manual's examples into complete programs. Each defines a function named
+// charge for the examples to call. It prints the key, whether it received a fencing token, and the
+// number of the key's holders.
 const (
 	pythonProgram = `import os, sys, unittest
 order_id, self = "1234", unittest.TestCase()

@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// sessionTTL and opTimeout are long enough that the brief faults, which must not cause the loss
-	// of any lock, stay well within them even on a busy machine.
+	// The brief faults must not cause the loss of any lock. sessionTTL and opTimeout are therefore
+	// much longer than such a fault lasts, even on a busy machine.
 	sessionTTL = 30 * time.Second
 	opTimeout  = 2 * sessionTTL
 
@@ -77,7 +77,8 @@ func runRound(t *testing.T, kind faultKind) {
 }
 
 // startCluster starts three hosts. If founder is not empty, it is the path of an older lockfs
-// binary that creates the cluster, and the hosts then reload into the binary under test.
+// binary. The cluster is then created with that binary, and its hosts are reloaded into the binary
+// under test.
 func startCluster(t *testing.T, founder string) *harness.Cluster {
 	c := harness.PrepareCluster(t, harness.ClusterOptions{
 		TTL: sessionTTL, Network: true, Views: []string{"lock", "posix"},

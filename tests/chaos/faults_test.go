@@ -106,8 +106,8 @@ func killWithoutSharedMemory(r *round, host int) {
 	r.cluster.Hosts[host].Kill()
 }
 
-// briefTime is the length of a pause or partition that is long enough to trigger an election, but
-// too short to lose any locks.
+// briefTime is the length of a brief pause or partition. It is long enough to trigger an election,
+// but too short for a host to lose its locks.
 const briefTime = time.Second
 
 func pauseBriefly(r *round, host int) {

@@ -26,8 +26,8 @@ func countUnderKey(p *process) error {
 }
 
 // addOneUnderKey increments the counter, and checks that nobody else changed it while this worker
-// held the key's lock. It also locks the counter file, but only around the write, so that a worker
-// that has lost the key's lock cannot write after its successor.
+// held the key's lock. It also locks the counter file, but only around the write. That second lock
+// keeps a worker that has lost the key's lock from writing after the key's next holder.
 func addOneUnderKey(key, count int) error {
 	var before, after [9]byte
 	if _, err := unix.Pread(count, before[:], 0); err != nil {

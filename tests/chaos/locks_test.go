@@ -127,8 +127,8 @@ func countByConversion(p *process) error {
 	})
 }
 
-// countByPersistentLock increments the counter under a persistent lock. If the wait times out, it
-// adopts and releases the orphan lock that a failed host or worker may have left.
+// countByPersistentLock increments the counter under a persistent lock. If its request times out,
+// it adopts and releases any orphan lock that a failed host or worker has left behind.
 func countByPersistentLock(p *process) error {
 	countAndEnd := func(fd int) error {
 		return errors.Join(addOne(fd), os.NewSyscallError("end persistence", ioc.EndPersistence(fd)))
@@ -203,7 +203,8 @@ func addOneToLock(l *lockfs.HeldLock) error {
 	return err
 }
 
-// countByUpdate stores the counter in two files with one transaction, and checks that they match.
+// countByUpdate increments two copies of the counter in one transaction, after checking that they
+// match.
 func countByUpdate(p *process) error {
 	var next []byte
 	err := lockfs.Update(context.Background(), p.lockDir, func(tx *lockfs.Tx) error {

@@ -44,9 +44,9 @@ func useLockFile(p *process) error {
 	return nil
 }
 
-// countByLink increments the counter under a link-based lock, alternating between link(2) and
-// symlink(2) to a file that belongs to the worker. Such a lock survives a crash, so a restarted
-// worker continues with the lock that its predecessor held.
+// countByLink increments the counter under a lock that consists of a link to one of the worker's
+// own files. It alternates between hard and symbolic links. Such a lock survives a crash, so a
+// restarted worker continues with the lock that its predecessor held.
 func countByLink(p *process) error {
 	own, lock := filepath.Join(p.posixDir, p.host+"."+strconv.Itoa(os.Getuid())), filepath.Join(p.posixDir, "lock")
 	var mine, holder unix.Stat_t

@@ -21,8 +21,8 @@ import (
 const (
 	outageWork = "max-outage"
 	maxOutage  = 15 * time.Second
-	// longestOutage is the longest outage that a writer survives, measured from the last session
-	// renewal. After that time, `lockfs run` sends the writer its first signal.
+	// longestOutage is the longest outage that a command under `lockfs run --max-outage` survives,
+	// measured from the last session renewal. After that time, the command gets its first signal.
 	longestOutage = sessionTTL*95/100 + maxOutage - lease.DefaultGrace
 )
 
@@ -39,16 +39,16 @@ func writeThroughOutages(p *process) error {
 	return err
 }
 
-// cutJustShorter partitions a host for slightly less time than the writer on that host can survive.
-// The time is shortened by a further quarter of a session TTL, because the last renewal that the
-// writer knows about may already be that old.
+// cutJustShorter partitions a host for a time that its `lockfs run --max-outage` command can just
+// survive. That time is slightly less than longestOutage minus a quarter of a session TTL, because
+// the last known renewal may already be that old when the partition starts.
 func cutJustShorter(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4-rand.N(4*time.Second))
 }
 
-// cutJustLonger partitions a host for a random time that the writer on that host may not survive.
-// The partition ends between the earliest moment at which the writer could be terminated and the
-// expiry of its lock.
+// cutJustLonger partitions a host for a random time that its `lockfs run --max-outage` command may
+// not survive. The partition ends after the earliest moment at which the command could be
+// terminated, but before its lock expires.
 func cutJustLonger(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4+rand.N(sessionTTL*3/2))
 }
@@ -65,9 +65,9 @@ func killUnderWriter(r *round, host int) {
 	r.withStayingWriter(host, "a crash", r.cluster.Hosts[host].Kill)
 }
 
-// withStayingWriter waits until a writer on the given host holds the lock, and then calls the cause
-// function to start an outage. It keeps that writer running until the writer has either regained
-// the lock or lost it.
+// withStayingWriter waits until a `lockfs run --max-outage` command on the given host holds the
+// lock, and then calls the cause callback to start an outage. It keeps that command running until
+// the command has either regained the lock or lost it.
 func (r *round) withStayingWriter(host int, outage string, cause func()) {
 	r.expectLoss(host)
 	flag := flagPath(r.journals, harness.HostName(host)) + "-" + outageWork

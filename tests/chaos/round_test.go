@@ -50,12 +50,12 @@ func (w *worker) hasEnded() bool {
 	}
 }
 
-// workerPlace says on which host and as which user a worker runs. Workers that are written in C
-// ignore the user and run as root.
+// workerPlace is the host on which a worker runs, and the user that it runs as. Workers that are
+// written in C ignore the user and run as root.
 type workerPlace struct{ host, uid int }
 
-// workerPlaces lists where the workers of each workload run. Two of them share a host, to exercise
-// passing locks locally.
+// workerPlaces lists the host and user for each worker of a workload. Two workers share a host, so
+// that locks are also passed between the processes of one host.
 var workerPlaces = []workerPlace{{0, 0}, {0, 61001}, {1, 0}, {2, 61002}}
 
 // buildPrograms builds libdlm and the worker that uses it, and returns their directory.

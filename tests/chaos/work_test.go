@@ -23,7 +23,8 @@ type work struct {
 	name string
 	step func(p *process) error // runs one iteration, and prints at least one line
 	rest time.Duration          // mean pause between steps
-	// program, if set instead of step, names a C program that behaves like workProgram.
+	// program is the name of a C program that behaves like workProgram. A workload sets either this
+	// field or the step field.
 	program string
 
 	hasJournal bool // writes to a journal outside the mount; see writers_test.go
@@ -125,7 +126,7 @@ func workProgram(args []string) int {
 	})
 }
 
-// withFile opens a file, calls use and closes the file.
+// withFile opens a file, passes its descriptor to the callback, and closes the file.
 func withFile(path string, flags int, use func(fd int) error) error {
 	fd, err := clientproc.Open(path, flags)
 	if err != nil {

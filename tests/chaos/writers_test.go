@@ -17,8 +17,9 @@ import (
 )
 
 // This file contains the workloads whose holders write outside the mount and never check their
-// lock, so that only being killed in time keeps them exclusive. Each write appends a line to the
-// workload's journal, with the host name and a unique name for the holder.
+// lock. Mutual exclusion therefore depends on killing the holder of a lost lock in time. Each write
+// appends a line to the workload's journal file, with the host name and a unique name for the
+// holder.
 
 // writerScript takes the arguments LINE JOURNAL FLAG. It appends LINE to JOURNAL shortWrites times,
 // and continues for as long as the file FLAG or FLAG-<journal name> exists. It ignores SIGTERM.
@@ -27,9 +28,10 @@ const (
 	shortWrites  = 3
 )
 
-// writeUnderRun runs a writer under `lockfs run`. It lets run inherit a descriptor of the
-// workload's directory, so that run gives up when the daemon dies. Otherwise run would wait for the
-// next daemon, which checkWorkers starts only after this process has exited.
+// writeUnderRun runs writerScript under `lockfs run`. That command inherits a descriptor of the
+// workload's directory, which makes it give up when the daemon dies. Otherwise it would wait
+// forever for a new daemon, because checkWorkers restarts the daemon only after this worker has
+// exited.
 func writeUnderRun(p *process) error {
 	if _, err := unix.FcntlInt(uintptr(p.dirFD), unix.F_SETFD, 0); err != nil {
 		return err
@@ -55,7 +57,8 @@ func (p *process) write(locker ...string) error {
 	return nil
 }
 
-// flagPath returns the path of the flag file that keeps a host's writers running while it exists.
+// flagPath returns the path of a host's flag file. While that file exists, writerScript keeps
+// running on the host.
 func flagPath(journals, host string) string { return filepath.Join(journals, "stay-"+host) }
 
 // makeJournals creates a directory with an empty journal for each workload that has one.
@@ -86,9 +89,9 @@ func (r *round) readJournals() map[string][]string {
 	return journals
 }
 
-// whileWritersStay injects a fault while the writers on the given host hold their locks. The cause
-// function must make that host's session expire. The host's writers do not exit on their own until
-// writers on other hosts have taken over.
+// whileWritersStay injects a fault while the given host's writerScript processes hold their locks.
+// The cause callback must make that host's session expire. Those processes do not exit on their own
+// until writers on other hosts have taken over.
 func (r *round) whileWritersStay(host int, cause func()) {
 	name := harness.HostName(host)
 	flag := flagPath(r.journals, name)

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A daemon is a `lockfs mount` process that mounts all three views.
+// A daemon is a `lockfs mount` process that mounts the lock, posix and dlmfs views.
 type daemon struct {
 	dir    string // contains its data directory and log
 	mounts string // contains its mount points; accessible to other users

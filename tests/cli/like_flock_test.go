@@ -25,8 +25,8 @@ sys.exit(int(sys.argv[1]))
 
 // A scenario is an interactive shell session that must behave the same with flock(1) and with
 // `lockfs run`. $L stands for either command, followed by the lock's path. Each step consists of
-// text to type and text to wait for. The programs record what they observe in the file "seen",
-// whose expected contents are in the field of the same name.
+// text to type and text to wait for. The programs record what they observe in a file named "seen",
+// and scenario.seen holds its expected contents.
 type scenario struct {
 	name  string
 	steps [][2]string

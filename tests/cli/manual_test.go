@@ -227,8 +227,7 @@ func (o *pageOutput) Write(p []byte) (int, error) {
 }
 
 // wait waits until the given number of commands have finished and their output matches the expected
-// pattern. It normalizes the output with the plain function before matching, and gives up after
-// stepLimit.
+// pattern. The callback normalizes the output before it is matched. wait gives up after stepLimit.
 func (o *pageOutput) wait(commands int, want *regexp.Regexp, plain func(string) string) (got string, ok bool) {
 	late := time.After(stepLimit)
 	for {

@@ -94,7 +94,8 @@ func (w *terminal) typeText(s string) {
 	}
 }
 
-// awaitText waits until the terminal has displayed want, and discards the output up to that point.
+// awaitText waits until the terminal has displayed the given text, and discards the output up to
+// that point.
 func (w *terminal) awaitText(want string) {
 	w.t.Helper()
 	over := time.After(time.Minute)
@@ -151,9 +152,9 @@ func (w *terminal) exitShell(d *daemon) {
 // the shell would consume any input typed before that.
 const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; done'`
 
-// suspend types Ctrl-Z and waits until the whole job has stopped. The shell prompts as soon as its
-// direct child stops, but a reader that has not been scheduled yet could still consume the next
-// keystrokes, even under flock(1).
+// suspend types Ctrl-Z and waits until every process of the job has stopped. Waiting for the prompt
+// is not enough, because the shell prints it as soon as its direct child stops. Another process of
+// the job could still be running and consume the next keystrokes, even under flock(1).
 func (w *terminal) suspend() {
 	w.t.Helper()
 	group, err := unix.IoctlGetUint32(int(w.master.Fd()), unix.TIOCGPGRP)
@@ -166,9 +167,9 @@ func (w *terminal) suspend() {
 	w.awaitNoProcess("-g", fmt.Sprint(group), "-r", "R,S,D")
 }
 
-// awaitCommand waits until the command of `lockfs run` has announced itself and run's reaper
-// process has left the terminal's session. The reaper leaves just after starting the command, and
-// receives the job's signals until then.
+// awaitCommand waits until the command of `lockfs run` has printed its startup message, and the
+// run-reaper helper process has left the terminal's session. The helper leaves just after it starts
+// the command. Until then, it too would receive the signals that are meant for the job.
 func (w *terminal) awaitCommand() {
 	w.t.Helper()
 	w.awaitText("now here\r\n")
@@ -196,8 +197,8 @@ func (w *terminal) continueLineReader() {
 	w.awaitText(lineReader + "\r\n")
 }
 
-// TestTerminal checks that the command of `lockfs run` controls the terminal: it can read input,
-// Ctrl-C interrupts it, and Ctrl-Z stops it together with run, as one shell job.
+// TestTerminal checks that the command of `lockfs run` controls the terminal. The command can read
+// input, Ctrl-C interrupts it, and Ctrl-Z stops both it and `lockfs run` as one shell job.
 func TestTerminal(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	w.typeText("lockfs run " + lock + lineReader + "\r")
@@ -263,8 +264,8 @@ func TestTerminalInBackground(t *testing.T) {
 	w.exitShell(d)
 }
 
-// TestTerminalAfterStopAndKill stops the job and then kills the command, as a fence would. run must
-// release its lock and exit, instead of remaining as a stopped job.
+// TestTerminalAfterStopAndKill stops the job and then kills the command, as a fence would.
+// `lockfs run` must release its lock and exit, instead of remaining as a stopped job.
 func TestTerminalAfterStopAndKill(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	pidFile := filepath.Join(t.TempDir(), "pid")
@@ -281,7 +282,7 @@ func TestTerminalAfterStopAndKill(t *testing.T) {
 }
 
 // TestTerminalOfScript checks that Ctrl-C interrupts not only the current command, but also the
-// script that called run.
+// script that called `lockfs run`.
 func TestTerminalOfScript(t *testing.T) {
 	w, lock, d := promptWithLock(t)
 	for _, end := range []string{"", " | cat"} {

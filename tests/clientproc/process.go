@@ -118,8 +118,8 @@ func (p *Process) Wait() []string {
 	return p.Lines()
 }
 
-// MustEnd waits for the client to exit, and fails the test unless its last line equals want. It
-// returns the preceding lines.
+// MustEnd waits for the client to exit, and fails the test unless its last line is the expected
+// one. It returns the preceding lines.
 func (p *Process) MustEnd(want string) []string {
 	p.t.Helper()
 	lines := p.Wait()

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls step repeatedly until it returns an error or the test calls Stop. It then prints the
-// reason as the last line: "stopped", "done" for io.EOF, an errno name, or the text of any other
-// error. It returns the client's exit code.
+// Run calls the step callback repeatedly until it returns an error or the test calls Stop. Run then
+// prints the reason as the last line: "stopped", "done" for io.EOF, an errno name, or the text of
+// any other error. It returns the client's exit code.
 func Run(step func() error) int {
 	var stopped atomic.Bool
 	go func() {

@@ -32,8 +32,9 @@ const (
 	// requests the other lock.
 	nestedFlock = `flock $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// nestedLockfsRun is like nestedFlock but uses `lockfs run`, which has idle threads but
-	// declares that only one thread releases its locks.
+	// nestedLockfsRun is like nestedFlock but uses `lockfs run`. That program has idle threads, but
+	// it tells the daemon that they never release its locks, so they do not delay deadlock
+	// detection.
 	nestedLockfsRun = `$BIN run -q $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec $BIN run -q $K/%[2]s true"`
 
 	// closedBeforeCommand is like nestedFlock, but the child process does not inherit the lock. Its
@@ -54,9 +55,9 @@ const (
 	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
 		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
 
-		// replaceChildByHeir makes the child process of lockByLastingChild exit, and waits until
-		// listings show the lock under an heir instead of under that child. It runs on a different host
-		// from the child.
+		// replaceChildByHeir makes the child process started by lockByLastingChild exit. It then
+		// waits until listings attribute the lock to another process that shares the descriptor. It
+		// must run on a different host than the child.
 	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
 		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
 
@@ -174,7 +175,7 @@ var falseDeadlockCases = []struct {
 		{host: 2, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
 	// The parent waits for whichever child exits first, so it does not depend on the blocked one.
-	// If its host took this for a possible deadlock, it would break it after 1 s.
+	// If its host mistook this cycle for a possible deadlock, a request would fail after 1 s.
 	{"a parent releases its lock", []participant{
 		{host: 1, setup: "exec 8<$K/a; flock 8", request: "sleep 3 8<&- & flock $K/b true 8<&- & wait -n; exec 8<&-; wait"},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},

@@ -52,8 +52,8 @@ func TestDeadlocks(t *testing.T) {
 	waitForListedDeadlocks(t, c.Hosts[0], found, len(deadlockCases[len(deadlockCases)-1].participants))
 }
 
-// mustRefuseLast checks that the last request gets EDEADLK, and that the others are granted, but
-// only after the last participant has released its lock.
+// mustRefuseLast checks that the last participant's request fails with EDEADLK. The other requests
+// must be granted, but only after that participant has released its lock.
 func mustRefuseLast(t *testing.T, participants []participant) {
 	t.Helper()
 	last := len(participants) - 1
@@ -132,7 +132,7 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	return harness.WaitFirst(waits...)
 }
 
-// mustAllSucceed waits for all requests and checks that each is granted, or is ended by
+// mustAllSucceed waits for all requests, and checks that each is either granted or killed by
 // killWaiterLater. Each participant releases its locks once its request has finished.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()

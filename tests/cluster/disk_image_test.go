@@ -114,12 +114,14 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	old[1].Start("--reset")
 }
 
-// TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk image.
-// A second voter has missed the same changes, and these two form a quorum while the old leader,
-// which has the changes, is away. The old leader must stop when it returns.
+// TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk image,
+// so that it loses recent changes. A second voter never received those changes. These two form a
+// quorum while the old leader, which has the changes, is partitioned or down. The old leader must
+// stop when it returns.
 //
-// The old leader's log ends in an earlier term than theirs, so it cannot win an election. Otherwise
-// either side might be the one that stops; TestNoSplitOutlastsARolledBackDisk covers that.
+// The old leader's log ends in an earlier term than the other two logs, so it cannot win an
+// election. If it could, either side might be the one that stops.
+// TestNoSplitOutlastsARolledBackDisk covers that case.
 func TestHostStopsWhenTheClusterHasLostItsChanges(t *testing.T) {
 	t.Parallel()
 	for _, absence := range []string{"partitioned", "killed"} {

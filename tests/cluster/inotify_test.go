@@ -157,8 +157,9 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 }
 
 // testEmptyMarkers checks that closing an empty file after opening it for writing produces a
-// CLOSE_WRITE event on another host. The daemon delays the event for a repeated close, but must
-// still deliver it before the file is renamed, and before a reload.
+// CLOSE_WRITE event on another host. If the file is closed again soon afterwards, the daemon delays
+// the second event. It must still deliver that event before the file is renamed, and before a
+// reload.
 func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "markers")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -296,9 +297,9 @@ func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testUnwatchedDirectoryIsFree changes a directory that no process on a second host has looked up.
-// That host's daemon must not emit events for these changes until a process watches the directory.
-// The test detects emitted events by counting FUSE mknod requests.
+// testUnwatchedDirectoryIsFree changes a directory on one host. No process on a second host has
+// looked that directory up, so the second host's daemon must not emit events for the changes until
+// a process watches it. The test detects emitted events by counting FUSE mknod requests.
 func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "unseen")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -479,8 +480,8 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkEventSum replays a watcher's events. It checks that they are consistent, and that three
-// files remain: the end marker of each client.
+// checkEventSum replays a watcher's events. It checks that they are consistent, and that exactly
+// three files remain: the PREFIX-end file that each client creates last.
 func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	t.Helper()
 	files, lines := map[string]bool{}, w.Lines()

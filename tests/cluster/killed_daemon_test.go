@@ -106,8 +106,8 @@ func TestDaemonRestarts(t *testing.T) {
 }
 
 // TestWhyNamesADeadHostWithACachedLock checks that `lockfs why` names a failed host that still has
-// the lock cached, instead of reporting the lock as free. It asks before gossip has noticed the
-// failure, and again once the host is back with a new session.
+// the lock cached, instead of reporting the lock as free. The test runs the command before gossip
+// has detected the failure, and again once the host is back with a new session.
 func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -127,7 +127,7 @@ func TestWhyNamesADeadHostWithACachedLock(t *testing.T) {
 			if strings.Contains(out, "is free") {
 				t.Fatalf("lockfs why says that a lock cached by a dead host is free: %s", out)
 			}
-			// A busy machine may have reported the last use after all.
+			// On a busy machine, the last use may have lasted long enough to be reported.
 			return out, strings.Contains(out, want) || strings.Contains(out, "by "+harness.HostName(follower)+":")
 		})
 	}

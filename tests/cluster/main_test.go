@@ -53,7 +53,7 @@ func parseNumber(s string) uint64 {
 	return n
 }
 
-// waitForResult repeats an actor's call until it returns want.
+// waitForResult repeats an actor's call until it returns the expected result.
 func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	t.Helper()
 	harness.WaitUntil(t, limit, call+" returns "+want, func() (string, bool) {

@@ -283,8 +283,9 @@ func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkCrowdNotices checks the notices that one host delivered. They must show that each process
-// was first blocked and then granted the lock, and that no two processes held it at the same time.
+// checkCrowdNotices checks the notices that one host delivered while many processes waited for one
+// lock. They must show that each process was first blocked and then granted the lock, and that no
+// two processes held it at the same time.
 func checkCrowdNotices(t *testing.T, watcher string, lines []string, pids map[string][]string) {
 	t.Helper()
 	blocked, granted, holder := map[string]int{}, map[string][]string{}, "the first"

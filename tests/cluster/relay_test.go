@@ -16,8 +16,8 @@ import (
 // fanout makes the relay tree deep.
 var relayFlags = []string{"--spares", "0", "--relay-fanout", "2"}
 
-// findInnerRelay returns the indexes of a relay that is itself fed by a relay, and of one of its
-// followers.
+// findInnerRelay finds a relay that itself receives the log from another relay. It returns the
+// index of that host, and the index of a host to which it forwards the log.
 func findInnerRelay(t *testing.T, c *harness.Cluster) (relay, follower int) {
 	t.Helper()
 	harness.WaitUntil(t, limit, "a host follows a relayed host", func() (string, bool) {

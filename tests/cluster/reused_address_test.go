@@ -12,9 +12,10 @@ import (
 )
 
 // TestHostComesBackAtTheLeadersAddress stops a host so that it misses an election. The new leader
-// then dies, and the stopped host restarts at the leader's address. The third host has voted for
-// that address in the current term, but for a different host. There must therefore be a new
-// election in a later term, with a single leader, and no acknowledged value may be lost.
+// then dies, and the stopped host restarts at the dead leader's address. The third host's vote in
+// the current term went to the dead leader, and must not count for the host that now has its
+// address. There must therefore be a new election in a later term, with a single leader, and no
+// acknowledged value may be lost.
 //
 // The host returns with a different gossip key, as can happen during key rotation, so the other
 // hosts cannot find it by gossip.

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// workers is a factory for transient hosts, called workers here, that join an existing cluster.
+// workers creates transient hosts that join an existing cluster.
 type workers struct {
 	join    string // gossip address of a voter
 	network string // address prefix of the workers
@@ -25,8 +25,8 @@ func newWorkers(c *harness.Cluster) workers {
 	return workers{fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort), loopaddr.ReserveNet()}
 }
 
-// prepare returns a worker that has not been started yet. As in a cloud, its name is derived from
-// its address.
+// prepare returns a transient host that has not been started yet. As in a cloud, its name is
+// derived from its address.
 func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
 	ip := fmt.Sprintf("%s.%d", w.network, number)
 	return harness.Prepare(t, harness.Options{Views: []string{"lock"}, Bind: fmt.Sprintf("%s:%d", ip, loopaddr.Port), Args: []string{

@@ -45,8 +45,8 @@ func TestTreeRandomChanges(t *testing.T) {
 	}
 }
 
-// testNamesVisibleAfterBarrier creates files on one host. Another host, which has already cached
-// that they do not exist, must list them all once it has passed a barrier: taking a lock, or a
+// testNamesVisibleAfterBarrier creates files on one host, after a second host has cached that they
+// do not exist. The second host must list all the files once it has taken a lock or performed a
 // linearizable read.
 func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)

@@ -20,8 +20,8 @@ const (
 	survivedLine = "the watchdog would have reset this machine"
 )
 
-// awaitVerdict waits until the guard has logged either diedLine or survivedLine, and checks that
-// the log contains want.
+// awaitVerdict waits until the guard has logged whether a holder died (diedLine) or survived
+// (survivedLine). It then checks that the log contains the expected text.
 func awaitVerdict(t *testing.T, d *harness.Daemon, want string) {
 	t.Helper()
 	harness.WaitUntil(t, time.Minute, "the guard has logged", func() (string, bool) {
@@ -37,8 +37,8 @@ func startResetHost(t *testing.T) (*harness.Daemon, *harness.Shell) {
 	return d, sh
 }
 
-// holdWithOtherMount is a script that starts a holder, which then opens the file value through a
-// bindfs mount. It sets $other to the PID of bindfs.
+// holdWithOtherMount is a script that starts a lock holder, which then opens a file named "value"
+// through a bindfs mount. It sets $other to the PID of bindfs.
 const holdWithOtherMount = `mkdir $T/other
 	unshare -m bash -c 'bindfs -f $M $T/other & echo $! >$T/other.pid; until mountpoint -q $T/other; do sleep 0.02; done
 		flock -F $M/reset/a sh -c "touch $T/held; exec <>$T/other/value; touch $T/read; exec sleep 1000"; :' &>/dev/null 9>&- & disown

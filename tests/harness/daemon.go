@@ -51,7 +51,8 @@ type Daemon struct {
 type Options struct {
 	Views []string // views to mount: lock, posix, dlmfs
 
-	// The remaining options apply only to the lockfs binary, not to the daemon of StartHosts.
+	// The remaining options apply only to the lockfs binary, not to the in-memory daemon that
+	// StartHosts starts.
 
 	Program string // path of the binary; default: Binary()
 	Data    string // data directory; default: a subdirectory of Daemon.Dir

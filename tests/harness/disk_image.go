@@ -50,7 +50,8 @@ func (d *Daemon) SetMachine(uuid string) {
 }
 
 // PrepareClone prepares a daemon that simulates a machine cloned from the given host's disk image
-// (see SaveDisk). The clone uses the IP address of another host, but different ports.
+// (see SaveDisk). The clone shares the IP address of one of the other hosts, but uses different
+// ports.
 func (c *Cluster) PrepareClone(host int, image string) *Daemon {
 	c.t.Helper()
 	o := c.Hosts[host].options

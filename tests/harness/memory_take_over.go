@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// takeOverTimeout limits how long a simulated reload waits for work in progress each time it
-// suspends a component.
+// takeOverTimeout applies each time a simulated reload suspends a component. It limits how long the
+// reload waits for that component's work in progress to finish.
 var takeOverTimeout = 10 * time.Second * timeScale
 
 // suspendMounts is the first step of a reload. The host keeps applying log entries afterwards.

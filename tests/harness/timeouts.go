@@ -50,9 +50,9 @@ func Rounds(n int) int {
 	return max(n*max(factor, 1)/divisor, min(n, 10))
 }
 
-// WaitUntil calls the try function every 50 ms until it returns true. If the time limit expires
-// first, the test fails with a message that describes the condition and the last state that the
-// function returned.
+// WaitUntil calls the callback every 50 ms until it returns true. If the time limit expires first,
+// the test fails. The failure message includes the description of the condition and the last state
+// that the callback returned.
 func WaitUntil(t testing.TB, limit time.Duration, condition string, try func() (state string, ok bool)) {
 	t.Helper()
 	for end := time.Now().Add(limit); ; time.Sleep(50 * time.Millisecond) {

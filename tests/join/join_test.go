@@ -1,6 +1,6 @@
-// Package join runs the commands from the manual's pages on clusters and their secret, on machines
-// that are simulated by namespaces. Scripts stand in for ssh, sudo and systemd; `make test-systemd`
-// uses the real systemd.
+// Package join runs the commands from the manual's pages about clusters and the cluster secret. It
+// simulates the machines with namespaces. Scripts stand in for ssh, sudo and systemd;
+// `make test-systemd` uses the real systemd.
 package join
 
 import (

@@ -12,8 +12,8 @@ import (
 )
 
 // TestKeysLeaveNothingBehind locks many new keys in one ephemeral directory, with a reload halfway
-// through. Setting LOCKFS_KEYS, for example to 1000000, changes the number of keys and selects the
-// default limits.
+// through. Set LOCKFS_KEYS, for example to 1000000, to change the number of keys. The daemon then
+// runs with its default limits instead of a low client memory limit.
 //
 // The kernel caches each key's alias until the daemon invalidates it. If the daemon fails to do so,
 // the low client memory limit makes an open fail with ENOMEM.

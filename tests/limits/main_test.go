@@ -38,14 +38,15 @@ type taker struct {
 }
 
 // take starts a process that consumes a limited resource as the given user, and waits until the
-// daemon refuses to give it more. The resource is named by its key in the things map.
+// daemon refuses to give it more. The last argument names the resource, and must be a key of
+// [things].
 func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
 	t.Helper()
 	return takeFrom(t, d, uid, thing, 0)
 }
 
-// takeFrom is like take, but numbers the consumed files or other units from the given index instead
-// of from 0, so that several processes can use different files.
+// takeFrom is like take, but starts at the given unit number instead of at 0. A unit is, for
+// example, one file, so several processes can use this to consume different files.
 func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
 	t.Helper()
 	x := taker{shell: d.Shell(t)}

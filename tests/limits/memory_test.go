@@ -106,9 +106,10 @@ const (
 	limitsMemory = 4608 << 20
 )
 
-// TestFullLimitsFitIntoTheMemoryOfTheManual fills all limits, saves a snapshot, and checks the
-// daemon's peak memory against the manual. It uses the default limits and 1 GiB of client memory,
-// divided by LOCKFS_LIMITS_DIVISOR, which make memory sets to 1.
+// TestFullLimitsFitIntoTheMemoryOfTheManual drives the daemon to all of its limits, saves a
+// snapshot, and checks that its peak memory is within what the manual states. It uses the default
+// limits and 1 GiB of client memory, each divided by LOCKFS_LIMITS_DIVISOR. `make memory` sets that
+// divisor to 1.
 func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
 	if err != nil {

@@ -116,9 +116,9 @@ var records = sync.OnceValue(func() int {
 	return fd
 })
 
-// threadCounts gives the number of threads that consume a resource concurrently, for the resources
-// that need more than one thread. For the resource named "threads", every request that the daemon
-// accepts blocks forever.
+// threadCounts maps a limited resource to the number of threads that consume it concurrently. It
+// omits resources that need only one thread. The resource named "threads" needs many, because every
+// request that the daemon accepts blocks forever.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
 
 // takeProgram consumes the resource KIND until it is refused. It then prints the count and the

@@ -56,7 +56,7 @@ func (s *mockServer) take() (requests []string) {
 }
 
 // takeMessage returns the message that was posted to the webhook. It fails the test unless that was
-// the only request since the last take.
+// the only request since the last call to take or takeMessage.
 func (s *mockServer) takeMessage(t *testing.T) string {
 	t.Helper()
 	requests := s.take()
@@ -81,8 +81,9 @@ func mustReplace(t *testing.T, text, pattern, with string) string {
 	return re.ReplaceAllLiteralString(text, with)
 }
 
-// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. However
-// many hosts run a check of the jobs, it must produce exactly one HTTP request.
+// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. Each
+// scheduled check of the jobs must produce exactly one HTTP request, no matter how many hosts run
+// it.
 func TestNotifyRecipe(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"curl", "jq"} {

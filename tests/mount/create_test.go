@@ -110,9 +110,9 @@ func TestRefusedKeyLeavesNoFile(t *testing.T) {
 	s.WaitUntil(`test -z "$(ls $M/e)"`)
 }
 
-// TestCreatingAliasFollowsTheFileThatItLocks checks that a write through a create alias appends to
-// the file's latest value. The waiter's host does not know the file yet at LOOKUP time, and learns
-// of the file and its value only while the request waits.
+// TestCreatingAliasFollowsTheFileThatItLocks checks that a write through an alias with the create
+// option appends to the file's latest value. The writer's host does not know the file yet at LOOKUP
+// time. It learns of the file and its value only while the open is waiting for the lock.
 func TestCreatingAliasFollowsTheFileThatItLocks(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)

@@ -87,9 +87,10 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 	}
 }
 
-// TestDetachedHeirInACrowd checks that a waiter is listed with its inherited lock, even though it
-// has detached from its ancestors and moved the descriptor to another number. Many other processes
-// hold locks on the same file, and so does the heir itself.
+// TestDetachedHeirInACrowd checks that a waiting process is listed with the lock that it has
+// inherited. The process has detached from its ancestors and moved the descriptor to another
+// number. Many other processes hold locks on the same file, and the waiting process has also taken
+// one itself.
 func TestDetachedHeirInACrowd(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -108,10 +109,11 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 	other.WaitUntil("test -e $M/done")
 }
 
-// TestDetachedHeirOvertakesDirectoryWaiter checks that a detached heir of one file's lock can lock
-// a second file in the same directory, ahead of an unrelated process that waits for the directory.
-// The daemon recognizes such an heir by comparing descriptors, which is rate-limited per user. The
-// heir must get the lock even when its try-locks exceed that limit.
+// TestDetachedHeirOvertakesDirectoryWaiter has a detached process inherit the lock on one file,
+// while an unrelated process waits for the file's directory. The detached process must be able to
+// lock a second file in that directory, ahead of the waiter. The daemon detects the inherited lock
+// by comparing descriptors, and limits the rate of these comparisons per user. The second lock must
+// be granted even when the process's try-locks exceed that rate.
 func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -125,7 +127,8 @@ func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	}
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
 
-	// Only reported locks count as a crowd, and only another host's listing shows that they are.
+	// Locks count toward a crowd only once they have been reported. Wait for that by checking
+	// another host's listing, which shows only reported locks.
 	hosts[1].Shell(t).WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
 	for _, files := range []string{"$M/d/b@pr,wait=0", "$M/d/b@pr", "$(yes $M/d/b@pr,wait=0 | head -3000)"} {
 		// The command substitution waits for the heir, which holds its pipe open.

@@ -37,9 +37,9 @@ func TestSharedMapping(t *testing.T) {
 	}
 }
 
-// storeUnderLocks is a Python program that takes three paths to one file. It writes through
-// mappings of the first two, without calling msync(2), and after each unlock or conversion prints
-// what it reads through the third.
+// storeUnderLocks is a Python program that takes three paths to one file. It maps the first two and
+// writes through the mappings, without calling msync(2). After each unlock or conversion, it reads
+// the file through the third path and prints the result.
 const storeUnderLocks = `
 import fcntl, mmap, os, subprocess, sys
 a, b = (os.open(path, os.O_RDWR | os.O_NONBLOCK) for path in sys.argv[1:3])

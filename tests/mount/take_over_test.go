@@ -217,8 +217,8 @@ func listSlowlyProgram(args []string) int {
 	return 0
 }
 
-// TestTakeOver reloads the daemon while programs are using its mounts. It does so twice, because
-// the second daemon must be able to hand over state that it has itself imported.
+// TestTakeOver reloads the daemon while programs are using its mounts. It does so twice, because a
+// daemon must also be able to hand over the state that it received from its predecessor.
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix", "dlmfs")
@@ -234,10 +234,10 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver checks that an open is granted correctly if the lock that it waits for
-// is released while its mounts are suspended for a reload. The value has grown during the wait, so
-// the new daemon must update the kernel's cached size before it replies. It can do that only by
-// accessing its own mount.
+// TestGrantDuringATakeOver has an open wait for a lock, and releases that lock while the waiter's
+// mounts are suspended for a reload. The new daemon must grant the open. The value has grown during
+// the wait, so the daemon must update the kernel's cached file size before it replies. It can do
+// that only by accessing its own mount.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

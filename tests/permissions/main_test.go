@@ -31,8 +31,8 @@ const (
 	anyUser   = 61003 // the caller on the --squash-all mount
 )
 
-// A role is the user's relationship to a directory and to the file "job" in it, as defined by their
-// owner and permission bits.
+// A role describes what access the test's user has to a directory and to the file "job" in it. It
+// consists of the owner and the permission bits of the two.
 type role struct {
 	name              string
 	owner             int
@@ -120,7 +120,7 @@ func TestPermissionsAreEnforcedOnEveryMount(t *testing.T) {
 }
 
 // tableProgram tries every operation through the mount named args[0], and prints each unexpected
-// result. It runs as root, and switches to the mount's caller for each attempt.
+// result. It runs as root, and switches to the user ID in mount.caller for each operation.
 func tableProgram(args []string) (code int) {
 	m := mounts[slices.IndexFunc(mounts, func(m mount) bool { return m.name == args[0] })]
 	runtime.LockOSThread() // see becomeUser
@@ -232,7 +232,8 @@ func (a *attempt) pathIn(mount, name string) string {
 	return filepath.Join(os.Getenv("T"), mount, strings.ReplaceAll(name, "DIR", a.dirName))
 }
 
-// asRoot calls f as root in the middle of an operation, and then switches back to the caller.
+// asRoot calls f as root in the middle of an operation, and then switches back to the user who is
+// performing the operation.
 func (a *attempt) asRoot(f func()) {
 	becomeUser(root)
 	defer becomeUser(a.caller)

@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A step is the action that the user performs in an attempt.
+// A step is the action whose permission checks are under test. It runs as the test's user.
 type step func(*attempt) error
 
 // errRefused represents a denial that has no errno: a command failed for lack of permission, or a
@@ -74,8 +74,8 @@ func convert(mode queue.Mode, flags ioc.Flags) func(int) error {
 	return func(fd int) error { return errorOf(ioc.Convert(fd, ioc.Request{Mode: uint32(mode), Flags: flags})) }
 }
 
-// command returns a step that runs lockfs as the caller. An argument that starts with ./ is a name
-// in the attempt's directory.
+// command returns a step that runs a lockfs command as the user under test. An argument that starts
+// with ./ is a name in the attempt's scratch directory.
 func command(args ...string) step {
 	return func(a *attempt) error {
 		cmd := exec.Command(os.Getenv("BIN"), slices.Clone(args)...)
@@ -369,9 +369,10 @@ func makeHistoryOfFormerDir(a *attempt) {
 
 func removeJob(a *attempt) { must(unix.Unlink(a.setupPath("job"))) }
 
-// lookUpBeforeJobExists opens an O_PATH descriptor of a create alias while the file "job" does not
-// exist, and then recreates the file. When the descriptor is reopened, the kernel checks
-// permissions only against the placeholder inode.
+// lookUpBeforeJobExists removes the file "job", opens an O_PATH descriptor of its alias with the
+// create option, and then recreates the file. The descriptor refers to a placeholder inode for the
+// missing file. When it is reopened, the kernel checks only the permissions of that placeholder,
+// not those of the real file.
 func lookUpBeforeJobExists(a *attempt) {
 	must(unix.Chmod(a.setupPath(""), 0o777))
 	removeJob(a)

@@ -25,8 +25,8 @@ const (
 	margin = 3 * time.Minute // timeout for any single wait
 )
 
-// prepareDaemon returns a daemon with all three views. It creates the directories but does not
-// start the daemon.
+// prepareDaemon returns a daemon that mounts the lock, posix and dlmfs views. It creates the
+// directories but does not start the daemon.
 func prepareDaemon(t *testing.T, args ...string) *harness.Daemon {
 	t.Helper()
 	return harness.Prepare(t, harness.Options{Views: []string{"lock", "posix", "dlmfs"}, Args: args})
@@ -38,7 +38,7 @@ func parseNumber(s string) uint64 {
 	return n
 }
 
-// waitForResult repeats an actor's call until it returns want.
+// waitForResult repeats an actor's call until it returns the expected result.
 func waitForResult(t *testing.T, a *actor.Actor, want, call string) {
 	t.Helper()
 	harness.WaitUntil(t, margin, call+" returns "+want, func() (string, bool) {

@@ -12,8 +12,8 @@ import (
 // prepareApart returns a daemon that gets a new mount namespace each time it starts, as in a
 // container. The directory that contains its mount points is shared with those namespaces.
 //
-// The calling test must not be parallel: a new namespace gets copies of all running tests' mounts,
-// whose daemons would then find their old mounts still in use.
+// The calling test must not be parallel. A new namespace gets copies of the mounts of all running
+// tests, so a daemon that another test restarts would find its old mounts still in use.
 func prepareApart(t *testing.T) *harness.Daemon {
 	t.Helper()
 	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test

@@ -60,8 +60,9 @@ func TestOldSessionKeepsLocksInUse(t *testing.T) {
 }
 
 // TestOldSessionEndsWithoutProcesses kills both the daemon and the only process that uses its
-// mounts, and restarts the daemon. The old session is closed immediately. Only the value whose lock
-// the process held becomes invalid, not those whose locks were merely cached.
+// mounts, and restarts the daemon. The old session is closed immediately. The value of the file
+// that the process had locked becomes invalid. The values of files whose locks were merely cached
+// stay valid.
 //
 // The test needs mounts that have no copies in other namespaces; see harness.EnterMountNamespace.
 // Otherwise the daemon could not find all processes that use them.
@@ -83,9 +84,10 @@ func TestOldSessionEndsWithoutProcesses(t *testing.T) {
 	b.MustReturn("1", "xattr a user.lockfs.valid")
 }
 
-// TestStaleHolderCountsAreIgnoredAfterCrash reloads a daemon while /dev/shm is full, and then kills
-// it while a process holds EX. The counts in /dev/shm are still those of the first daemon process,
-// which say that no process holds a lock. The restarted daemon must not trust them.
+// TestStaleHolderCountsAreIgnoredAfterCrash reloads a daemon while /dev/shm is full, so that the
+// new daemon cannot keep its counts of lock holders there. It then kills that daemon while a
+// process holds EX. The first daemon's counts are still in /dev/shm, and say that no process holds
+// a lock. The restarted daemon must not trust them.
 func TestStaleHolderCountsAreIgnoredAfterCrash(t *testing.T) {
 	harness.UseOwnSharedMemory(t)
 	for _, holderLives := range []bool{true, false} {

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSlotWaiterRequeuesAfterItsPlaceExpires stops a process that is first in a semaphore's queue,
-// until its lock on that position expires. A slow reload has the same effect. When the process
-// resumes, it must queue again.
+// TestSlotWaiterRequeuesAfterItsPlaceExpires pauses the first process in a semaphore's queue until
+// the lock that reserves its position has expired. A slow reload has the same effect. When the
+// process resumes, it must queue again.
 func TestSlotWaiterRequeuesAfterItsPlaceExpires(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "lock").Shell(t)

@@ -148,8 +148,9 @@ func build(t testing.TB, dir, main string) string {
 	return filepath.Join(dir, "released")
 }
 
-// takeTurn serializes builds across all tests of this checkout by locking its top directory. Close
-// the returned file to unlock it. Concurrent builds would each compile the same uncached packages.
+// takeTurn locks the checkout's top directory, so that only one test at a time builds a binary.
+// Concurrent builds would each compile the same uncached packages. Close the returned file to
+// unlock the directory.
 func takeTurn(t testing.TB) *os.File {
 	t.Helper()
 	file, err := os.Open(filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")))

@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestHealthyJobSurvives stops a job's supervising processes for longer than the session TTL.
-// Meanwhile the leader fails and the job's daemon is reloaded. Neither that job nor a second one,
-// which keeps running throughout, may be terminated.
+// TestHealthyJobSurvives pauses a job's `lockfs run` and reaper processes for longer than the
+// session TTL. Meanwhile the job's daemon is reloaded and the leader fails. The job must not be
+// terminated, and neither must a second job whose processes are not paused.
 func TestHealthyJobSurvives(t *testing.T) {
 	t.Parallel()
 	const ttl = 8 * time.Second
@@ -93,8 +93,8 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 }
 
 // TestSignalAtAPersistentGrant checks that `lockfs run --persistent` leaves no orphan lock if it is
-// terminated before its command runs. It sends SIGTERM in two cases: while run is waiting, and
-// between the grant and the start of the command.
+// terminated before its command runs. The test sends SIGTERM in two cases: while the request is
+// waiting, and between the grant and the start of the command.
 func TestSignalAtAPersistentGrant(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))

@@ -48,8 +48,8 @@ type jobAttempt struct {
 	isPaused    bool // a hold is put on the job afterward
 }
 
-// hardCases lists the job attempts that every round includes, because each of them records its
-// outcome in the job's value through a different code path.
+// hardCases lists the job invocations that the test always includes alongside its random ones. Each
+// of them records its outcome in the job's value through a different code path.
 var hardCases = []jobAttempt{
 	{fault: "kill -KILL $run", flags: "--max-outage 1s"},
 	{fault: "[ ! -e long-outage ] || await has_ended $run", flags: "--max-outage 1s"},
@@ -85,10 +85,10 @@ func listRuns(t *testing.T, sh *harness.Shell, flags string) map[string][]listed
 	return byName
 }
 
-// TestJobsAgreeWithWhatHappened injects random faults into runs at random steps, and stops or kills
-// the daemon during some of them. It checks `lockfs jobs` against the marker files that the
-// commands leave behind. The seed does not control timing, so the checks must hold for every
-// interleaving.
+// TestJobsAgreeWithWhatHappened runs jobs and injects a random fault at a random step of each run.
+// During some runs, it also stops or kills the daemon. It checks `lockfs jobs` against the marker
+// files that the commands leave behind. The seed does not control timing, so the checks must hold
+// for every interleaving.
 func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	t.Parallel()
 	seed := *jobSeed
@@ -140,7 +140,8 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 			}
 		}
 
-		// A cached lock looks like a run that is about to write the value.
+		// Wait until no job is listed as running. While its lock is cached, a finished job looks
+		// like one that is about to write its value.
 		sh.MustRun("for try in {1..300}; do $BIN jobs $M | grep -q running || break; sleep 0.1; done")
 		states, after := listRuns(t, sh, ""), listRuns(t, sh, "--history")
 		for _, a := range attempts {

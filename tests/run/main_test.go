@@ -38,7 +38,8 @@ type site struct {
 
 func newSite(t *testing.T) site { return site{t, t.TempDir()} }
 
-// shell starts a shell on host d, in the site's directory and with the prelude loaded.
+// shell starts a shell on host d, in the test's working directory. The shell has the functions and
+// variables that the prelude script defines.
 func (s site) shell(d *harness.Daemon) *harness.Shell {
 	sh := d.Shell(s.t)
 	sh.MustRun("cd " + s.dir + prelude)

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// holders lists commands that write to the file $n while holding the lock $M/$n. An entry may also
-// have a harm script, which runs before the host fails and interferes with the command's process,
-// $job.
+// holders lists commands that write to the file $n while holding the lock $M/$n. The optional harm
+// field is a script that runs before the host fails. It interferes with the command's process,
+// whose PID is $job.
 var holders = map[string]struct{ command, harm string }{
 	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
 	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},
@@ -142,8 +142,8 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 }
 
 // TestProcessOfAnotherUser runs a command with a descendant that `lockfs run` has no permission to
-// signal. If run can create cgroups, it must kill the process through its cgroup. Otherwise, its
-// error message must name the process.
+// signal. If `lockfs run` can create cgroups, it must kill that descendant through its cgroup.
+// Otherwise, its error message must name the descendant.
 func TestProcessOfAnotherUser(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(harness.Start(t, "lock"))

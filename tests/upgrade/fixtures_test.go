@@ -55,8 +55,8 @@ $BIN hold --shared endless
 $BIN run --once-per month succeeded true
 $BIN run --once-per month failed sh -c 'exit 3' || true`
 
-// checkHolds is a script that verifies the results of makeHolds and the keyed lock. It prints a
-// line for each problem.
+// checkHolds is a script that verifies the holds and job records that makeHolds created, as well as
+// the fixture's keyed lock. It prints a line for each problem.
 const checkHolds = `cd $M
 for f in timed endless keyed; do flock -n $f true && echo "$f is not locked"; done
 flock -n -s endless true || echo 'the shared hold excludes a reader'
@@ -64,9 +64,9 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
-// addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal. One
-// transient host is removed because another claims its name while it is down, and that second host
-// is then removed with `lockfs leave`.
+// addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal. A
+// transient host is stopped, and is removed automatically when a second one joins under its name.
+// The second one is then removed explicitly with `lockfs leave`.
 func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
 	t.Helper()
 	for _, worker := range c.Hosts[1:] {

@@ -13,7 +13,7 @@ import (
 
 // A fixture stores a directory as text. Each file starts with a line that gives its name and size.
 // The indented lines that follow give an offset and base64 data. Bytes that are not listed are
-// zero, as most bytes of a log segment are.
+// zero. This saves space, because a log segment consists mostly of zeros.
 
 // lineBytes is the number of file bytes encoded in each line.
 const lineBytes = 96

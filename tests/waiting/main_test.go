@@ -1,5 +1,5 @@
-// Package waiting tests that all the ways of taking a lock wait consistently: for a busy lock, and
-// through a loss of quorum, a reload or a daemon restart.
+// Package waiting tests that all methods of taking a lock behave consistently when they have to
+// wait. It covers a busy lock, a loss of quorum, a reload and a daemon restart.
 package waiting
 
 import (
@@ -26,7 +26,7 @@ func TestMain(m *testing.M) {
 
 // goProgram takes a lock with the Go client: go [-n] [-w DURATION] lock|slot|key PATH. It uses the
 // same exit codes as `lockfs run`. For a key, it first opens the directory, as a server does at
-// startup, and then runs the script in $GATE to wait until the request is due.
+// startup. It then runs the script in $GATE, which blocks until it is time to make the request.
 func goProgram(args []string) int {
 	flags := flag.NewFlagSet("go", flag.ExitOnError)
 	isTry, limit := flags.Bool("n", false, ""), flags.Duration("w", time.Hour, "")

@@ -40,7 +40,8 @@ var ways = []way{
 	{name: "go-key", command: "$C go $W key $F"},
 }
 
-// The timeout flags. The long timeout outlasts the condition, and the short one does not.
+// The timeout flags of a request. The long timeout outlasts whatever the test uses to delay the
+// grant, and the short one does not.
 const none, long, short, try = "", "-w 10m", "-w 300ms", "-n"
 
 // A condition is something that keeps a lock from being granted for a while.
@@ -51,14 +52,15 @@ type condition struct {
 
 	// isOutage is set if the condition also blocks requests for free locks and new files.
 	isOutage bool
-	// exceptions lists the expected exit codes that differ from the general rule, which the want
-	// method describes.
+	// exceptions lists the expected exit codes that differ from the general rule. See
+	// [condition.want] for that rule.
 	exceptions map[exception]int
 }
 
-// An exception identifies requests whose expected exit code differs from the general rule. It
-// selects them by a prefix of their locking method's name, by whether they are made before or
-// during the condition, and by their timeout flag. If several prefixes match, the longest wins.
+// An exception identifies requests whose expected exit code differs from the general rule in
+// [condition.want]. Its fields are a prefix of the locking method's name, whether the request is
+// made "before" or "during" the condition, and the timeout flag. If several prefixes match, the
+// longest wins.
 type exception struct{ way, when, limit string }
 
 var conditions = []condition{
@@ -93,9 +95,10 @@ var conditions = []condition{
 	},
 }
 
-// withoutDaemon lists the exceptions that apply while the daemon is down. A new request fails,
-// except with --once-per -w, which is meant for jobs that start during boot. A waiting Go request
-// fails too, because a Go program decides for itself whether to retry.
+// withoutDaemon lists the special exit codes that are expected while the daemon is down. A new
+// request fails, except with --once-per -w, which is meant for jobs that start during boot. A
+// request that the Go client made earlier fails too, because a Go program decides for itself
+// whether to retry.
 var withoutDaemon = map[exception]int{
 	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
 	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
@@ -103,8 +106,9 @@ var withoutDaemon = map[exception]int{
 	{"once-per", "during", long}: granted,
 }
 
-// want returns the expected exit code. Unless an exception applies, a request is granted if its
-// timeout outlasts the condition, and refused otherwise.
+// want returns the exit code that a request should have under this condition. As a general rule, a
+// request is granted if its timeout outlasts the condition, and refused otherwise. c.exceptions
+// overrides that rule.
 func (c condition) want(way, when, limit string) int {
 	for n := len(way); n >= 0; n-- {
 		if code, ok := c.exceptions[exception{way[:n], when, limit}]; ok {
@@ -211,8 +215,8 @@ func (c condition) test(t *testing.T) {
 	}
 }
 
-// occupy makes a lock busy with an orphan lock, which outlasts every condition. It returns the
-// script that releases it.
+// occupy takes the lock at path and leaves it as an orphan, so that it stays held even through an
+// outage or a restart. It returns the script that releases the lock.
 func (w way) occupy(sh *harness.Shell, path string) (release string) {
 	sh.MustRun("F=$M/" + path + "; " + w.prepare)
 	file := "$M/" + path + w.file
@@ -221,8 +225,8 @@ func (w way) occupy(sh *harness.Shell, path string) (release string) {
 }
 
 // TestWaiterThatLostItsOwnLockGivesUp kills the daemon while `lockfs run` waits for one lock and
-// has inherited another. The inherited lock is lost, so run must fail instead of waiting for the
-// daemon to return.
+// has inherited another. The inherited lock is lost, so the command must fail instead of waiting
+// for the daemon to return.
 func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

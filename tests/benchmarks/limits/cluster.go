@@ -26,9 +26,10 @@ const (
 	worker
 )
 
-// gcSetting makes the daemons collect garbage as often with a small heap as they normally do with a
-// large one. By default a small heap gets more headroom, so only the full-size load would pay for
-// garbage collection, and that would distort the comparison.
+// gcSetting keeps the cost of garbage collection comparable between the small and the full-size run
+// of a workload. By default, the daemon lets a small heap grow by a larger factor between
+// collections than a large heap. Only the full-size run would then pay for garbage collection. With
+// this setting, both runs use the factor for a large heap.
 const gcSetting = "GOGC=50"
 
 // phaseLimit is the timeout for each wait during a measured phase. Without it, a slow phase could
@@ -36,7 +37,7 @@ const gcSetting = "GOGC=50"
 const phaseLimit = 30 * time.Minute
 
 // cluster is a pair of daemons and the processes that hold locks on them. Errors are sticky: after
-// the first one, the methods that build or measure a load do nothing.
+// the first one, the methods that set up or measure a workload do nothing.
 type cluster struct {
 	program string
 	crowd   int // number of holders or goroutines that share a load; the same at both sizes
@@ -136,7 +137,7 @@ func (c *cluster) killHost(host int) {
 
 // measureSessionEnd kills the worker host and measures the cost of releasing all locks of its
 // expired session. Locks are released in inode order, so the measurement ends when the leader can
-// lock the newest file. Waiting for the log to become idle would not be enough, because the locks
+// lock the newest file. An idle log would not prove that the work is finished, because the locks
 // are released in batches and a batch may be delayed.
 func (c *cluster) measureSessionEnd() {
 	c.try(func() error { return os.WriteFile(c.path(worker, "newest"), nil, 0o644) })
@@ -183,8 +184,8 @@ func (c *cluster) totalCPU() time.Duration {
 	return total
 }
 
-// measure runs f as a named phase and records its CPU time, including any background work that it
-// triggers.
+// measure runs f as a named phase of the workload. It records the CPU time of the phase, including
+// any background work that f triggers.
 func (c *cluster) measure(name string, f func()) {
 	if c.settle(); c.err != nil {
 		return

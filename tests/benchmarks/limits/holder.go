@@ -25,8 +25,9 @@ const (
 	filesPerDir = 1000
 	// rangesPerFile is the maximum number of byte ranges that one file can have.
 	rangesPerFile = 4094
-	// parallelCalls is the number of concurrent system calls, which lets them share log entries.
-	// With more, each call would take long enough to be reported to the cluster as a wait.
+	// parallelCalls is the number of system calls to make concurrently, so that they can share log
+	// entries. With a higher number, each call would take so long that the host would report it to
+	// the cluster as a waiting request.
 	parallelCalls = 64
 )
 
@@ -133,8 +134,8 @@ func wrapPath(path string, err error) error {
 	return nil
 }
 
-// inParallel calls f for each i in [0, count), with the number of concurrent goroutines given by
-// calls. Each goroutine stops at its first error, and inParallel returns one of those errors.
+// inParallel calls f for each i in [0, count). The first argument is the number of goroutines to
+// use. Each goroutine stops at its first error, and inParallel returns one of those errors.
 func inParallel(calls, count int, f func(i int) error) error {
 	var next atomic.Int64
 	var callers sync.WaitGroup

@@ -18,8 +18,8 @@ type load struct {
 	run   func(c *cluster, size int)
 }
 
-// One machine cannot run 16,384 daemons, so the hosts load stops at 60. Larger clusters are
-// simulated in package steps.
+// One machine cannot run 16,384 daemons, so the "hosts" workload stops at 60 hosts. Larger clusters
+// are simulated in package steps.
 var loads = []load{
 	{"waiters", 1 << 16, waitersForFile},
 	{"waiters-below", 1 << 16, waitersBelowDirectory},
@@ -194,7 +194,8 @@ func persistentLocks(c *cluster, size int) {
 	c.run(2, "ls", last) // the header line and the orphan lock
 }
 
-// revokeTree revokes the lock on every file of a tree, by unlinking its entry in .lockfs/held.
+// revokeTree revokes the lock on every file of a tree, by unlinking each lock's entry in
+// .lockfs/held.
 func (c *cluster) revokeTree(top, mode string, size int, pidOf func(file int) int) {
 	c.eachFile(c.path(worker, ".lockfs/held", top), size, func(dir int, name string, i int) error {
 		return unix.Unlinkat(dir, fmt.Sprintf("%s/%s@host%d:%d", name, mode, worker, pidOf(i)), 0)

@@ -12,12 +12,12 @@ import (
 
 const (
 	maxGrowth = 15
-	// noise is a lower bound on the CPU time that the comparison assumes for a phase of the small
-	// run, at a tenth of the limit. The daemons spend about this much on renewals and garbage
-	// collection even without a load.
+	// noise is roughly the CPU time that the daemons spend on renewals and garbage collection even
+	// when idle. If a phase takes less than this at a tenth of the full size, its growth is
+	// computed as if it had taken this long.
 	noise = 30 * time.Millisecond
-	// A run that takes less than longRun of CPU time in total is repeated until there are shortRuns
-	// results, because a single garbage collection can change a short phase considerably.
+	// If a run uses less CPU time in total than longRun, it is repeated, because a single garbage
+	// collection can distort a short phase. shortRuns is the total number of runs in that case.
 	longRun   = 60 * time.Second
 	shortRuns = 3
 )

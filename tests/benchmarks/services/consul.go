@@ -94,15 +94,15 @@ func awaitConsul(s *service, i int) error {
 // consulHTTP keeps one connection open for each client.
 var consulHTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 200}, Timeout: 6 * time.Minute}
 
-// consulCall sends an HTTP request to Consul and decodes the JSON response into answer, unless
-// answer is nil.
+// consulCall sends an HTTP request to Consul and decodes the JSON response into the last argument,
+// unless that is nil.
 func consulCall(method, address, path string, body []byte, answer any) error {
 	_, err := consulCallIndex(method, address, path, body, answer)
 	return err
 }
 
 // consulCallIndex is like consulCall, but also returns the response's X-Consul-Index, for use in
-// blocking queries. A 404 is not an error, and leaves answer unchanged.
+// blocking queries. A 404 response is not an error, and is not decoded.
 func consulCallIndex(method, address, path string, body []byte, answer any) (index string, err error) {
 	q, err := http.NewRequest(method, address+path, bytes.NewReader(body))
 	if err != nil {

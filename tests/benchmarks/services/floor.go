@@ -11,10 +11,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/bench/load"
 )
 
-// The floor is a baseline: the minimum cost of a commit on three hosts on this machine. A leader
-// sends an entry to two follower processes, all three append it to a file and call fdatasync, and
-// the leader waits for one follower. It is measured alongside the real services, and gives an upper
-// bound on the throughput of W8 and of W6 with one client.
+// This file measures the floor, a baseline for the minimum cost of a commit on three hosts on this
+// machine. A leader sends an entry to two follower processes, all three append it to a file and
+// call fdatasync, and the leader waits for one follower. The floor is measured alongside the real
+// services. It is an upper bound on the throughput of workload W8, and of workload W6 with one
+// client.
 
 const (
 	floorEntrySize = 200

@@ -85,10 +85,10 @@ func sleepExactly(d time.Duration) {
 	}
 }
 
-// delaySyncs adds delay to every fsync(2) and fdatasync(2) of servers that are started afterwards.
-// It installs a seccomp filter on the main thread, which the servers inherit and which routes those
-// calls through this program. It must therefore be called on the main goroutine, and cannot be
-// undone.
+// delaySyncs adds a delay to every fsync(2) and fdatasync(2) of servers that are started
+// afterwards. It installs a seccomp filter that routes those calls through this program. The
+// servers inherit the filter from the main thread, so delaySyncs must be called on the main
+// goroutine. It cannot be undone.
 func delaySyncs(delay time.Duration) error {
 	filter := []unix.SockFilter{
 		{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}, // the number of the system call

@@ -11,8 +11,8 @@ import (
 // This file draws ratios.svg. The plot has one line per entry in plotLines, and one dot per service
 // that shows how lockfs compares with it. The scale is logarithmic; above 1, lockfs is better.
 
-// plotLine selects the results that one line of the plot shows: those in the first row of the
-// results table that has this workload and number of clients.
+// plotLine describes one line of the plot. The line shows the first row of the results table that
+// has the given workload and number of clients.
 type plotLine struct {
 	workload string
 	clients  int

@@ -139,8 +139,8 @@ func (c *redisClient) Close() error {
 	return errors.Join(errs...)
 }
 
-// callAll calls do concurrently for every server. It returns the number of calls that reported
-// success, and the joined errors.
+// callAll runs the callback concurrently for every server. It returns the number of calls that
+// reported success, and the joined errors.
 func (c *redisClient) callAll(do func(*redis.Client) (bool, error)) (n int, err error) {
 	if len(c.servers) == 1 {
 		done, err := do(c.servers[0])

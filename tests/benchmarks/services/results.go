@@ -71,12 +71,12 @@ func (r *results) findCell(workload string, clients int, service string) *cell {
 	return nil
 }
 
-// disturbedShare is the StolenShare above which a round is considered too noisy to say much about
-// the service.
+// disturbedShare is the threshold for measurement.StolenShare. If the hypervisor took away a larger
+// fraction of the CPU time, the round is too noisy to say much about the service.
 const disturbedShare = 0.1
 
-// countDisturbed returns the number of rounds whose StolenShare exceeds disturbedShare, and the
-// total number of rounds.
+// countDisturbed returns the number of rounds in which the hypervisor took away more than
+// disturbedShare of the CPU time, and the total number of rounds.
 func (r *results) countDisturbed() (disturbed, all int) {
 	for _, c := range r.Cells {
 		for _, m := range c.Rounds {

@@ -11,7 +11,8 @@ import (
 )
 
 // exampleResults returns sample results for lockfs and three other services. All four have results
-// for W1. All but the in-memory service have results for W3, where one of them is unfair.
+// for workload W1. All but the in-memory service also have results for workload W3, in which one of
+// them grants the lock unfairly.
 func exampleResults() *results {
 	r := &results{Rounds: 3}
 	us, fair, unfair, memory := &service{Name: "lockfs", Kind: ownService}, &service{Name: "fair", Kind: replicated},

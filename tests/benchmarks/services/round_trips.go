@@ -119,8 +119,9 @@ func formatTrips(voters int, all []*service, counts []tripCounts) string {
 }
 
 // mountClient is a trips.Client that uses the files in a directory of a lockfs mount. The clients
-// of package load cannot be used in this process: a garbage collection would wait for their raw
-// system calls, and stall the proxies that those calls depend on.
+// of package load cannot be used in this process, because they make raw system calls. A garbage
+// collection would wait for such a call and meanwhile stop this process's proxies, which the call
+// needs in order to finish.
 type mountClient string
 
 func (dir mountClient) Lock(name string) (trips.Lock, error) {

@@ -16,8 +16,8 @@ type row struct {
 	goals         []goal
 }
 
-// goal is a performance target relative to other services. The includes function selects those
-// services, and lockfs must outperform the best of them by the given factor.
+// goal is a performance target relative to other services, which the includes field selects. To
+// meet it, lockfs must outperform the best of those services by the given factor.
 type goal struct {
 	reference string // how the table describes the best of those services
 	includes  func(*service) bool
@@ -240,8 +240,8 @@ func (r *results) formatGoal(w row, g goal) string {
 		formatRatio(ratio), verdict(ratio >= g.factor))
 }
 
-// formatOwnGoal returns the table line for an ownGoal, or "" if the required measurements are
-// missing.
+// formatOwnGoal returns the table line for a goal that compares two lockfs workloads, or "" if the
+// required measurements are missing.
 func (r *results) formatOwnGoal(g ownGoal) string {
 	m, measured := r.findCell(g.workload, g.clients, "lockfs").median()
 	reference, hasReference := r.findCell(g.reference, g.clients, "lockfs").median()

@@ -227,8 +227,8 @@ func (l *zkLock) Acquire() error {
 	return errors.Join(failed, err)
 }
 
-// Release unlocks the lock. For an impatient client, a failed unlock is not an error, because the
-// client then closes its session, which releases the lock too.
+// Release unlocks the lock. If the client's address has the suffix "#impatient", a failed unlock is
+// not an error. Such a client closes its session after a failure, which releases the lock too.
 func (l *zkLock) Release() error {
 	failed, err := l.callWithTimeout(l.l.Unlock)
 	if !l.z.impatient {
@@ -240,11 +240,11 @@ func (l *zkLock) Release() error {
 // zkTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
 const zkTimeout = time.Second
 
-// callWithTimeout runs a call and returns the call's error as its first result. If the client is
-// marked as impatient and the call fails or times out, the client also starts a new session, and
-// the second result is the error from reconnecting. The new session is needed because, when a
-// leader dies, the lock recipe can leave a znode in the queue and then wait behind it for as long
-// as its own session lasts.
+// callWithTimeout runs a call and returns the call's error as its first result. The timeout applies
+// only if the client's address has the suffix "#impatient". Such a client starts a new session if
+// the call fails or times out, and the second result is the error from reconnecting. The new
+// session is needed because the library's lock recipe can leave a znode in the queue when a leader
+// dies. It would then wait behind that znode for as long as the session lasts.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil

@@ -3,7 +3,7 @@ package byterange
 import "fmt"
 
 // Check returns an error if an invariant is broken. isDelayed means that the file is in a lock
-// delay, during which a request may wait without a blocker.
+// delay, during which a request may be waiting even though nothing conflicts with it.
 func (f *File) Check(isDelayed bool) error {
 	last := map[OwnerKey]Range{}
 	var reach, writes ownersReach

@@ -5,9 +5,9 @@ import (
 	"slices"
 )
 
-// File holds the byte-range locks and waits of one file, indexed in every order that lookups need.
-// The trees are immutable, so a copy of the struct can be modified without affecting the original.
-// One owner's locks never overlap, and adjacent ones of the same type are merged.
+// File holds the byte-range locks and waiting requests of one file, indexed in every order that
+// lookups need. The trees are immutable, so a copy of the struct can be modified without affecting
+// the original. One owner's locks never overlap, and adjacent ones of the same type are merged.
 type File struct {
 	Locks        *Tree[LocksByStart]
 	locksByOwner *Tree[locksByOwner]
@@ -24,26 +24,26 @@ type File struct {
 // NewLock returns an Entry for a granted lock on r.
 func NewLock(r Range) *Entry { return &Entry{Wait: Wait{Range: r}} }
 
-// IsWait reports whether the entry is a wait and not a lock.
+// IsWait reports whether the entry is a waiting request rather than a granted lock.
 func (e *Entry) IsWait() bool { return e.Place != 0 }
 
-// isSameLine reports whether two waits are in the same line. A line is the sequence of waits for
-// exactly the same bytes and the same lock type.
+// isSameLine reports whether two waiting requests are for exactly the same bytes and the same lock
+// type. Such requests form a queue, which this package calls a line.
 func isSameLine(a, b *Entry) bool {
 	return a.Start == b.Start && a.End == b.End && a.Write == b.Write
 }
 
-// key returns a search key that sorts before all of the owner's locks and waits.
+// key returns a search key that sorts before all of the owner's locks and waiting requests.
 func (o OwnerKey) key() *Entry { return NewLock(Range{Session: o.session, Owner: o.owner}) }
 
-// NewWait returns an Entry for w that is positioned behind all existing waits. The caller must
-// still Insert it.
+// NewWait returns an Entry for w that is positioned behind all existing waiting requests. The
+// caller must still add it to the file with Insert.
 func (f *File) NewWait(w Wait) *Entry {
 	f.lastPlace++
 	return &Entry{Wait: w, Place: f.lastPlace}
 }
 
-// Insert adds a lock or a wait.
+// Insert adds a lock or a waiting request.
 func (f *File) Insert(e *Entry) {
 	f.overtakers -= f.overtakerCount(e.OwnerKey())
 	if e.IsWait() {
@@ -55,7 +55,7 @@ func (f *File) Insert(e *Entry) {
 	f.overtakers += f.overtakerCount(e.OwnerKey())
 }
 
-// Delete removes a lock or a wait.
+// Delete removes a lock or a waiting request.
 func (f *File) Delete(e *Entry) {
 	f.overtakers -= f.overtakerCount(e.OwnerKey())
 	if e.IsWait() {
@@ -74,24 +74,24 @@ func (f *File) overtakerCount(o OwnerKey) int {
 	return 0
 }
 
-// Size returns the number of locks and waits.
+// Size returns the number of locks and waiting requests.
 func (f *File) Size() int { return f.Locks.Len() + f.Waits.Len() }
 
-// All yields the locks ordered by start offset, and then the waits in arrival order.
+// All yields the locks ordered by start offset, and then the waiting requests in arrival order.
 func (f *File) All(yield func(*Entry) bool) {
 	if f.Locks.ascend(nil, yield) {
 		f.Waits.All(yield)
 	}
 }
 
-// Sessions yields the session of each lock and wait.
+// Sessions yields the session of each lock and each waiting request.
 func (f *File) Sessions() iter.Seq[uint64] {
 	return func(yield func(uint64) bool) {
 		f.All(func(e *Entry) bool { return yield(e.Session) })
 	}
 }
 
-// EntriesOfSession returns the locks and waits of a session.
+// EntriesOfSession returns the locks and waiting requests of a session.
 func (f *File) EntriesOfSession(session uint64) (list []*Entry) {
 	add := func(e *Entry) bool {
 		if e.Session == session {
@@ -125,7 +125,7 @@ func (f *File) HasOwner(o OwnerKey) bool {
 	return e != nil && e.OwnerKey() == o
 }
 
-// OwnLocks yields the locks that overlap r and have the same owner, ordered by offset.
+// OwnLocks yields the locks of r's owner that overlap r, ordered by offset.
 func (f *File) OwnLocks(r Range) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		from := NewLock(Range{Session: r.Session, Owner: r.Owner, End: r.Start})
@@ -143,14 +143,15 @@ func (f *File) FindSplitLock(r Range) *Entry {
 	return nil
 }
 
-// WaitsOf yields an owner's waits in arrival order.
+// WaitsOf yields an owner's waiting requests in arrival order.
 func (f *File) WaitsOf(o OwnerKey) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		f.waitsByOwner.ascend(o.key(), func(e *Entry) bool { return e.OwnerKey() == o && yield(e) })
 	}
 }
 
-// HasOtherWait reports whether an owner has any wait apart from the given entry, which may be nil.
+// HasOtherWait reports whether an owner has any waiting request apart from the given entry, which
+// may be nil.
 func (f *File) HasOtherWait(o OwnerKey, besides *Entry) bool {
 	for w := range f.WaitsOf(o) {
 		if w != besides {
@@ -160,7 +161,7 @@ func (f *File) HasOtherWait(o OwnerKey, besides *Entry) bool {
 	return false
 }
 
-// FindWait returns the session's wait with the given ID, or nil.
+// FindWait returns the session's waiting request with the given ID, or nil.
 func (f *File) FindWait(session, id uint64) *Entry {
 	w := f.waitsByID.Next(&Entry{Wait: Wait{Range: Range{Session: session}, ID: id}})
 	if w == nil || w.Session != session || w.ID != id {
@@ -169,7 +170,8 @@ func (f *File) FindWait(session, id uint64) *Entry {
 	return w
 }
 
-// NextInLine returns the next wait after w for exactly the same bytes and lock type, or nil.
+// NextInLine returns the next waiting request after w for exactly the same bytes and lock type, or
+// nil.
 func (f *File) NextInLine(w *Entry) *Entry {
 	next := f.WaitsByStart.Next(&Entry{Wait: w.Wait, Place: w.Place + 1})
 	if next == nil || !isSameLine(w, next) {
@@ -178,8 +180,8 @@ func (f *File) NextInLine(w *Entry) *Entry {
 	return next
 }
 
-// LineHeads yields the first wait of each line that overlaps [start, end]. A line is the sequence
-// of waits for exactly the same bytes and lock type.
+// LineHeads yields the first request of each line that overlaps [start, end]. A line is the queue
+// of requests that are waiting for exactly the same bytes and lock type.
 func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		q := Query{Want: &Range{Start: start, End: end, Write: true}, Before: AnyPlace}
@@ -197,10 +199,10 @@ func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 }
 
 // FindBlocker returns the first lock that conflicts with the requested range. Failing that, it
-// returns a conflicting wait that is queued before the given place, or nil. Waits are ignored if
-// the requester already holds a lock on the file, because they may be waiting for that very lock.
-// The second result counts the requester's own entries that the search skipped, so that the caller
-// can charge steps for them.
+// returns a conflicting request that is waiting ahead of the given queue position, or nil. Waiting
+// requests are ignored if the requester already holds a lock on the file, because they may be
+// waiting for that very lock. The search skips the requester's own locks and requests. The second
+// result says how many it skipped, so that the caller can count them as steps.
 func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed int) {
 	isOwn := func(e *Entry) bool {
 		if e.OwnerKey() == want.OwnerKey() {
@@ -217,8 +219,9 @@ func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed in
 	return blocker, passed
 }
 
-// BlocksLine reports whether the blocker of one wait is certain to block all later waits for the
-// same bytes and lock type too, so that they need not be checked.
+// BlocksLine is called with the entry that blocks a waiting request. It reports whether that entry
+// is certain to block all later requests for the same bytes and lock type too, in which case the
+// caller need not check them.
 func (f *File) BlocksLine(blocker *Entry) bool {
 	return !f.HasOtherWait(blocker.OwnerKey(), blocker) && (!blocker.IsWait() || f.overtakers == 0)
 }

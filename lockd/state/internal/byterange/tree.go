@@ -6,10 +6,11 @@ import (
 	"math"
 )
 
-// Entry is a byte-range lock or a wait for one. It is immutable.
+// Entry is a byte-range lock or a waiting request for one. It is immutable.
 type Entry struct {
 	Wait
-	// Place orders a file's waits by arrival. It is 0 for a lock, and is not saved in snapshots.
+	// Place orders a file's waiting requests by arrival. It is 0 for a granted lock, and is not
+	// saved in snapshots.
 	Place uint64
 }
 
@@ -31,7 +32,7 @@ func (LocksByStart) Compare(a, b *Entry) int {
 
 func (locksByOwner) Compare(a, b *Entry) int { return compareOwners(a, b, a.End, b.End) }
 
-// Sort orders for a file's waits.
+// Sort orders for a file's waiting requests.
 type (
 	WaitsByPlace struct{}
 	WaitsByStart struct{} // keeps the waits of a line adjacent; see isSameLine
@@ -260,8 +261,9 @@ func (t *Tree[O]) search(q *Query, yield func(*Entry) bool) (wantsMore bool) {
 	return t.left.search(q, yield) && t.entry.Start <= q.Want.End && (!q.matches(t.entry) || yield(t.entry)) && t.right.search(q, yield)
 }
 
-// Extract calls take with each matching entry, in order, and returns a tree without the entries for
-// which take returned true. The result may be unbalanced, so use it only for further searches.
+// Extract calls the take callback for each matching entry, in order. It returns a tree without the
+// entries for which the callback returned true. The result may be unbalanced, so use it only for
+// further searches.
 func (t *Tree[O]) Extract(q *Query, take func(*Entry) bool) *Tree[O] {
 	if !t.mayMatch(q) {
 		return t

@@ -7,8 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestTreeAgreesWithList inserts and deletes waits, and checks that every query gives the same
-// result on the tree as on a sorted list.
+// TestTreeAgreesWithList inserts and deletes waiting requests, and checks that every query gives
+// the same result on the tree as on a sorted list.
 func TestTreeAgreesWithList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		var tree *Tree[WaitsByStart]

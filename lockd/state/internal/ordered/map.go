@@ -1,5 +1,5 @@
-// Package ordered provides the copy-on-write ordered maps of the replicated state. Copying one
-// takes O(1), and the next change copies only the tree nodes on its path.
+// Package ordered provides the copy-on-write ordered maps of the replicated state. Copying a map
+// takes O(1). A later change copies only the tree nodes on the path to the changed element.
 //
 // Like package state, this package is deterministic: it uses no clocks, randomness, I/O or map
 // iteration order.

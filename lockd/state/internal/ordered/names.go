@@ -11,8 +11,8 @@ import (
 
 // Names maps a directory and a name to an inode number. It can be copied in O(1).
 //
-// It packs adjacent names into blocks. One pointer per name would double the garbage collection
-// time, because name order does not match the memory order of the nodes.
+// It packs adjacent names into blocks. A pointer per name would double the garbage collection time:
+// the nodes are not stored in name order, so following those pointers would jump around in memory.
 type Names struct {
 	blocks *btree.BTreeG[*nameBlock]
 	count  int
@@ -23,8 +23,8 @@ type nameBlock struct {
 	dir  uint64
 	last string
 	// packed holds a length byte, the name and the inode number for each entry. If the length byte
-	// is longName, the name is stored as the next element of longNames instead, where it shares its
-	// bytes with the node's own name.
+	// is longName, the name is instead the next element of longNames. That string shares its memory
+	// with the name in the file's node.
 	packed    string
 	longNames []string
 }
@@ -65,7 +65,7 @@ func (x *Names) Get(dir uint64, name string) uint64 {
 	return 0
 }
 
-// HasAny reports whether a directory has any name.
+// HasAny reports whether a directory has any entries.
 func (x *Names) HasAny(dir uint64) bool { return x.blockFrom(dir, "") != nil }
 
 // After returns the entries of a directory whose names sort after the given name, in byte order.
@@ -125,8 +125,8 @@ func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] 
 	}
 }
 
-// replaceBlock replaces an existing block, which may be nil, with the given entries. It splits them
-// into two blocks if there are too many for one.
+// replaceBlock replaces the old block with one that holds the given entries, or with two if there
+// are too many entries for one. old may be nil.
 func (x *Names) replaceBlock(dir uint64, old *nameBlock, list []NameEntry) {
 	if old != nil && (len(list) == 0 || list[len(list)-1].Name != old.last) {
 		x.blocks.Delete(old)

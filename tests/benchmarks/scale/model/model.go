@@ -65,8 +65,8 @@ const (
 // linearCost is a cost that grows linearly with the number of hosts.
 type linearCost struct{ constant, perHost float64 }
 
-// fitLine returns the linearCost that passes through two samples. The function argument selects
-// which of a sample's quantities to fit.
+// fitLine returns the linearCost that passes through two samples. The callback extracts the
+// quantity to fit from a sample.
 func fitLine(a, b sample, of func(sample) float64) linearCost {
 	host := max(0, (of(b)-of(a))/(b.hosts-a.hosts))
 	return linearCost{constant: max(0, of(b)-host*b.hosts), perHost: host}
@@ -105,7 +105,8 @@ func fitRelayCosts(a, b sample, session sessionCosts) costs {
 	return c
 }
 
-// renewalCost returns the cost of a round of renewals, on top of the cost of an empty entry.
+// renewalCost returns how much more it costs to renew all sessions once than to replicate an empty
+// entry.
 func (c *costs) renewalCost(hosts float64) cost {
 	if c.hasRelays {
 		return cost{cpu: c.renewalCPU * hosts, bytes: sessionBytes * hosts}
@@ -178,7 +179,7 @@ type request struct {
 	done  func()
 }
 
-// schedule arranges for do to run after d simulated seconds.
+// schedule arranges for the callback to run after d simulated seconds.
 func (l *leaderModel) schedule(d float64, do func()) {
 	l.order++
 	heap.Push(&l.events, event{at: l.now + d, order: l.order, do: do})
