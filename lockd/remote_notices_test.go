@@ -387,8 +387,9 @@ func TestBlockingNoticeForQueuedRemoteRequest(t *testing.T) {
 	})
 }
 
-// TestMoveIntoHiddenDirectoryLooksLikeRemoval checks that a subscriber sees a move into a directory
-// that is hidden from it as a removal, and a move out of it as a creation.
+// TestMoveIntoHiddenDirectoryLooksLikeRemoval moves a node into and out of a directory that is
+// hidden from a subscriber. The subscriber must see the first move as a removal, and the second as
+// a creation.
 func TestMoveIntoHiddenDirectoryLooksLikeRemoval(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.make("/secret/")

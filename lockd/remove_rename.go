@@ -100,9 +100,9 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 }
 
 // lockForMove prepares to move ino into dir, along with the locks on and below ino. Those locks
-// need intents on dir and its ancestors before the move, so lockForMove holds a CW try-lock on dir
-// until unlock is called. It returns ErrBusy if the try-lock fails. If there are no locks or
-// requests to move, it pins ino instead, so that no new ones can appear.
+// need intents on dir and its ancestors before the move. lockForMove therefore takes CW on dir with
+// a try-lock, and holds it until unlock is called. It returns ErrBusy if the try-lock fails. If
+// there are no locks or requests to move, it instead blocks new locks on ino (see Host.pin).
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -119,8 +119,8 @@ type removalTargets struct {
 	inos []uint64 // resources whose locks on other hosts are recalled
 	pins []uint64 // the subset that must not be locked on this host
 
-	// mayGainFence is set if the nodes are being moved into a fenced directory. They must then stay
-	// pinned against new locks for as long as the command could still be applied.
+	// mayGainFence is set if the nodes are being moved into a fenced directory. New locks on them
+	// must then be blocked for as long as the command could still be applied.
 	mayGainFence bool
 }
 
@@ -131,9 +131,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 	}
 }
 
-// proposeWithRecalls executes a remove or rename while its targets are pinned, retrying while other
-// hosts' locks are being recalled. If the session is lost, the pins are lost too, so it starts over
-// in the next session.
+// proposeWithRecalls executes a removal or rename, and retries while other hosts' locks are being
+// recalled. Meanwhile it blocks new local locks on the affected nodes (see Host.pin). That
+// protection is lost with the session, so after a loss it starts over in the next session.
 func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
@@ -143,8 +143,9 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 	}
 }
 
-// proposeInSession pins the targets and retries the command within one session, for up to
-// maxRecallWait. It returns errSessionLost if the session is lost during a recall.
+// proposeInSession blocks new local locks on the affected nodes, and retries the command within one
+// session for up to maxRecallWait. It returns errSessionLost if the session is lost during a
+// recall.
 func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)

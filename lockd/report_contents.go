@@ -25,8 +25,8 @@ type unsentReport struct {
 	wait    *waitReport
 	file    process.File // the file that the waiting descriptor is open on
 	delayed delayedLocks
-	// isPostponed is set if this batch has already spent maxInspectTime reading /proc for the same
-	// user, so the wait is left for a later batch.
+	// isPostponed is set if the wait is left for a later batch, because this batch has already
+	// spent maxInspectTime reading /proc for the same user.
 	isPostponed bool
 }
 
@@ -57,8 +57,8 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}}
 }
 
-// indexOpenFile records the device of the file that a reported lock's descriptor is open on. If
-// that file is not the resource itself, as with an alias, it also indexes the lock by that file.
+// indexOpenFile records the device number of the file that a reported lock's descriptor refers to.
+// If that file is not the resource itself, as with an alias, it also indexes the lock by that file.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
 	if l.File.Ino != l.entry.Ino {
@@ -105,7 +105,8 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 }
 
 // hasMoved reports whether a wait's queue position differs from the one last reported. For example,
-// the request may have fallen back to waiting at a directory, and then returned behind others.
+// the request may have been moved back to an ancestor directory's queue, and later rejoined its own
+// queue behind other requests.
 func (rp *reporter) hasMoved(t *waitReport) bool {
 	first, rank := rp.table.Place(&t.lock.entry)
 	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
@@ -148,8 +149,8 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 	}
 }
 
-// noteOwners records in each lock the processes that addProcesses found for it, and indexes the
-// lock by them.
+// noteOwners records which process requested each lock in the list and which opened its descriptor,
+// as found by addProcesses. It also indexes the lock by those processes.
 func (rp *reporter) noteOwners(list []unsentReport) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()

@@ -1,7 +1,7 @@
 // This file finds the locks whose release a waiting process delays: those that it has inherited,
-// and those held by its ancestors, which may be waiting for it. The wait's report lists both. A
-// thousand waits can each delay the same thousand locks, and every host would have to store the
-// product, so all of a host's waits share a budget.
+// and those held by its ancestors, which may be waiting for it. The wait's report lists both. If a
+// thousand waits each delayed the same thousand locks, every host would have to store a million
+// references. All of a host's waits therefore share a budget for these lists.
 
 package lockd
 
@@ -26,13 +26,15 @@ const (
 	delayedLockBudget = 1 << 17
 )
 
-// reportCrowdSize is the number of locks at which a file counts as crowded when building a wait's
-// report. Without this limit, every waiting reader would be compared with all the others. For a
-// file with fewer locks, process.Owner checks all openers even without CompareWithAll.
+// reportCrowdSize is the number of locks from which a file counts as a crowd when a wait's report
+// is built. Without this limit, the search for inherited locks would check every waiting reader
+// against the descriptors of all other readers. For a file with fewer locks, process.Owner checks
+// every process that opened the file, even without CompareWithAll.
 const reportCrowdSize = 9
 
 // maxInspectTime limits the time spent reading /proc for one user's waits in a batch of reports,
-// because all other users' reports are delayed meanwhile. The last wait may overrun it.
+// because all other users' reports are delayed meanwhile. The limit is checked between waits, so
+// the last one may exceed it.
 const maxInspectTime = 100 * time.Millisecond
 
 // delayedLocks describes the locks whose release a waiting process delays. It lists the reported
@@ -46,9 +48,9 @@ type delayedLocks struct {
 	isDetached bool
 }
 
-// delayBudget limits how many delayed locks all of a host's wait reports may list, by counting them
-// in total and per user. The first fewDelayedLocks in each list are not counted. It is guarded by
-// core.mu.
+// delayBudget limits the size of a host's wait reports, which list the locks whose release each
+// waiting process delays. It counts the listed locks in total and per user, except for the first
+// fewDelayedLocks in each list. It is guarded by core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
@@ -62,7 +64,8 @@ type delayShare struct {
 }
 
 // take returns as many of the given locks as the budget allows, preferring those on ino, and
-// records the charge in share. One user can use at most half of the budget that other users leave.
+// records the charge in the share argument. One user can use at most half of the budget that other
+// users leave unused.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -97,8 +100,9 @@ func (b *delayBudget) refund(share *delayShare) {
 	share.locks = 0
 }
 
-// addDelayedLocks adds to a wait's report as many of its delayed locks as the budget allows:
-// inherited locks in Holds, and its ancestors' locks in Stalls.
+// addDelayedLocks lists in a wait's report the locks whose release the waiting process delays, as
+// far as the budget allows. Inherited locks go into the Holds field, and the locks of the process's
+// ancestors into Stalls.
 func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	rp.mu.AssertHeld()
 	r, share := x.report, &x.wait.share
@@ -242,8 +246,8 @@ func sortKeys(keys []*statepb.ReportKey) []*statepb.ReportKey {
 }
 
 // processLockQuery holds the arguments of locksOfProcess, and is the cache key for its result. All
-// of a process's new requests share one query, however many threads make them, because their
-// descriptors hold no locks and so don't affect the result.
+// of a process's requests for new locks share one query, even across threads. The descriptor of
+// such a request holds no lock yet, so it does not affect the result.
 type processLockQuery struct {
 	process   uint32       // the process, or one of its threads
 	converted process.File // for a conversion, the file of the lock to leave out
@@ -253,9 +257,9 @@ type processLockQuery struct {
 
 // locksOfProcess returns the reported locks that a process holds through its descriptors. Its cost
 // depends on the process's open files, not on the number of locks on the host. For a process with
-// many descriptors, it finds only the locks that may be inherited and those already known to be the
-// process's own. It does not set the result's ancestors. For requestFile, see
-// process.InheritanceCache.Owner.
+// many descriptors, it finds only the locks that may be inherited and those that the process is
+// already known to hold. It leaves the ancestors field of the result empty. The requestFile
+// argument is passed on to process.InheritanceCache.Owner.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {
 		key  *statepb.ReportKey

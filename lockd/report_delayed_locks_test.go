@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// namedLocks waits for pending reports, and returns how many delayed locks each user's wait reports
-// list.
+// namedLocks waits for pending reports. For each user, it then returns how many inherited locks and
+// ancestors' locks are listed in that user's wait reports.
 func (r *rig) namedLocks() map[uint32]int {
 	time.Sleep(time.Second)
 	named := make(map[uint32]int)

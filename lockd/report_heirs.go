@@ -14,8 +14,8 @@ import (
 // alive.
 const heirInterval = 2 * time.Second
 
-// maxHeirs limits the heir searches per check, because each takes milliseconds. The remaining locks
-// are handled by later checks.
+// maxHeirs limits how many searches for an heir one periodic check makes, because each search takes
+// milliseconds. The remaining locks are handled by later checks.
 const maxHeirs = 16
 
 // watchHeirs calls reportHeirs periodically. It has its own goroutine because a search can read

@@ -30,8 +30,8 @@ func (u *unreportedLocks) drop(l *Lock) {
 }
 
 // takeOlder removes and returns a batch of up to maxLockReports locks to report. Both arguments are
-// times: a batch is due only if the oldest lock was granted no later than `first`, and it then
-// includes the locks granted no later than `before`.
+// times. The batch is empty if the oldest lock was granted after the first of these times.
+// Otherwise it contains the locks that were granted no later than the second.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.First() == nil || u.First().entry.Since > first {
 		return nil

@@ -43,7 +43,8 @@ const (
 	// locks can release them all by exiting.
 	maxWithdrawals = 1024
 	// maxReportCost limits the total cost of the new reports in flight. A held lock's report costs
-	// lockReportCost. A wait's report costs one for each delayed lock that it may list.
+	// lockReportCost. A wait's report costs one unit for each inherited lock or ancestor's lock
+	// that it may list.
 	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
@@ -154,8 +155,8 @@ func (rp *reporter) withdraw(ino, id uint64) {
 	}
 }
 
-// reset forgets all reports after the session is lost, because they end with it. Waiting requests
-// survive the loss, so they are scheduled to be reported again.
+// reset forgets all reports after the session is lost, because the state deletes them with the
+// session. Waiting requests survive the loss, so they are scheduled to be reported again.
 func (rp *reporter) reset() {
 	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
 	clear(rp.waitsByID)
@@ -279,7 +280,7 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 }
 
 // takeNewWaits takes the unreported waits that started at or before the given time, assigns them
-// report IDs, and returns them. The most argument limits how many it takes.
+// report IDs, and returns them. The second argument is the maximum number to take.
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
 		// While its commands are pending, the request may only be waiting for a slow log, which a

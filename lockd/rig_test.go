@@ -109,7 +109,7 @@ func (r *rig) must(err error) {
 	}
 }
 
-// lock takes a try-lock on the first host, and fails the test on error.
+// lock acquires a lock on the first host without waiting, and fails the test on error.
 func (r *rig) lock(ino uint64, mode queue.Mode, pid uint32) *lockd.Lock {
 	r.Helper()
 	l := new(lockd.Lock)
@@ -150,7 +150,8 @@ func (r *rig) callAsync(pid uint32, l *lockd.Lock, f func(*lockd.Call, *lockd.Lo
 	return a
 }
 
-// mustWait fails the test unless the operation is still blocked and has parked.
+// mustWait fails the test unless the operation is still blocked, and has told its caller that it is
+// about to block (see lockd.Call.Park).
 func (a *pendingCall) mustWait() *pendingCall {
 	a.r.Helper()
 	synctest.Wait()

@@ -21,8 +21,9 @@ func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
 }
 
 // findSelfDeadlock returns the lock of the same process that blocks l, or nil. It also returns the
-// arrival numbers (waiter.order) of both locks' waits, with 0 for a lock that is not waiting, so
-// that the caller can tell later whether they are still the same waits.
+// arrival number (waiter.order) of each lock's waiting request, or 0 for a lock that is not
+// waiting. With these numbers, the caller can tell later whether the same requests are still
+// waiting.
 func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
@@ -41,11 +42,11 @@ func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint6
 
 // watchSelfDeadlock polls a request for as long as it is blocked by another descriptor of its own
 // process. That alone is not a deadlock, because one thread may work under a lock for a long time
-// while another waits for it. The request fails with ErrDeadlock only once no thread in any process
-// with the descriptor can release the lock.
+// while another waits for it. The request fails with ErrDeadlock only when none of the processes
+// that have the blocking descriptor has a thread that could release the lock.
 //
-// Config.DeadlockWait limits the wait in two cases: if only heirs of the descriptor could release
-// it, and if two conversions are waiting for each other.
+// Config.DeadlockWait limits the wait in two cases: if only heirs could release the lock, and if
+// two conversions are waiting for each other.
 func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
@@ -116,16 +117,17 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 	}
 }
 
-// waitsPerTick is roughly how many of one process's waits are checked per suspicionTick.
+// waitsPerTick is roughly how many of one process's waiting requests are checked for a
+// self-deadlock in each suspicionTick interval.
 const waitsPerTick = 256
 
 // selfDeadlockReportTimeout is how long the host waits for the state to break a self-deadlock
 // before breaking it locally.
 const selfDeadlockReportTimeout = time.Second
 
-// breakSelfDeadlock reports a self-deadlock so that the state breaks it and every host lists it. If
-// that takes too long, for example without a quorum, or if there are already many suspicions, the
-// host fails the request itself.
+// breakSelfDeadlock reports a self-deadlock, so that the state breaks it and every host lists it.
+// The host fails the request itself if there are already many suspicions, or if the state takes too
+// long, for example because there is no quorum.
 func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
 	case victim.wait.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:

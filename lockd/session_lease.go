@@ -69,9 +69,9 @@ type lease struct {
 
 	renewalSent int64 // when a renewal was last sent
 	renewalDue  int64 // when to send the next renewal
-	// nextRenewalDue is when to send the renewal that follows the one at renewalDue, chosen to stay
-	// aligned with other hosts. If it is 0, the following renewal is due one interval after the
-	// first is applied.
+	// nextRenewalDue is when to send the renewal after the one that is scheduled for renewalDue. It
+	// is chosen so that this host renews together with the others. If it is 0, that later renewal
+	// is due one interval after the earlier one is applied.
 	nextRenewalDue int64
 }
 
@@ -85,8 +85,9 @@ func (s *session) clear() {
 	s.lease = lease{nextCheck: math.MaxInt64}
 }
 
-// setLease restarts the lease, and tells the guard its new expiry time. start is the time at which
-// the host sent the renewal, or the command to open the session, that has now been applied.
+// setLease restarts the lease, and tells the guard its new expiry time. It is called once a
+// renewal, or the command that opens the session, has been applied. The start argument is the time
+// at which the host sent that command.
 func (s *session) setLease(start int64) {
 	ttl := s.lease.ttl
 	s.lease.start = start
@@ -121,10 +122,10 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	return l.session
 }
 
-// alignWithRenewals schedules this host's next renewal after an entry with renewals is applied. own
-// is true if the entry renewed this host. If other hosts have just renewed and this host is due
-// within half an interval, it renews now and adopts their schedule. The leader can then batch all
-// hosts' renewals, so an idle cluster writes only one entry per interval.
+// alignWithRenewals schedules this host's next renewal after an entry with renewals is applied. The
+// own argument is true if the entry renewed this host's session. If other hosts have just renewed
+// and this host is due within half an interval, it renews now and adopts their schedule. The leader
+// can then batch all hosts' renewals, so an idle cluster writes only one entry per interval.
 func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
 	interval := l.ttl / renewalsPerTTL
@@ -144,9 +145,9 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 }
 
 // alignWithBatch aligns this host's renewal schedule with a batch of other hosts' renewals, which
-// was applied at the given index. The host follows only the oldest session that has the same TTL.
-// Otherwise two groups of hosts could chase each other's schedules forever, and the leader would
-// delay the renewals of both.
+// was applied at the given index. The host adopts only the schedule of the oldest session that has
+// the same TTL as its own. Otherwise two groups of hosts could keep adopting each other's
+// schedules, and the leader would delay the renewals of both.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)

@@ -89,8 +89,8 @@ func (h *Host) loseSession(why string) {
 	}
 }
 
-// handleSessionEnded handles the end of a session in the state. If it is this host's current or
-// former session, its pending commands will never be applied.
+// handleSessionEnded handles a session that the state has closed or expired. If that is this host's
+// current or former session, the commands still pending in it will never be applied.
 func (h *Host) handleSessionEnded(c *state.Change) {
 	s := &h.session
 	if c.Session == s.id() && s.isClosing {

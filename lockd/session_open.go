@@ -102,9 +102,9 @@ func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// closeFormerSessions closes the sessions of earlier daemon instances that provably have no users
-// left, and leaves the others to expire. A session with fenced locks is not provably unused,
-// because a fenced holder's processes need not use the mount and may live until the lease expires.
+// closeFormerSessions closes the sessions of earlier daemon instances that are provably unused, and
+// leaves the others to expire. A session with fenced locks is never provably unused. The processes
+// of a fenced holder may run until the lease expires, even if they do not use the mount.
 //
 // A different boot ID is not proof either, because this machine may be a clone whose original is
 // still running. The exception is a single-host cluster, whose clone is a separate cluster.

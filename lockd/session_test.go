@@ -572,8 +572,8 @@ func TestDrainReturnsAfterLastRelease(t *testing.T) {
 	})
 }
 
-// TestDrainKeepsGrantsThatItCauses checks that if Drain refuses one waiting request and thereby
-// lets another be granted, it does not go on to refuse the granted one.
+// TestDrainKeepsGrantsThatItCauses has Drain refuse a waiting request, which lets a second request
+// be granted. Drain must not then refuse the second request.
 func TestDrainKeepsGrantsThatItCauses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		d, a, b := r.make("/d/"), r.make("/d/a"), r.make("/d/b")

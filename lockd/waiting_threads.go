@@ -1,5 +1,6 @@
 // This file tracks what deadlock detection needs to know about threads: which are blocked in a
-// request to this host, and which are the sole releasers of their process's locks.
+// request to this host, and which have declared that no other thread releases their process's
+// locks.
 
 package lockd
 
@@ -8,14 +9,15 @@ import (
 	"time"
 )
 
-// threadRegistry tracks the threads that are blocked in a request to this host, and those marked by
-// Host.SetSoleReleaser.
+// threadRegistry tracks the threads that are blocked in a request to this host, and those that have
+// called Host.SetSoleReleaser.
 type threadRegistry struct {
 	*core
 	waits map[uint32]threadWaits // guarded by core.mu
 
 	soleReleasersMu sync.Mutex
-	// soleReleasers maps each marked thread to its start time, to detect reuse of its ID.
+	// soleReleasers maps each thread that has called Host.SetSoleReleaser to its start time, which
+	// reveals whether the thread ID has been reused.
 	soleReleasers map[uint32]time.Duration
 	// pruneThreshold is the size of soleReleasers above which exited threads are removed.
 	pruneThreshold int

@@ -20,15 +20,16 @@ type BatchID struct {
 	Count     uint64 // sequence number within that tracker, starting at 1
 }
 
-// A Receipt tells the sender of a batch of renewals which log entry followed it. It confirms that
-// the entry at Index was created after Batch was sent, and therefore also after all earlier batches
-// from the same tracker.
+// A Receipt tells a host that has sent a batch of renewals which log entry was created in response.
+// It confirms that the entry at Index was created after Batch was sent, and therefore also after
+// all earlier batches from the same tracker.
 type Receipt struct {
 	Batch BatchID
 	Index uint64
 }
 
-// Sender identifies a follower that sends batches to this host. The caller chooses the values.
+// Sender identifies a follower, that is, a host that sends its batches of renewals through this
+// one. The caller chooses the values.
 type Sender uint64
 
 // A Delivery pairs a receipt with the follower that it must be sent to.
@@ -53,7 +54,8 @@ type batches struct {
 	deliveries      []Delivery
 }
 
-// followerBatch is a follower's batch that was merged into one of this tracker's batches.
+// followerBatch is a batch of renewals that another host sent through this one, and that was merged
+// into one of this tracker's batches.
 type followerBatch struct {
 	count  uint64 // sequence number of the batch it was merged into
 	sender Sender
@@ -77,7 +79,7 @@ const (
 
 // RenewOwn queues a renewal of this host's own session; view is the host's current state. If the
 // format level supports batches, TakeLeases returns the renewal once it has taken effect. Otherwise
-// the host learns that it has taken effect from a SessionRenewed change, which carries its stamp.
+// a SessionRenewed change confirms the renewal, and carries the time at which it was sent.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -131,9 +133,9 @@ func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	return batch, true
 }
 
-// encodeBatch stores the leader's next batch in op. It lists either the sessions to renew or those
-// to skip, whichever are fewer. In the second form, op renews only session IDs up to op.AllUpTo, so
-// it cannot accidentally renew a session that is opened later.
+// encodeBatch stores the leader's next batch of renewals in op. It lists either the sessions to
+// renew or those to skip, whichever are fewer. If it lists those to skip, op renews only session
+// IDs up to op.AllUpTo, so that it cannot accidentally renew a session that is opened later.
 func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	b := &t.batches
 	for id := range t.sessions {
@@ -157,8 +159,8 @@ func (t *Tracker) encodeBatch(op *statepb.Renew) {
 	clear(b.sessions)
 }
 
-// AddReceipt processes a receipt, which covers its batch and all earlier ones. Receipts for batches
-// that this tracker did not create are ignored.
+// AddReceipt processes a receipt, which acknowledges one batch of renewals and all earlier ones.
+// Receipts for batches that this tracker did not create are ignored.
 func (t *Tracker) AddReceipt(r Receipt) {
 	b := &t.batches
 	if r.Batch.TrackerID != t.clock || r.Batch.Count > b.count {

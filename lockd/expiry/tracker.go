@@ -15,8 +15,8 @@ const (
 	// the minimum interval between two renewal entries, and between two attempts to expire a
 	// session
 	renewalPausesPerTTL = 10
-	// the minimum interval between renewal entries when batches are used; shorter, so that a
-	// receipt arrives well before the host repeats its renewal
+	// the minimum interval between renewal entries when renewals are sent in batches; it is shorter
+	// so that the receipt for a batch arrives well before the host repeats its renewal
 	batchPausesPerTTL = 40
 	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
@@ -65,8 +65,9 @@ type session struct {
 	host      string
 }
 
-// New returns a tracker for a host that is not the leader. clock is an ID for the clock that the
-// tracker's times come from. It must be unique in the cluster, even across restarts.
+// New returns a tracker for a host that is not the leader. The clock argument is an ID for the
+// clock from which the caller reads the time. It must be unique in the cluster, even across
+// restarts.
 func New(clock uint64) *Tracker {
 	return &Tracker{
 		clock: clock, sessions: map[uint64]session{}, pending: map[uint64]int64{}, lastProposed: math.MinInt64 / 2,
@@ -219,8 +220,8 @@ func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	}
 }
 
-// TakeRenewals returns the stamps, by session, of the renewals that must be forwarded to the
-// leader. It returns nil on the leader itself.
+// TakeRenewals returns the renewals that must be forwarded to the leader, as a map from each
+// session to the time at which its host sent the renewal. It returns nil on the leader itself.
 func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	if t.isLeader || len(t.pending) == 0 {
 		return nil

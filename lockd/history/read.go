@@ -30,8 +30,8 @@ type Result struct {
 // maxResultSize limits the size of Result.Lines, in bytes.
 const maxResultSize = 2 << 20
 
-// Read returns the lines that match q. They are preceded by the earlier grants of the locks that
-// were still held at q.Since.
+// Read returns the lines that match q. The result starts with the "granted" line of each lock that
+// was granted before q.Since and was still held at that time.
 func (l *Log) Read(q Query) (a Result, err error) {
 	var files []io.Reader
 	l.mu.Lock() // a rotation between the two opens would lose lines

@@ -37,8 +37,8 @@ type Run struct {
 	Token    uint64    `json:"token,omitempty"` // see Record.Token; kept only for the newest run in a history
 }
 
-// Run returns the run that the record describes. outcome is used only if the record has no exit
-// code.
+// Run returns the run that the record describes. The outcome argument is used only if the record
+// has no exit code.
 func (r Record) Run(outcome State) Run {
 	switch {
 	case r.ExitCode == nil:

@@ -80,8 +80,9 @@ type Record struct {
 	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero
 
 	LastSuccess time.Time `json:"last-success,omitzero"` // when the last successful run started
-	// Overdue is when the job becomes overdue. It is measured from CountedFrom, which is the end of
-	// the last successful run or, if there is none, the start of the first run.
+	// Overdue is when the job becomes overdue. The time allowed until then is measured from
+	// CountedFrom, which is the end of the last successful run or, if there is none, the start of
+	// the first run.
 	CountedFrom time.Time `json:"counted-from"`
 	Overdue     time.Time `json:"overdue"`
 }
@@ -103,9 +104,9 @@ func (r *Record) restartOverdueTimer(start time.Time) {
 // endSize is an upper bound on the bytes that Finish adds to an encoded record.
 const endSize = 128
 
-// Text encodes the record as an attribute value. A record without an end is padded, so that
-// recording the end never grows it and succeeds even if the command has filled the disk or its
-// user's quota.
+// Text encodes the record as an attribute value. The record of an unfinished run is padded, so that
+// adding the run's end later needs no extra space. That write then succeeds even if the command has
+// filled the disk or its user's quota.
 func (r Record) Text() ([]byte, error) {
 	text, err := json.MarshalIndent(r, "", " ")
 	if r.End.IsZero() {
@@ -132,7 +133,8 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
 // describes reports whether the record is consistent with s, the start that is stored in the file's
-// value. It is if the recorded run wrote s, or if the run found s there and never replaced it.
+// value. They are consistent if the recorded run wrote s, or if the run found s there and never
+// replaced it.
 func (r Record) describes(s Start) bool {
 	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

@@ -40,8 +40,8 @@ type File struct {
 }
 
 // A Status is what is known about a job's last run, based on both its record and its file's value.
-// If the two describe different runs, the status takes its start from the value, and has no period
-// and no end.
+// If the two describe different runs, the start is taken from the value, and the period and the end
+// are left unset.
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue

@@ -8,8 +8,9 @@ import (
 )
 
 // StartExpiringSessions makes the log expire sessions that are not renewed in time, as a leader
-// does, until Close. Each session's TTL is measured from when its opening or last renewal was
-// applied. The expiry command identifies that renewal, and has no effect if there was a later one.
+// does, until Close. Each session's TTL is measured from when the log applied the command that
+// opened or last renewed it. The expiry command identifies that renewal, and has no effect if there
+// was a later one.
 func (l *Log) StartExpiringSessions() {
 	l.work.Add(1)
 	go func() {

@@ -5,11 +5,9 @@
 // Code that needs more memory for a program first asks the [Ledger]. If the ledger refuses, the
 // program gets ENOMEM or loses its oldest notices. Sizes are conservative estimates.
 //
-// The size of a value or directory is up to its owner, but the memory is charged to any user who
-// has read only part of it so far. Root has no per-user limit, so hundreds of such partial reads by
-// root can exhaust the memory of all users.
-//
-// The Go API of this package has no compatibility promise.
+// The owner of a value or directory decides its size, but its memory is charged to any user who has
+// started reading it and not finished. Root has no per-user limit, so hundreds of such partial
+// reads by root can exhaust the memory of all users.
 package memory
 
 import (
@@ -47,8 +45,8 @@ const (
 	MaxCredit Credit = 32 << 20
 )
 
-// Kind classifies memory charges by their cause. A kind of charge that one user can cause for
-// another, such as unread notices, has tighter limits.
+// Kind classifies memory charges by their cause. Tighter limits apply to the kinds that one user
+// can inflict on another, such as unread notices.
 type Kind uint8
 
 const (
@@ -101,18 +99,18 @@ func (l *Ledger) Add(uid uint32, bytes int) {
 	l.bytes.Add(uid, bytes)
 }
 
-// AddDebt records the memory of a request that Take has refused, but that is already in progress
-// and will finish soon. Debt does not count toward the limits, so it takes nothing from other
-// users. A negative amount repays it.
+// AddDebt records, as debt, the memory of a request that Take has refused but that is already in
+// progress and will finish soon. Debt does not count toward the limits, so it takes nothing from
+// other users. A negative amount repays it.
 func (l *Ledger) AddDebt(uid uint32, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.debts.Add(uid, bytes)
 }
 
-// CheckCredit is like Check, for a request that has not started yet and whose memory could become
-// debt. It succeeds as long as the user's debt is below c, so a user who is out of memory can still
-// make a few such requests at a time.
+// CheckCredit is like Check, but for a request that has not started yet and whose memory could
+// later be recorded with AddDebt. It also succeeds as long as the user's debt is below c, so a user
+// who is out of memory can still make a few such requests at a time.
 func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -139,9 +137,9 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// Restore runs the charge function, which should re-create the previous daemon's charges after a
-// reload. While it runs, TrySet and Share do not enforce the limits. This is necessary because,
-// with root's reserve, charges that fit in their original order might not fit in another.
+// Restore runs a callback that re-creates the previous daemon's charges after a reload. While it
+// runs, TrySet and Share do not enforce the limits. Part of the memory is reserved for root, so
+// charges that fit in their original order might not fit in another.
 func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
@@ -149,8 +147,9 @@ func (l *Ledger) Restore(charge func()) {
 }
 
 // hasCapacityForKind reports whether the charge c may grow by the given number of bytes. It applies
-// to the kinds of charge that one user can cause for another. Each such kind is limited to a
-// quarter of the user's limit and a third of the total, and may not use root's reserve.
+// to the kinds of charge that one user can inflict on another, such as unread notices. Each such
+// kind is limited to a quarter of the user's limit and a third of the total, and may not use the
+// memory that is reserved for root.
 func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {

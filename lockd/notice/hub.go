@@ -38,8 +38,8 @@ func (h *Hub) Subscribe(f Filter) *Subscription {
 	return s
 }
 
-// Publish delivers n to the matching subscriptions. If any subscription might match, it first calls
-// the complete function, which fills in the fields that are expensive to compute.
+// Publish delivers n to the matching subscriptions. If any subscription might match, it first
+// invokes the callback, which fills in the fields that are expensive to compute.
 func (h *Hub) Publish(n *Notice, complete func(*Notice)) {
 	subs := h.find(n)
 	if len(subs) == 0 {

@@ -12,11 +12,12 @@ const (
 	maxBytes    = 512 << 10
 )
 
-// Limits on the entries in flight, that is, proposed but not yet committed. An entry costs every
-// host more than the commands in it do, so commands are batched. While one entry is in flight, the
-// next is proposed once the waiting commands are as numerous as those in flight. While usualEntries
-// entries are in flight, the next is proposed only once maxCommands commands are waiting. No more
-// than maxEntries entries are ever in flight, because session renewals share the log.
+// Limits on the entries in flight, that is, proposed but not yet committed. Commands are batched,
+// because the fixed cost of an entry on every host exceeds the cost of its commands. While one
+// entry is in flight, the next is proposed only when at least as many commands are waiting as are
+// in flight. While usualEntries entries are in flight, the next is proposed only when maxCommands
+// commands are waiting. No more than maxEntries entries are ever in flight, because session
+// renewals share the log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
@@ -93,8 +94,8 @@ func (q *Queue[L]) Add(c *Command[L]) {
 	q.list = append(q.list, c)
 }
 
-// Replace substitutes c for the pending command old, under the same sequence number. It does
-// nothing if old is not in the queue.
+// Replace puts c in the place of the pending command that is passed as the first argument, under
+// the same sequence number. It does nothing if that command is not in the queue.
 func (q *Queue[L]) Replace(old, c *Command[L]) {
 	if i := slices.Index(q.list, old); i >= 0 {
 		c.Seq = old.Seq

@@ -1,7 +1,8 @@
 // Package recording writes the lock activity of a host's processes to the host's history (package
 // lockd/history), once a second. A program may lock a file ten thousand times a second, so the
-// history gets at most two notices per second for each process and resource: the first, and the
-// last together with the number of grants. Each user may fill only a bounded share of the history.
+// history gets at most two notices per second for each process and resource. They describe the
+// first and the last event, and the second notice includes the number of grants. Each user may fill
+// only a bounded share of the history.
 package recording
 
 import (

@@ -255,13 +255,14 @@ func (s *sim) traceLocks(inos []uint64) {
 	}
 }
 
-// isExcludedBy reports whether the lock o blocks k's request. It takes each lock's path from the
-// view of that lock's own host.
+// isExcludedBy reports whether the lock o blocks k's request. It looks up each lock's path in the
+// state as that lock's own host sees it.
 func (k *lock) isExcludedBy(o *lock) bool {
 	return k.isExcludedAt(o, k.proc.h.view.Ancestors(nil, k.Ino), o.proc.h.view.Ancestors(nil, o.Ino))
 }
 
-// isExcludedAt is like isExcludedBy, but with explicit paths: path is k's, and other is o's.
+// isExcludedAt is like isExcludedBy, but the caller supplies the paths: first that of k, and then
+// that of o.
 func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	for _, ino := range path {
 		want := k.Wanted.Intent()
@@ -276,9 +277,9 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 }
 
 // isBehind reports whether k's request is blocked by an intent that another waiting request, o,
-// holds on a directory. The intent does not count if o would give it up (retreat). o retreats only
-// for a conversion or for another host's request, and only if its owner holds no lock at or below
-// that directory.
+// holds on a directory. The intent does not count if o would give it up to make way for k. That
+// happens only if k is a conversion or comes from another host, and o's owner holds no lock at or
+// below the directory.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false

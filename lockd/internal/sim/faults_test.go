@@ -166,8 +166,8 @@ func (s *sim) scheduleDepositions() {
 	})
 }
 
-// schedule runs the function do after a delay of d, unless the daemon has restarted by then. If the
-// host is paused, the call is postponed until it resumes.
+// schedule runs a callback after a delay of d, unless the daemon has restarted by then. If the host
+// is paused, the call is postponed until it resumes.
 func (h *host) schedule(d int64, do func()) {
 	life := h.life
 	h.s.schedule(d, func() { h.runInLife(life, do) })

@@ -44,8 +44,9 @@ func (w *writer) modeAt(ino uint64) queue.Mode {
 // hasFences reports whether this run uses fences. Such runs start at the newest format level.
 func (s *sim) hasFences() bool { return s.seed%4 < 2 && s.seed%5 < 3 }
 
-// startWriting is called after a grant. It checks that no conflicting writer of an earlier holder
-// is still alive, and registers the new holder with the guard if its host sees a fence.
+// startWriting starts the simulated process that writes under a newly granted lock. It checks that
+// no process is still writing under an earlier, conflicting lock. It also registers the new holder
+// with the guard if its host sees a fence.
 func (k *lock) startWriting() {
 	h, s := k.proc.h, k.proc.h.s
 	if k.onGrant != nil {
@@ -78,7 +79,7 @@ func (w *writer) excludes(next *writer) bool {
 	})
 }
 
-// stopWriting stops the writer of a holder that is releasing its lock.
+// stopWriting stops the simulated process that writes under k, because k is being released.
 func (k *lock) stopWriting() {
 	if k.writer != nil {
 		k.writer.diesAt, k.writer = k.proc.h.s.now, nil
@@ -94,8 +95,8 @@ func (s *sim) checkGuarded(k *lock) {
 }
 
 // endFencedHolder takes a fenced lock away from its holder, as happens when the lock is revoked,
-// its TTL expires or its process dies. The guard needs some time to kill the writer, and a
-// substitute keeps the lock until then.
+// its TTL expires or its process dies. The guard needs some time to kill the process that writes
+// under the lock, and a substitute keeps the lock until then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++

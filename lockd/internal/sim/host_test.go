@@ -145,7 +145,7 @@ func (h *host) newTable() {
 	h.table.Tick(h.localTime())
 }
 
-// repeat runs the function do at random intervals, with mean d, until the daemon crashes.
+// repeat runs a callback at random intervals, with mean d, until the daemon crashes.
 func (h *host) repeat(d int64, do func()) {
 	var again func()
 	again = func() {
@@ -208,8 +208,8 @@ func (h *host) tickIfDue() {
 	}
 }
 
-// extendLease extends the lease as lockd does. from is the local time at which the extended lease
-// starts.
+// extendLease extends the lease as lockd does. The argument is the local time from which the
+// extended lease is measured.
 func (h *host) extendLease(from int64) {
 	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
 		h.leaseEnd, h.guardedLease.end = end, end

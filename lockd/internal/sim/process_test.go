@@ -142,7 +142,8 @@ func (p *proc) randomNode() *state.Node {
 	return nil
 }
 
-// randomFlags returns valid flags for a new lock (from is None) or for a conversion.
+// randomFlags returns valid flags for a conversion between the given modes, or for a new lock if
+// the first mode is None.
 func (s *sim) randomFlags(from, to queue.Mode) queue.Flags {
 	f := s.anyFlags()
 	if from != queue.None {
@@ -205,8 +206,9 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// findOwn returns the other locks of k's process that could conflict with k's request. Half of the
-// processes keep their held locks in a ProcessIndex, so that both forms of OwnLocks are tested.
+// findOwn returns the other locks of k's process that could conflict with k's request. OwnLocks can
+// either list the locks or refer to a ProcessIndex. Half of the processes use an index, so that
+// both forms are tested.
 func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
@@ -566,8 +568,9 @@ func (h *host) namesFile(n *state.Node) bool {
 	return false
 }
 
-// removeNode removes one of n's names. An unlink in the posix mount view does not need Table.Pin,
-// because the file's locks survive the unlink. Slots are the exception.
+// removeNode removes one of n's names. It normally calls Table.Pin to block new locks on n. An
+// unlink in the posix mount view skips that, because the file's locks survive the unlink, unless
+// the file is a semaphore slot.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -626,8 +629,9 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	})
 }
 
-// replaceFile renames a file over another one. A rename in the posix mount view does not need
-// Table.Pin, because the replaced file's locks survive the rename. Slots are the exception.
+// replaceFile renames a file over another one. It normally calls Table.Pin to block new locks. A
+// rename in the posix mount view skips that, because the replaced file's locks survive the rename,
+// unless the file is a semaphore slot.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

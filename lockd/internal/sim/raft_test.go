@@ -200,7 +200,7 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 	return changes
 }
 
-// digestEvery sets how often the hosts' state digests are compared: once every this many entries.
+// digestEvery is the number of entries between two comparisons of the hosts' state digests.
 const digestEvery = 8
 
 func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {

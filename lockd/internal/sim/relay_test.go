@@ -32,7 +32,7 @@ func (h *host) isVoter() bool { return h.id < h.s.cfg.voters }
 
 func (h *host) isRelayed() bool { return !h.isVoter() && h.view.HasRelays() }
 
-// followers returns the hosts that are connected to this host's current daemon.
+// followers returns the hosts that use this host's current daemon as their relay.
 func (h *host) followers() (list []*host) {
 	for _, f := range h.s.hosts {
 		if f.link != nil && f.link.relay == h && f.link.relayLife == h.life {

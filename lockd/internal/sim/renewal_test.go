@@ -17,7 +17,8 @@ func (h *host) renew() {
 	h.sendRenewals()
 }
 
-// sendRenewals sends the renewals of the host and its followers towards the leader.
+// sendRenewals sends toward the leader the renewals of this host, and of the hosts that use it as
+// their relay.
 func (h *host) sendRenewals() {
 	if list := h.tracker.TakeRenewals(); len(list) > 0 {
 		h.send(func(to *host) {
@@ -39,7 +40,8 @@ func (h *host) sendRenewals() {
 	}
 }
 
-// handleReceipts forwards receipts to followers and extends the host's lease. A receipt may arrive
+// handleReceipts processes the receipts that acknowledge batches of renewals. It forwards them to
+// the hosts that use this one as their relay, and extends this host's lease. A receipt may arrive
 // after the host that sent the batch has restarted.
 func (h *host) handleReceipts() {
 	for _, d := range h.tracker.TakeDeliveries() {

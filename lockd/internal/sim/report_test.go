@@ -160,8 +160,8 @@ func (h *host) answerSuspicions() {
 type answeredRounds struct{ stuck, denied uint64 }
 
 // checkLinks reports whether this host's waits and locks in a suspected cycle still exist. The
-// result free is a bit mask of the cycle's links whose holder is not waiting, and so could still
-// release its lock.
+// second result is a bit mask over the cycle's links. A bit is set if the holder in that link is
+// not waiting, and so could still release its lock.
 func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {

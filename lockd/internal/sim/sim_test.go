@@ -121,7 +121,7 @@ func newSim(seed uint64) *sim {
 	return s
 }
 
-// schedule runs the function do after a delay of d in simulated time.
+// schedule runs a callback after a delay of d in simulated time.
 func (s *sim) schedule(d int64, do func()) {
 	s.serial++
 	heap.Push(&s.events, event{s.now + max(d, 0), s.serial, do})

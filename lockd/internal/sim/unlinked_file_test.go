@@ -9,7 +9,8 @@ import (
 )
 
 // lockOpenFile locks a file that the process locked earlier and still has open. If the file has
-// been unlinked in the meantime, the host's session must first retain it.
+// been unlinked in the meantime, the host must first ask the state to retain the file for its
+// session.
 func (p *proc) lockOpenFile() {
 	h, s := p.h, p.h.s
 	ino := p.openFiles[0]

@@ -54,8 +54,8 @@ func crowdsInRing(count int) func(*cluster, int) {
 // ringOfProcesses makes many processes form one cycle, each waiting for the next one's lock.
 func ringOfProcesses(c *cluster, size int) { crowdsInRing(size)(c, size) }
 
-// familiesInDeadlock is a workload in which the children of many processes each wait for the
-// directory that contains the locks they inherited.
+// familiesInDeadlock is a workload in which many processes have children that inherit their locks.
+// Each child then waits for the directory that contains those locks.
 func familiesInDeadlock(c *cluster, size int) {
 	const children, locks = 20, 16
 	host := c.open("host")
@@ -96,8 +96,8 @@ func (c *cluster) breakDeadlocks(host uint64) {
 	}
 }
 
-// denyFewSuspicions replies "not stuck" to new suspicions, as a host does, until there are none or
-// too many of them.
+// denyFewSuspicions replies "not stuck" to new suspicions, as a host does. It stops when no new
+// suspicion is left, or when View.HasManySuspicions returns true.
 func (c *cluster) denyFewSuspicions(host uint64) {
 	for !c.state.View().HasManySuspicions(0) {
 		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Replies) > 0 })

@@ -56,7 +56,7 @@ var loads = map[string]load{
 	"table-with-leaving":    {run: tableWithPendingOrphans, limit: 60_000, shortSize: 2000},
 }
 
-// How many reports a host puts into one command.
+// The number of reports that a host puts into one command.
 const (
 	waitsPerReport       = 64
 	locksPerReport       = 256

@@ -11,9 +11,9 @@ import (
 // In the workloads in this file, every waiting request may block another, so each one triggers a
 // deadlock search.
 
-// queueBehindReaders is a workload in which many processes wait for a file that an equal number of
-// readers hold, while another request waits for its directory. Finally, one reader creates a
-// deadlock by waiting for a lock that the last of those processes holds.
+// queueBehindReaders is a workload in which many readers hold a file, and an equal number of other
+// processes wait for it. Another request waits for the file's directory. Finally, one reader
+// creates a deadlock by waiting for a lock that the last waiting process holds.
 func queueBehindReaders(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]

@@ -59,8 +59,8 @@ func tableWithProcessIndex(c *cluster, size int) {
 	})
 }
 
-// tableWithMoves is a workload that moves locked files, and calls Pin on unlocked ones, while many
-// unrelated requests are waiting.
+// tableWithMoves is a workload that moves locked files, and calls Table.Pin on unlocked ones as a
+// rename would, while many unrelated requests are waiting.
 func tableWithMoves(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)

@@ -52,7 +52,7 @@ func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) 
 	t.propose(pending)
 }
 
-// maxAdoptions limits how many adoptions of orphan locks may be in flight, so that
+// maxAdoptions limits how many adoptions of orphan locks may be in flight, so that the counter
 // resource.adoptions fits in 16 bits.
 const maxAdoptions = 1<<16 - 1
 

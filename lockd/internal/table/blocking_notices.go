@@ -12,8 +12,8 @@ import (
 // of a lock which request it is blocking.
 
 // maxRenotifiedBlockers limits repeated blocking notices. If at most this many locks block a
-// request, their holders always get a notice about it. If more do, the holders get a notice only
-// for the first waiting request in each mode.
+// request, their holders always get a notice about it. If more locks block it, their holders are
+// notified only if it is the first request that waits for that mode.
 const maxRenotifiedBlockers = 64
 
 // notifyBlockers emits a Blocking event for the locks that block request l at resource r.
@@ -94,8 +94,8 @@ func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
 // NotifyOfReportedWaits emits Blocking events for the remote requests that l blocks and that were
 // reported before l was granted. It is needed because a recall identifies only the first such
-// request. The caller should wait a little after the grant, because a host takes a moment to
-// withdraw the report of a wait that has finished.
+// request. The caller should not call it right after the grant, because other hosts take a moment
+// to withdraw the reports of requests that are no longer waiting.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})

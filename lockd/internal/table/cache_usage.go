@@ -10,8 +10,8 @@ import (
 // resource, either as a lock or as an intent. It determines how long that mode stays cached; see
 // unused_modes.go.
 //
-// A resource stays in the idle list until Config.IdleTimeout even after its host lock is released,
-// so uses that are seconds apart still add up.
+// A resource stays in the idle list for Config.IdleTimeout, even if its host lock is released
+// earlier. Uses that are seconds apart are therefore still counted together.
 type cacheUsage [queue.EX]modeUsage
 
 // modeUsage packs the use count, flags and time of last use of one mode into 32 bits, because every
@@ -69,8 +69,8 @@ func (u *cacheUsage) isWrittenOnce() bool {
 	return (*u.forMode(queue.PW)|*u.forMode(queue.EX))&valueWritten != 0 && u.count(queue.CR) == 1
 }
 
-// noteNeed records that r was needed in the given mode until now. since is when that need started.
-// If the mode had been unused for Config.IdleTimeout before then, its use count is reset.
+// noteNeed records that r was needed in the given mode from the given time until now. If the mode
+// had been unused for Config.IdleTimeout before that time, its use count is reset.
 func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	m := r.usage.forMode(mode)
 	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
@@ -79,8 +79,8 @@ func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	*m = packTime(t.now) | *m&(useCountMask|valueWritten)
 }
 
-// countUse counts one use of r in the given mode, when a lock or intent is released. since is when
-// it was acquired.
+// countUse counts one use of r in the given mode, when a lock or intent is released. The since
+// argument is the time at which the lock or intent was acquired.
 func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 	t.noteNeed(r, mode, since)
 	if m := r.usage.forMode(mode); !m.isFrequent() {

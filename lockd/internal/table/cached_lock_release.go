@@ -9,9 +9,10 @@ import (
 // This file decides when the host gives up a host lock that it has cached: when another host
 // recalls it, when it is not worth caching, and when it has been idle for too long.
 
-// shouldLower reports whether r's host lock should be lowered to make way for another host. has is
-// the host lock's current mode, and use is the mode that local locks need, to which it would be
-// lowered. If waiting is true, next is the local request that will be served next.
+// shouldLower reports whether r's host lock should be lowered to make way for another host. It
+// would be lowered from its current mode (the has argument) to the mode that local locks need (the
+// use argument). If a local request is waiting, the next argument is the one that will be served
+// first.
 func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
 	if use == has {
 		return false
@@ -103,7 +104,7 @@ func (t *Table) removeIdle(r *resource) {
 }
 
 // minReleaseBatch is the lower bound on the batch size for releasing idle host locks. They are
-// released in batches because a hundred thousand releases in the log at once would delay session
+// released in batches because proposing a hundred thousand releases together would delay session
 // renewals.
 const minReleaseBatch = 256
 
@@ -118,8 +119,8 @@ func (t *Table) NeedsTick() bool {
 }
 
 // releaseExpiredIdle releases one batch of the idle host locks that exceed Config.MaxIdle or have
-// timed out. It does nothing while a batch's worth of commands is still pending. NeedsTick reports
-// whether more remain.
+// timed out. It does nothing while the pending commands would fill a batch. NeedsTick reports
+// whether more locks remain to be released.
 func (t *Table) releaseExpiredIdle() {
 	room := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
 	if len(t.pendingCommands) >= room {

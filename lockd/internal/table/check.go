@@ -42,8 +42,8 @@ type checker struct {
 	recalls     int
 	ownRefs     map[*Lock]int
 	intents     map[*resource]*[2]int
-	// per resource: the number of pending commands that lower the host lock, and how many of those
-	// are raises
+	// per resource: the number of pending commands that may lower the host lock, and how many of
+	// those also request a raise
 	pendingSteps map[*resource][2]uint32
 	err          error
 }
@@ -144,8 +144,8 @@ func (c *checker) checkProcessIndexes() {
 	}
 }
 
-// checkWriteCounts checks that every lock held in CW, PW or EX is included in the write counts. The
-// counts may be higher; see RequireLoggedGrant.
+// checkWriteCounts checks that Config.WriteCounts includes every lock held in CW, PW or EX. The
+// counts may be higher than the number of such locks; see RequireLoggedGrant.
 func (c *checker) checkWriteCounts() {
 	w := c.t.cfg.WriteCounts
 	if w == nil {

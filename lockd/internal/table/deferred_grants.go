@@ -5,8 +5,7 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // One release can make tens of thousands of requests grantable, and granting them all would hold
 // the caller's mutex long enough to delay session renewal. The queues therefore grant only about
 // Config.MaxGrants requests between two calls of TakeOutput. A queue with more to grant is
-// deferred: it grants nothing (its ceiling is None) until GrantDeferred reaches it. Its requests
-// keep their positions.
+// deferred: it grants nothing until GrantDeferred reaches it. Its requests keep their positions.
 
 // HasDeferredGrants reports whether grants were postponed to a later batch, so that the caller
 // should call GrantDeferred.

@@ -22,8 +22,9 @@ type noticeCause struct {
 	isRemote bool       // the request comes from another host
 }
 
-// deferredNotices holds the queue of walks that will deliver deferred blocking notices, and the
-// progress of the current walk.
+// deferredNotices tracks blocking notices that are too numerous to send immediately, and are
+// instead sent by walking a subtree in batches. It holds the pending walks and the progress of the
+// current one.
 type deferredNotices struct {
 	due        []noticeCause
 	requesters map[noticeCause]Requester // the latest requester for each cause in due
@@ -39,8 +40,9 @@ type deferredNotices struct {
 	locksLeft int
 }
 
-// deferIfMany postpones the blocking notices for the given cause if it would be too expensive to
-// notify that many locks immediately. It reports whether it did. NotifyDeferred sends them later.
+// deferIfMany postpones the blocking notices for the given cause if notifying the given number of
+// locks immediately would be too expensive. It reports whether it postponed them, in which case
+// NotifyDeferred sends them later.
 func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
 	if locks <= maxRenotifiedBlockers || d.count+locks <= maxNoticesPerOutput {
 		return false
@@ -116,8 +118,8 @@ func (c noticeCause) hasWaiter() bool {
 	return c.top.q.WantedCount(c.wanted) > 0
 }
 
-// notifyOfCause notifies l, a lock visited by the current walk, if it still blocks the request that
-// caused the walk.
+// notifyOfCause sends a deferred blocking notice to l, if l still blocks the request that the
+// notice is about. It is called for each lock that NotifyDeferred visits.
 func (t *Table) notifyOfCause(l *Lock) {
 	c := t.notices.cause
 	held := l.Mode

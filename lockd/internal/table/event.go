@@ -23,8 +23,8 @@ const (
 	// identifies it. If it is on another host, Requester does.
 	Blocking
 	// Waiting means that Lock's request has moved to another resource on its path, Ino, and is
-	// waiting there among other locks. The caller should find which of those locks have the same
-	// owner, and pass them to SetOwnLocks.
+	// waiting there among other locks. The caller should find out which of those locks belong to
+	// the requesting process, and pass them to SetOwnLocks.
 	Waiting
 	// Deadlock means that Lock is waiting for another lock of the same owner; see SelfDeadlock. The
 	// caller decides whether another thread could still release that lock.

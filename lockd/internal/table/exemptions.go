@@ -18,8 +18,8 @@ type exemption struct {
 }
 
 // exemptions caches the locks and intents at one resource that do not block a request because they
-// belong to the requester's process. parts has one element for each of that process's locks, and
-// the entries and intents fields are the totals over all parts.
+// belong to the requester's process. The parts field has one element for each of that process's
+// locks, and the entries and intents fields combine all of those elements.
 type exemptions struct {
 	resource *resource
 	parts    []exemption // in the order of ownLocks
@@ -35,8 +35,8 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// unindexedIntents returns the intents that the lock o has at r, unless they are already counted in
-// the ProcessIndex that l's request refers to.
+// unindexedIntents returns the intents that the lock o has at r. It leaves out those that are
+// already counted in the ProcessIndex of the process that requests l.
 func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
 	if n != [2]uint32{} && t.isIndexedFor(l, o) {
@@ -62,9 +62,10 @@ func (t *Table) updateQueuedExemptions(l *Lock) {
 	}
 }
 
-// exemptionsAt returns a queue request for l that lists the conflicts that l may ignore at r. These
-// are its owner's locks on r, if r is an ancestor of l's resource, and the intents of its owner's
-// locks below r. The caller must not retain the OwnEntries slice.
+// exemptionsAt returns a queue request for l that lists the conflicts that l may ignore at r,
+// because they come from l's own process. These are the intents of the process's locks below r and,
+// if r is an ancestor of l's resource, its locks on r itself. The caller must not retain the
+// OwnEntries slice.
 func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
@@ -111,7 +112,8 @@ func (t *Table) updateExemption(l *Lock, i int) {
 	}
 }
 
-// listsAsOwn reports whether l's request lists o as a lock of the same owner.
+// listsAsOwn reports whether o is among the locks that are known to belong to the same process as
+// the request l.
 func (t *Table) listsAsOwn(l, o *Lock) bool {
 	_, isListed := t.ownLockUsers[o][l]
 	return isListed

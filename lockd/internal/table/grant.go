@@ -56,9 +56,10 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	return true
 }
 
-// returnIntents rolls back the intents that were just added on r's ancestors. It starts at r's
-// parent and stops before the ancestor a, or covers all ancestors if a is nil. The rollback cannot
-// make a waiter grantable, because none was grantable before the intents were added.
+// returnIntents rolls back the intents that were just added on r's ancestors. It works upward from
+// r's parent, and stops before the ancestor passed as the second argument, or after the root if
+// that is nil. The rollback cannot make a waiter grantable, because none was grantable before the
+// intents were added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -95,13 +96,13 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 }
 
 // replaceGrant sets l's granted mode and replaces the intents of the old mode with those of the new
-// one. If taken is true, l already has the new intents.
+// one. The taken argument is true if l already has the new intents.
 //
-// The order of the steps matters to waiting requests of the same owner. For such a request, the
-// queue subtracts the exempt intents, including l's, from its total count of intents. A new intent
-// must therefore be counted before it is exempted, and an old one must stop being exempted before
-// it is released. Otherwise the queue would subtract another owner's intent and grant a conflicting
-// lock.
+// The order of the steps matters if the same process has a waiting request. That request ignores
+// its own process's intents, including l's, so the queue subtracts them from its total. A new
+// intent must therefore be added to the total before it is ignored, and an old one must stop being
+// ignored before it is released. Otherwise the queue would subtract another process's intent and
+// grant a conflicting lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
 	if l.Mode != queue.None {

@@ -20,7 +20,8 @@ import (
 type HostLockHandover struct {
 	Ino      uint64
 	GrantSeq uint64 // of the last raise
-	// TokenCount keeps the next fencing token higher than all those issued under this raise.
+	// TokenCount is the low part of the latest fencing token. Preserving it keeps the next token
+	// higher than all those already issued under this host lock.
 	TokenCount    uint32
 	GrantCount    uint32
 	IgnoredRaises uint8
@@ -43,8 +44,8 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 }
 
 // ImportSession continues the session of the previous daemon's table. v is the last state that the
-// previous table saw, and unanswered lists the session's commands that v does not reflect yet. The
-// table must be empty.
+// previous table saw, and the last argument lists the session's commands that v does not reflect
+// yet. The table must be empty.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
@@ -81,8 +82,9 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 
 // restorePendingCommand tracks a command that the previous daemon's table proposed. If the command
 // lowers a host lock, that lock counts as lowered already, as it did in the previous table. If the
-// command raises one, the new table does not know which request the raise was for. Once the result
-// arrives, the first waiter therefore takes over the raise, provided that it needs the same one.
+// command raises one, the new table does not know which request the raise was for. When the result
+// arrives, the raise is therefore assigned to the first waiter, provided that this waiter would
+// have proposed the same raise.
 func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {

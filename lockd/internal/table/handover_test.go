@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCancelledRaiseInViewIsNotReused starts a table from a view that still contains a cancelled
-// raise, because the host's Cancel command is in flight. The table must not mistake that raise for
-// one that serves a new request in the same mode, or the request would wait forever.
+// TestCancelledRaiseInViewIsNotReused starts a table from a view in which a request to raise a host
+// lock is still queued, while the command that cancels it is in flight. A new request for the same
+// mode must not rely on that raise, or it would wait forever.
 func TestCancelledRaiseInViewIsNotReused(t *testing.T) {
 	for name, begin := range map[string]func(w *world, h *host){
 		"take-over": func(w *world, h *host) {

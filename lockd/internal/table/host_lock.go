@@ -20,13 +20,13 @@ type hostLock struct {
 	raiseIsTryLock    bool
 	raiseIsConversion bool
 	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
-	// the number of upcoming raises that must not reset tokenCount, because they may already have
-	// been in flight when RequireLoggedGrant was last called
+	// the number of upcoming raises that must not reset tokenCount; they may have been proposed
+	// before the last call to RequireLoggedGrant, and so do not satisfy it
 	ignoredRaises uint8
 	inUnusedModes bool // the resource is in Table.unusedModes
 
 	// the number of pending commands that lower the lock to keptMode or a stronger mode; this
-	// includes every raise, because a raise also lowers the lock to the mode in use
+	// includes every command that raises the lock, because it first gives up any unused mode
 	pendingLowers uint32
 	pendingRaises uint32 // how many of pendingLowers are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
@@ -103,8 +103,8 @@ func (t *Table) reconcileHostLock(r *resource) {
 }
 
 // ceilingOf returns the strongest mode that r's queue may grant right now. That is the host lock's
-// mode, reduced by anything that suspends local grants, such as jeopardy, a pin, a recall or a full
-// token counter.
+// mode, reduced by anything that suspends local grants, such as jeopardy, a call to Table.Pin, a
+// recall, or having run out of fencing tokens.
 func (t *Table) ceilingOf(r *resource) queue.Mode {
 	if t.grantsFrozen || r.isDeferred || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
 		return queue.None
@@ -120,10 +120,12 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 }
 
 // canConvertHead reports whether the first waiter is a conversion that may be granted despite a
-// recall. has is the mode of the host lock. Conversions go ahead of a recall because their holder
-// releases nothing while it waits. However, a holder with only NL blocks no other host, so its
-// conversion goes ahead only if another holder's conversion is waiting behind it. Otherwise two
-// processes that take turns converting from NL would keep the host lock forever.
+// recall. The argument is the mode of the host lock.
+//
+// Conversions go ahead of a recall because their holder releases nothing while it waits. However, a
+// holder with only NL blocks no other host, so its conversion goes ahead only if another holder's
+// conversion is waiting behind it. Otherwise two processes that take turns converting from NL would
+// keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
@@ -133,14 +135,13 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
-// raiseIsFutile reports whether it would be pointless to raise the host lock for the waiting
-// request next, because a local lock still blocks that request.
+// raiseIsFutile reports whether it would be pointless to raise the host lock for the given waiting
+// request, because a local lock still blocks that request.
 //
-// The caller sets unused if the host lock already covers the request, but is being lowered for
-// another host because a local lock has blocked the request all along. From then on, the table
-// proposes no raise for the request as long as a local lock blocks it. Otherwise the hosts would
-// take the lock from each other forever, and a deadlock would never last long enough to be
-// detected.
+// The unused argument is true if the host lock covers the request, but is being lowered for another
+// host because a local lock has blocked the request all along. From then on, the table proposes no
+// raise for the request as long as a local lock blocks it. Otherwise the hosts would take the lock
+// from each other forever, and a deadlock would never last long enough to be detected.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileRaiseWaiter = next.Holder
@@ -148,9 +149,9 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 	return r.host.futileRaiseWaiter == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
-// nextToRaiseFor returns the waiter that the next raise of r's host lock should serve, and whether
-// there is one. That is normally the first waiter, but may be a later one that can overtake it
-// because its owner holds the locks that block the first.
+// nextToRaiseFor returns the waiter for which r's host lock should be raised next, and whether
+// there is one. That is normally the first waiter. A later waiter can overtake it if the locks that
+// block the first waiter belong to the later one's process.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	if t.isPaused {
 		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {
@@ -169,9 +170,9 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 	return head, true
 }
 
-// dropStaleRaise forgets the current raise if it does not match what the next waiter needs, and
-// reports whether it did. The caller must then replace or cancel the raise. A raise that is still
-// in flight is kept as long as a request may need it.
+// dropStaleRaise forgets the pending request to raise r's host lock if it does not match what the
+// next waiter needs. If it returns true, the caller must replace or cancel that raise. A raise that
+// is still in flight is kept as long as a waiter may need it.
 func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lock], waiting bool) (stale bool) {
 	switch {
 	case r.host.raiseMode == queue.None:
@@ -194,9 +195,9 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	return stale
 }
 
-// requestNull acquires the host lock in NL for a local NL request, even though a raise for an
-// earlier waiter is still queued in the state. NL conflicts with nothing, so the request should not
-// have to wait for that raise.
+// requestNull acquires the host lock in NL for a local NL request, even though the state has yet to
+// grant a stronger mode for an earlier waiter. NL conflicts with nothing, so the request should not
+// have to wait for that grant.
 func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return

@@ -31,8 +31,8 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	return true
 }
 
-// intentHolders yields the locks and requests that have an intent at r. It stops once the number of
-// resources and locks that it has visited reaches maxLooks.
+// intentHolders yields the locks and requests that have an intent at r. It visits at most maxLooks
+// resources and locks in total.
 //
 // A directory may have very many children whose locks are only cached or in NL. The walk therefore
 // stops once it has found all intents, and moves the children that have any to the front of the
@@ -137,8 +137,8 @@ func intentsOf(mode queue.Mode) (n [2]uint32) {
 	return n
 }
 
-// addIntents adds (sign 1) or subtracts (sign -1) two pairs of CR and CW intent counts. It returns
-// a + sign × b.
+// addIntents returns a + sign × b, where a and b are pairs of CR and CW intent counts, and sign is
+// 1 or -1.
 func addIntents(a, b [2]uint32, sign int) [2]uint32 {
 	return [2]uint32{a[0] + uint32(sign)*b[0], a[1] + uint32(sign)*b[1]}
 }

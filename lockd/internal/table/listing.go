@@ -129,7 +129,7 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
-// Place returns a waiting request's position in its current queue. The result first is true if the
+// Place returns a waiting request's position in its current queue. The first result is true if the
 // request is among the conversions, which are granted before new requests. Within each of those two
 // groups, the request with the lower rank is granted earlier.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestTableAgainstModel checks a table's grants against a naive model, which compares pairs of
-// locks in the tree and has no queues, intent counts or ceilings. A fake state grants each of the
-// table's raises after a random delay.
+// TestTableAgainstModel checks a table's grants against a naive model, which only compares pairs of
+// locks in the tree and has no queues, intent counts or host locks. A fake state grants each host
+// lock that the table requests, after a random delay.
 func TestTableAgainstModel(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
@@ -66,8 +66,8 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 }
 
 // findOwn finds the locks that could conflict with l's request and have the same owner, as lockd
-// would. isOwn reports whether a lock belongs to that owner. If tally is not nil, the owner's held
-// locks are added to that index.
+// would. The isOwn callback reports whether a lock belongs to that owner. If a ProcessIndex is
+// given, the owner's held locks are added to it.
 func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
 	if !t.DependsOnOwners(l, mode) {
 		return OwnLocks{}

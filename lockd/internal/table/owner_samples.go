@@ -16,12 +16,13 @@ import (
 // may release some of them while the request waits.
 const sampleSize = 16
 
-// SampleOwnLocks reduces the requester's other locks, own, to a representative subset, in place. It
-// groups the locks by mode and by the directory at which their path diverges from l's, and keeps a
-// sample of each group. It also keeps all locks that are waiting or that hold an ancestor. l's
-// resource must have no children. If SelfDeadlock later stops reporting a deadlock for the request,
-// the caller must search for the owner's locks again, because the sampled locks may have been
-// released while others remain.
+// SampleOwnLocks reduces a list of the requesting process's other locks to a representative subset,
+// in place. It groups the locks by mode and by the directory at which their path diverges from l's,
+// and keeps a few from each group. It also keeps all locks that are waiting or that hold an
+// ancestor. l's resource must have no children.
+//
+// If SelfDeadlock later stops reporting a deadlock for the request, the caller must search for the
+// process's locks again. The sampled locks may have been released while others remain.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {

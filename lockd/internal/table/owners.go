@@ -16,8 +16,8 @@ type OwnLocks struct {
 	Index *ProcessIndex // see [Table.OmitIndexed]; may be nil
 }
 
-// copyOwn returns a copy of the OwnLocks of l's pending request, for use when the request is
-// restarted.
+// copyOwn returns a copy of what l's pending request knows about the other locks of its process,
+// for use when the request is restarted.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
 // DependsOnOwners reports whether the outcome of requesting the given mode for l depends on who
@@ -31,11 +31,12 @@ func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// PotentialConflicts returns the locks whose owners affect a request; see DependsOnOwners. It
-// examines the first resource where the request would wait, and returns that resource's holders,
-// the locks held below it, and the requests waiting there. There may be many waiters, so it
-// considers only those that the waiting argument yields. The caller determines which of the locks
-// have the same owner as l, and passes those to Request, Convert or SetOwnLocks.
+// PotentialConflicts returns the locks that could block a request, depending on which process owns
+// them; see DependsOnOwners. It examines the first resource where the request would wait, and
+// returns that resource's holders, the locks held below it, and the requests waiting there. There
+// may be many waiting requests, so it considers only those that the iterator argument yields. The
+// caller determines which of the locks belong to l's process, and passes those to Request, Convert
+// or SetOwnLocks.
 func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -68,8 +69,8 @@ func (t *Table) PotentialConflictCount(l *Lock, mode queue.Mode) int {
 	return 0
 }
 
-// PotentialConflictsAmong is like PotentialConflicts, but examines only the locks that are passed
-// in as waiting or candidates.
+// PotentialConflictsAmong is like PotentialConflicts, but examines only the waiting requests and
+// the candidate locks that the caller passes in.
 func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock], candidates []*Lock) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -139,9 +140,9 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 }
 
 // SetOwnLocks tells the table which of the locks that could conflict with the waiting request l
-// have the same owner as l. The request keeps the owner's locks that were found earlier at other
-// resources, because they may be the reason that it got past an ancestor. Without them, it would
-// retreat to that ancestor for another host, only to pass it again immediately.
+// belong to l's own process. Such locks that were found earlier, at other resources, are remembered
+// too, because they may have let the request pass an ancestor. If they were forgotten, the request
+// would move back to that ancestor to make way for another host, only to pass it again immediately.
 func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
@@ -179,8 +180,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	}
 }
 
-// addMutualOwnLocks tells the owner's other waiting requests that l has the same owner, so that
-// whatever l is granted later does not block them.
+// addMutualOwnLocks adds l to the same-owner lists of its process's other waiting requests, so that
+// the mode that l is granted later does not block them.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if o.waitResource() != nil {
@@ -234,9 +235,9 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	})
 }
 
-// isBlockedByOtherTask reports whether another task of l's process holds the directory r in a mode
-// that conflicts with l's intent. That task's locks below r count as having the same owner as l,
-// but l must not use their intents to get past r.
+// isBlockedByOtherTask reports whether another task of l's process (see Lock.Task) holds the
+// directory r in a mode that conflicts with l's intent. If so, l must not reuse the intents of that
+// task's locks below r to pass r, even though those locks belong to the same process.
 func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	if l.Task == 0 {
 		return false
@@ -249,8 +250,8 @@ func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	return false
 }
 
-// recheckOwnersWaits re-evaluates the waiting requests that list o as a lock of the same owner,
-// after o has changed.
+// recheckOwnersWaits is called after the lock o has changed. It re-evaluates the waiting requests
+// that are known to belong to the same process as o.
 func (t *Table) recheckOwnersWaits(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		t.updateExemption(l, t.ownLockUsers[o][l])
@@ -260,8 +261,8 @@ func (t *Table) recheckOwnersWaits(o *Lock) {
 	}
 }
 
-// removeFromOwnLocks removes o, which has left the table, from every waiting request that lists it
-// as a lock of the same owner.
+// removeFromOwnLocks is called after the lock o has left the table. Each waiting request keeps a
+// list of its process's other locks, and this removes o from all of those lists.
 func (t *Table) removeFromOwnLocks(o *Lock) {
 	for _, l := range t.waitingOwnLockUsers(o) {
 		t.removeOwnLock(l, o)

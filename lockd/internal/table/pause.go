@@ -29,16 +29,16 @@ func (t *Table) SetPaused(paused bool) {
 	t.processChanges()
 }
 
-// isPausedAt reports whether l's request is paused at r, a resource on its path. Requests are never
-// paused at ancestors, because acquiring an intent is invisible to the caller.
+// isPausedAt reports whether SetPaused prevents granting l's request at r, a resource on its path.
+// It never does at an ancestor, because acquiring an intent is invisible to the caller.
 func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor returns the waiter for which r's host lock should be raised while the
-// table is paused for a reload. That is the first waiter that is exempt from the pause. It must be
-// able to overtake the paused requests ahead of it, so it is returned only if nothing local blocks
-// it and the host lock already covers all of those requests.
+// firstUnpausedToRaiseFor returns the waiter for which r's host lock should be raised while grants
+// are paused for a reload. That is the first try-lock or NL request, since those are still granted.
+// It has to overtake the requests ahead of it, so it is returned only if nothing local blocks it
+// and the host lock already covers all of those requests.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -169,8 +169,8 @@ func (l *Lock) forgetRecord() {
 }
 
 // MakeOrphan turns a persistent lock into an orphan and removes l from the table. Until the
-// Orphaned event, the lock is held by substitute, which must be an unused Lock for the same
-// resource. That event is delayed as long as the owner has another lock, on an ancestor or
+// Orphaned event, the given substitute holds the lock; it must be an unused Lock for the same
+// resource. The event is delayed as long as the owner has another lock, on an ancestor or
 // descendant, that would conflict with the orphan.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
@@ -179,9 +179,9 @@ func (t *Table) MakeOrphan(l, substitute *Lock) {
 	t.replaceWithSubstitute(l, substitute, true)
 }
 
-// Substitute removes l from the table and transfers its grant, token and persistent record to
-// substitute, an unused Lock for the same resource. This lets the lock outlast its descriptor until
-// its holder is dead. No process can release a substitute, so it is excluded from deadlock
+// Substitute removes l from the table and transfers its grant, token and persistent record to the
+// given substitute, an unused Lock for the same resource. This lets the lock outlast its descriptor
+// until its holder is dead. No process can release a substitute, so it is excluded from deadlock
 // detection.
 func (t *Table) Substitute(l, substitute *Lock) { t.replaceWithSubstitute(l, substitute, false) }
 

@@ -29,7 +29,8 @@ type indexPosition struct {
 	index int
 }
 
-// indexTaskKey selects the locks of one task, or of all tasks, in a ProcessIndex.
+// indexTaskKey selects locks in a ProcessIndex: either those of one task within the process (see
+// Lock.Task), or all of them.
 type indexTaskKey struct {
 	owner *ProcessIndex
 	task  uint64 // Lock.Task, or allTasks
@@ -54,9 +55,10 @@ func (t *Table) AddToProcessIndex(y *ProcessIndex, l *Lock) {
 	t.processChanges()
 }
 
-// indexLock adds the lock l, in its current mode, to the index y. A request may both list l
-// individually and refer to the index, but it must never subtract l's intents twice. The intents
-// are therefore removed from the requests' exemptions before they are added to the index.
+// indexLock adds the lock l, in its current mode, to the index y. A waiting request ignores the
+// intents of its own process, which it finds both in its list of that process's locks and in the
+// index. It must not subtract l's intents twice, so they are removed from the totals for each such
+// list before they are added to the index.
 func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	if y.locks == nil {
 		y.locks = make(map[resourceMode][]*Lock)
@@ -158,8 +160,8 @@ func (t *Table) recheckQueuesAbove(r *resource) {
 }
 
 // indexedIntentsAt returns the number of CR and CW intents at r that do not block l because they
-// belong to its ProcessIndex. A task that requests a directory is still blocked by other tasks'
-// conflicting locks below it.
+// belong to locks in its process's index. If l belongs to a task (see Lock.Task) and requests a
+// directory, the conflicting locks of other tasks below that directory still block it.
 func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	y := l.processIndex()
 	if y == nil {
@@ -184,19 +186,19 @@ func (t *Table) isIndexedFor(l, o *Lock) bool {
 	return l.processIndex() != nil && l.processIndex() == t.ProcessIndexOf(o)
 }
 
-// OmitIndexed shortens rivals, the list of locks that could conflict with l's request, for a
-// request that will refer to the index y. It drops the locks that the index accounts for, and then
-// adds back those that must still be listed individually (see IndexedOnPath). The caller therefore
+// OmitIndexed shortens a list of the locks that could conflict with l's request, given that the
+// request will refer to the index y. It drops the locks that the index accounts for, and then adds
+// back those that the table must still know individually (see IndexedOnPath). The caller therefore
 // does not need to include indexed locks, unless they are waiting. The slice is modified in place.
 func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags, rivals []*Lock) []*Lock {
 	rivals = slices.DeleteFunc(rivals, func(o *Lock) bool { return !o.IsWaiting() && t.ProcessIndexOf(o) == y })
 	return append(rivals, t.PotentialConflictsAmong(l, mode, slices.Values[[]*Lock](nil), t.IndexedOnPath(y, l, mode, flags))...)
 }
 
-// IndexedOnPath returns the locks in the index y that are on the resources of l's path. A request
-// may have to list these locks individually, even though it refers to the index. The result has
-// only a sample of the locks in each mode, but includes every lock on an ancestor that would block
-// the request.
+// IndexedOnPath returns the locks in the index y that are held on l's resource or its ancestors.
+// The index only counts intents, so the caller may have to pass these locks individually in
+// OwnLocks. The result has only a sample of the locks in each mode, but includes every lock on an
+// ancestor that would block the request.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

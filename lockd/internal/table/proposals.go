@@ -35,9 +35,9 @@ func (t *Table) propose(pending pendingCommand) {
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise r's host lock for the waiting request head. use is the mode that
-// local locks are using, and need is the mode to raise it to. The same command also raises the host
-// locks that the request needs further down its path.
+// proposeRaise proposes to raise r's host lock for the given waiting request. The two modes are the
+// one that local locks are using and the one to raise the host lock to. The same command also
+// raises the host locks that the request needs further down its path.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
 	var builder acquireBuilder
@@ -94,9 +94,9 @@ type acquireBuilder struct {
 	steps   []commandStep
 }
 
-// addStep adds a step that raises r's host lock on behalf of the request l. use is the mode that
-// local locks are using, and want is the mode to raise it to. addStep also records in r that the
-// raise is pending.
+// addStep adds a step that raises r's host lock on behalf of the request l. The two modes are the
+// one that local locks are using and the one to raise the host lock to. addStep also records in r
+// that the raise is pending.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
 	flags := l.Flags & queue.IntentMask
 	if r == l.resource {
@@ -169,7 +169,8 @@ func (t *Table) applyResult(c state.Change) {
 	t.processChanges()
 }
 
-// failRefusedRequest fails l after the state refused its raise at r. l may be nil after a reload.
+// failRefusedRequest fails the request l after the state has refused to raise r's host lock for it.
+// l may be nil after a reload.
 func (t *Table) failRefusedRequest(l *Lock, r *resource, code state.Code) {
 	if l == nil || l.waitResource() == nil || l.resource != r && !l.resource.isBelow(r) {
 		return

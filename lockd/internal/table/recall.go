@@ -84,8 +84,8 @@ func (s *recallState) clearTryLocks() {
 
 // applyRecall records that the host lock is blocking a request on another host. The record stays
 // until the state cancels or replaces the recall, or the host lock is released entirely. It must
-// last that long because the state does not repeat the recall after this host's raise overtakes the
-// waiting request.
+// last that long because this host may raise its lock ahead of the waiting request, and the state
+// does not repeat the recall afterward.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -146,9 +146,9 @@ func (t *Table) clearRecall(r *resource) {
 	}
 }
 
-// overtakesRecall reports whether a raise to the given mode is for an existing local holder that is
-// already blocking the recall. Such a raise must not start a new cohort. Otherwise each holder that
-// converts would let in the next one, and the other host would starve.
+// overtakesRecall reports whether the host lock is being raised to the given mode for a local
+// holder that already blocks the other host's request. Such a raise must not start a new cohort.
+// Otherwise each holder that converts would let in the next one, and the other host would starve.
 func (r *resource) overtakesRecall(mode queue.Mode) bool {
 	l := r.host.raiseWaiter
 	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r

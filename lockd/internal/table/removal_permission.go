@@ -55,8 +55,8 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 }
 
 // noteRemovable records that a SetRemovable command was proposed, which gives or revokes other
-// hosts' permission to unlink the file. Local grants stop as soon as the permission is proposed,
-// and resume only when the result of its revocation arrives.
+// hosts' permission to unlink the file. Local grants stop as soon as the host proposes to give the
+// permission. They resume only when the command that revokes it has been applied.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isRevokingRemovable = true, !removable
 	s.pendingRemovable++

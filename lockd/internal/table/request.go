@@ -54,8 +54,8 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 }
 
 // LetOvertake requeues a waiting request for a new lock as if its owner already held a lock on the
-// resource. The request moves to the head of the queue, and also goes ahead of any remote request
-// that the queue is yielding to.
+// resource. The request moves to the head of the queue, and also goes ahead of any other host's
+// request that has recalled the host lock.
 func (t *Table) LetOvertake(l *Lock) {
 	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
 	t.withdrawRequest(l)
@@ -116,8 +116,8 @@ func (l *Lock) modeAt(r *resource) queue.Mode {
 	return l.Wanted.Intent()
 }
 
-// advanceRequest moves a request along its path until it has to wait or is granted. The from
-// argument is the resource that the request has just passed, or nil to start at the beginning.
+// advanceRequest moves a request along its path until it has to wait or is granted. The second
+// argument is the resource that the request has just passed, or nil if there is none yet.
 func (t *Table) advanceRequest(l *Lock, from *resource) {
 	path := t.requestPath(l)
 	i := 0
@@ -210,9 +210,9 @@ func (t *Table) assignPlace(l *Lock, r *resource) {
 	}
 }
 
-// isBlockedHere reports whether something local blocks l at r: a held lock, or a waiter ahead of l
-// that conflicts with it or is itself blocked by a held lock. Waiting only for the host lock does
-// not count.
+// isBlockedHere reports whether something local blocks l at r. That can be a held lock, or a waiter
+// ahead of l that either conflicts with l or is itself blocked by a held lock. Waiting only for the
+// host lock does not count.
 func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	mode := l.modeAt(r)
 	if !r.q.WaitersConflict(mode) {

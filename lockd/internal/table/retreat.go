@@ -19,12 +19,12 @@ import (
 // cohort has ended.
 
 // wouldRetreat reports whether a waiting request would give up its intents and move back to the
-// directory r, to make way for a conversion there. To ask the same about another host's request for
-// the directory, pass a nil conversion.
+// directory r, to make way for a conversion there. If the conversion argument is nil, it reports
+// whether the request would do so for another host's request.
 //
-// A request does not retreat for a conversion by its own owner. Nor does it retreat if it counts as
-// a conversion at r itself. That is the case if it converts a lock that has an intent at r, or if
-// its owner holds either such a lock or a lock on r.
+// A request does not move back for a conversion by its own process, or if it counts as a conversion
+// at r itself. It counts as one if it converts a lock that has an intent at r, or if its process
+// already holds a lock on r or a lock with an intent at r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
@@ -45,9 +45,9 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion makes way for r's first waiter, head, if it is a conversion that is blocked
-// only by the intents of waiting requests. Those requests give up the intents and move back to r.
-// It reports whether any request moved.
+// retreatForConversion makes way for r's first waiter, if that waiter is a conversion that is
+// blocked only by the intents of waiting requests. Those requests give up the intents and move back
+// to r. It reports whether any request moved.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -75,9 +75,9 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost makes way for another host's request at r, if that request is blocked only by the
-// intents of local waiting requests. Those requests give up the intents and move back to r. wanted
-// is the mode that the other host requests. It reports whether any request moved.
+// retreatForHost makes way for another host's request for r in the given mode, if that request is
+// blocked only by the intents of local waiting requests. Those requests give up the intents and
+// move back to r. It reports whether any request moved.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false

@@ -94,9 +94,8 @@ func resetLock(l *Lock) {
 	*l = Lock{Ino: l.Ino, PID: l.PID, UID: l.UID, Task: l.Task, User: l.User, OutlivesName: l.OutlivesName}
 }
 
-// RenewLease extends the lease. halfway is the time at which jeopardy starts, and end is the time
-// at which the lease expires. Both are in nanoseconds, on the same clock as the times passed to
-// Tick.
+// RenewLease extends the lease. The arguments are the times at which jeopardy starts and at which
+// the lease expires. Both are in nanoseconds, on the same clock as the times passed to Tick.
 func (t *Table) RenewLease(halfway, end int64) {
 	if t.session == 0 {
 		return
@@ -137,8 +136,7 @@ func (t *Table) checkLease() {
 	}
 }
 
-// setGrantsFrozen enters or leaves jeopardy. While grants are frozen, every queue's ceiling is
-// None, so nothing is granted.
+// setGrantsFrozen enters or leaves jeopardy, during which no queue grants anything.
 func (t *Table) setGrantsFrozen(frozen bool) {
 	t.inJeopardy, t.grantsFrozen = frozen, frozen
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {

@@ -32,15 +32,15 @@ type Table struct {
 	// every recalled resource, and some whose recall has ended
 	recalledResources []*resource
 
-	// reverse index of ownLocks: for each lock, the requests that list it as having the same owner,
-	// and its position in each of their lists
+	// reverse index of Lock.ownLocks: maps each lock to the waiting requests of the same process
+	// that have it in that list, and to its position in each list
 	ownLockUsers   map[*Lock]map[*Lock]int
 	indexPositions map[*Lock]indexPosition
 	indexedIntents map[*resource]intentCounts
 	// waiting try-locks, by the resource where they wait
 	tryLocks map[*resource]map[*Lock]struct{}
-	// per directory, the number of CR and CW intents held by waiting requests whose lock has no
-	// other intent
+	// per directory, the number of CR and CW intents held by waiting requests, not counting
+	// conversions of locks that already have an intent
 	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
@@ -163,9 +163,9 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges carries out all consequences of the last input. It first advances the requests
-// that a queue has granted, in order, and only then reconciles the host lock of each dirty
-// resource.
+// processChanges carries out all consequences of the last call to the table. It first advances the
+// requests that a queue has granted, in order. Only then does it reconcile the host lock of each
+// resource that was passed to markDirty.
 func (t *Table) processChanges() {
 	if t.isReloading {
 		// No host lock is reconciled during a reload, but requests that a queue has granted must
@@ -196,7 +196,8 @@ func (t *Table) processChanges() {
 	t.dirtyResources = t.dirtyResources[:0]
 }
 
-// advancePassedLocks advances each request in passedLocks until it waits again or is granted.
+// advancePassedLocks moves each request that a queue has just granted along the rest of its path,
+// until it has to wait again or gets its lock.
 func (t *Table) advancePassedLocks() {
 	if len(t.passedLocks) == 0 {
 		return

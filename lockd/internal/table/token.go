@@ -15,8 +15,9 @@ import (
 // host counts its own grants. Tokens therefore increase across the cluster, even though a grant
 // from the cache needs no log entry. When the counter is full, the next grant needs a new raise.
 
-// MaxTokenCount is the maximum number of PW and EX grants under one raise. It is also the mask for
-// the token bits that count them.
+// MaxTokenCount is the maximum number of PW and EX grants that a host can make before it must raise
+// its host lock again. It is also the mask for the low bits of a fencing token, which count those
+// grants.
 const MaxTokenCount = 1<<state.TokenCountBits - 1
 
 // assignToken sets the fencing token of a lock that is about to be granted in the given mode. A
@@ -43,7 +44,8 @@ func (t *Table) currentToken(r *resource) uint64 {
 
 // recordRaise restarts the token and grant counters after the state has raised the host lock.
 // grantSeq is the sequence number of the raise. If the raise may predate the last call to
-// RequireLoggedGrant, the token counter stays full, so that the next grant needs another raise.
+// RequireLoggedGrant, the token counter stays at its maximum, so that the next grant needs another
+// raise.
 func (h *hostLock) recordRaise(grantSeq uint64) {
 	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
 	if h.ignoredRaises > 0 {
@@ -59,8 +61,8 @@ func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 }
 
 // RequireLoggedGrant forces the next grant on l's resource to go through the log, after all
-// commands proposed so far, by marking the token counter as full. The caller uses it when it cannot
-// tell whether a commit of the value may still be applied.
+// commands proposed so far. It does so by treating the host lock's fencing tokens as used up. Call
+// it when a write of the value has been proposed and may still be applied.
 func (t *Table) RequireLoggedGrant(l *Lock) {
 	r := l.resource
 	if r == nil {

@@ -42,8 +42,8 @@ func (x tokenIndex) remove(l *Lock) {
 	}
 }
 
-// HasLock reports whether ino has a held lock with the given mode and token for which the passes
-// function returns true.
+// HasLock reports whether ino has a held lock that has the given mode and token, and that the
+// callback accepts.
 func (t *Table) HasLock(ino uint64, mode queue.Mode, token uint64, passes func(*Lock) bool) bool {
 	key, looks := tokenKey{ino, token, mode}, 0
 	for l := range t.HeldLocks(ino) {

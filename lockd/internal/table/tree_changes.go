@@ -125,8 +125,8 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 }
 
 // moveHeldLocks moves r into the given directory, and transfers its locks' intents from the old
-// path to the new one. No request may be waiting at or below r. It visits the individual locks only
-// if they could affect a request on either path, or a lock that is becoming an orphan.
+// path to the new one. No request may be waiting at or below r. The locks are visited individually
+// only if they could affect a request on either path, or affect a lock that is becoming an orphan.
 func (t *Table) moveHeldLocks(r, to *resource) {
 	var counts [2]uint32
 	intent := queue.None
@@ -193,10 +193,10 @@ func (r *resource) isWantedOnPath() bool {
 	return false
 }
 
-// dropUncovered revokes the locks at and below a moved resource if they cannot have their intents
-// on the new path, either because a host lock there is too weak or because a local lock there
-// conflicts. This does not happen in practice, because a process that moves locked files has the
-// directory locked.
+// dropUncovered revokes the locks at and below a moved resource if they cannot get their intents on
+// the new path. The cause is either a host lock there that is too weak, or a conflicting local
+// lock. This does not happen in practice, because a process that moves locked files first locks the
+// destination directory.
 func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
 	for a := r.parent; a != nil; a = a.parent {

@@ -61,7 +61,7 @@ func (n *treeLinks) unlink() {
 	n.parent, n.prevSibling, n.nextSibling = nil, nil, nil
 }
 
-// isBelow reports whether the resource is strictly below a.
+// isBelow reports whether the resource is a descendant of the given one.
 func (n *treeLinks) isBelow(a *resource) bool {
 	for p := n.parent; p != nil; p = p.parent {
 		if p == a {

@@ -8,11 +8,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A try-lock that is first in its queue gets its own raise, which the state refuses if the lock is
-// in use. A try-lock behind a waiting request cannot, because the host has only one raise per
-// resource and that raise must keep its place. The table proposes AskInUse for such a try-lock
-// instead, and refuses it when another host responds that the lock is in use. Without a response,
-// it is refused after Config.TryLockTimeout.
+// For a try-lock that is first in its queue, the table proposes to raise the host lock, and the
+// state refuses if the lock is in use. That is impossible for a try-lock behind a waiting request:
+// a host can have only one raise pending per resource, and the earlier one must keep its place. The
+// table proposes AskInUse for such a try-lock instead, and refuses the try-lock when another host
+// responds that the lock is in use. Without a response, it is refused after Config.TryLockTimeout.
 
 // inUseQueryState tracks the progress of the AskInUse command for a try-lock.
 type inUseQueryState uint8
@@ -23,8 +23,8 @@ const (
 	queryApplied // any later InUse response refuses the try-lock
 )
 
-// isTryLockBehindRaise reports whether l is a try-lock queued behind a request whose raise is
-// waiting in the state.
+// isTryLockBehindRaise reports whether l is a try-lock that is queued behind another request, while
+// the state has yet to raise the host lock for that request.
 func (l *Lock) isTryLockBehindRaise() bool {
 	r := l.waitResource()
 	if r == nil || !l.isTryLock() || l.Wanted == queue.NL {
@@ -34,8 +34,9 @@ func (l *Lock) isTryLockBehindRaise() bool {
 	return head.Holder != l && r.host.raiseMode != queue.None && !r.host.raiseIsTryLock && r.host.pendingRaises == 0
 }
 
-// askInUse asks the cluster whether another host is using the resource, if l is a try-lock that
-// cannot get a raise of its own and has not asked yet.
+// askInUse asks the cluster, once, whether another host is using l's resource. It does so only if l
+// is a try-lock that cannot find out by raising the host lock, because a raise for an earlier
+// request is pending.
 func (t *Table) askInUse(l *Lock) {
 	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() && t.cfg.Tree.HasAskInUse() {
 		l.waiting.inUseQuery = queryProposed
@@ -80,8 +81,8 @@ func (t *Table) allTryLocks() (tries []*Lock) {
 	return sortByRank(tries)
 }
 
-// refuseTryLocks refuses those of the given try-locks that are still waiting and for which matches
-// returns true. The reason is Busy.
+// refuseTryLocks refuses, with the reason Busy, each of the given try-locks that is still waiting
+// and that the callback accepts.
 func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	for _, l := range slices.DeleteFunc(tries, func(l *Lock) bool { return !matches(l) }) {
 		if l.waitResource() != nil && l.isTryLock() {

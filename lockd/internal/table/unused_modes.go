@@ -20,8 +20,10 @@ import (
 // process was about to write it. This happens even if the writer closed the file shortly before, or
 // if a local process was only waiting for PW or EX while the host had that mode.
 
-// loweringsPerTimeout is how many times the table scans for unused modes within the shortest cache
-// timeout. Infrequent scans let a busy host lower many locks in a few log entries.
+// loweringsPerTimeout sets how often the table scans for unused modes: the interval is the shortest
+// cache timeout divided by this number. Between infrequent scans, many locks become due, so a busy
+// host can lower them together in a few log entries.
+//
 // lowerChecksPerTick limits the resources that one Tick checks, because Tick blocks all other
 // input.
 const (
@@ -88,8 +90,8 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 	return keep
 }
 
-// cacheTime returns how long r's host lock should stay cached in hostMode because of one mode's
-// usage record, m. The time is measured from that mode's last use.
+// cacheTime returns how long r's host lock should stay cached in hostMode after the last use of one
+// lock mode. m records how that mode has been used.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
 	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {

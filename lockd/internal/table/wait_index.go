@@ -64,8 +64,8 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	return sortByRank(waits)
 }
 
-// removeOwnLockUser updates the reverse index after l's request has stopped listing o as a lock of
-// the same owner.
+// removeOwnLockUser updates Table.ownLockUsers after o has been removed from l.ownLocks, the list
+// of other locks that belong to l's process.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
 	delete(t.ownLockUsers[o], l)
 	if len(t.ownLockUsers[o]) == 0 {
@@ -73,8 +73,8 @@ func (t *Table) removeOwnLockUser(o, l *Lock) {
 	}
 }
 
-// waitingOwnLockUsers returns the waiting requests that list o as a lock of the same owner, in
-// order of arrival.
+// waitingOwnLockUsers returns the waiting requests that are known to belong to the same process as
+// the lock o, in order of arrival.
 func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 	if len(t.ownLockUsers) == 0 {
 		return nil
@@ -97,9 +97,9 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents updates the per-directory counts for the intents that the waiting request l has
-// on the directories that it has passed. The by argument is 1 to add them, or -1 to remove them. It
-// skips conversions of locks that already have an intent.
+// countWaitIntents updates the per-directory counts of intents for the waiting request l, which has
+// one on each directory that it has passed. The last argument is 1 to add these intents, or -1 to
+// remove them. Conversions of locks that already have an intent are skipped.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {
