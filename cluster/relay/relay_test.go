@@ -39,8 +39,8 @@ func TestSearchAsksEachHostOnceAndFailedRelayLast(t *testing.T) {
 	}
 }
 
-// TestWatch checks when and why a Watch abandons its relay. The Watch has a timeout of 12 time
-// units, and receives one message per unit from time 1 to 100.
+// TestWatch checks when and why a Watch tells a host to abandon its relay. The Watch has a timeout
+// of 12 time units, and receives one message per unit from time 1 to 100.
 func TestWatch(t *testing.T) {
 	root, cutOff := Route{HasContact: true}.Extend("root"), Route{}.Extend("root")
 	idle := func(uint64) Progress { return Progress{} }

@@ -29,9 +29,9 @@ func (r Route) canReach(host string) bool {
 }
 
 // CountKnown returns how many entries at the start of a relay's message a host already has, and
-// must skip. The host has committed the log up to the index committed, and the message holds count
-// entries starting at the index first. The second result is false if there is a gap between the
-// two.
+// must skip. The committed argument is the host's commit index. The arguments first and count are
+// the index of the message's first entry and its number of entries. The second result is false if
+// there is a gap between the host's log and the message.
 func CountKnown(committed, first uint64, count int) (known int, follows bool) {
 	if first > committed+1 {
 		return 0, false

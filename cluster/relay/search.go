@@ -2,8 +2,8 @@ package relay
 
 import "slices"
 
-// Search is a single depth-first search of the tree for a relay with free capacity. It never
-// returns the same host twice. Hosts are identified by their IDs.
+// Search is a single depth-first search of the relay tree, which looks for a relay that can accept
+// another follower. It never returns the same host twice. Hosts are identified by their IDs.
 type Search struct {
 	options    SearchOptions
 	candidates []string // a stack: the last one is asked next
@@ -14,7 +14,8 @@ type Search struct {
 // SearchOptions describes the host that is searching for a relay.
 type SearchOptions struct {
 	Self string
-	// Leader is asked only after the other hosts, to spare it the work. It may be empty.
+	// Leader is the leader's host ID, and may be empty. To keep load off the leader, the search
+	// tries it as a relay only after the other candidates.
 	Leader    string
 	LastRelay string // the relay that just failed, which is asked last; may be empty
 	// Shuffle works like rand.Shuffle. It spreads the hosts across the tree.
@@ -27,8 +28,8 @@ func NewSearch(o SearchOptions) *Search {
 	return &Search{options: o, isKnown: map[string]bool{o.Self: true}}
 }
 
-// Add adds hosts to ask, ahead of all those that were added earlier. The caller first adds the
-// voters and spares, and later the followers of each relay that turns out to be full.
+// Add adds candidate relays, which are tried before those that were added earlier. The caller first
+// adds the voters and spares, and later the followers of each relay that turns out to be full.
 func (s *Search) Add(hosts []string) {
 	hosts = slices.Clone(hosts)
 	s.options.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
@@ -49,7 +50,7 @@ func (s *Search) Add(hosts []string) {
 // DropFallbacks keeps this search from falling back to the leader or to the host's previous relay.
 func (s *Search) DropFallbacks() { s.fallbacks = nil }
 
-// Next returns the next host to ask. It returns false if all candidates have been asked.
+// Next returns the next host to try as a relay. It returns false if all candidates have been tried.
 func (s *Search) Next() (host string, exists bool) {
 	for _, list := range []*[]string{&s.candidates, &s.fallbacks} {
 		if last := len(*list) - 1; last >= 0 {

@@ -61,8 +61,8 @@ func (w *Watch) NoteMessage(now int64, route Route) {
 }
 
 // Check returns the reason to abandon the relay, or nil if there is none. Unless the relay is
-// unresponsive, a host waits longer the deeper it is in the tree. The host directly below a failure
-// therefore moves first, and its own followers can stay where they are.
+// unresponsive, hosts that are deeper in the tree wait longer before they give up. The host
+// directly below a failure therefore switches relays first, and its own followers need not switch.
 func (w *Watch) Check(now int64, p Progress) error {
 	if p.Committed > w.progress.Committed || w.progress.Committed >= w.progress.LeaderIndex {
 		w.lastProgress = now

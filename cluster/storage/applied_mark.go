@@ -15,12 +15,12 @@ type AppliedMark struct {
 	Sum   uint32 `json:"sum"` // CRC-32C of the entry's data
 }
 
-// MarkOf returns the mark that identifies an entry.
+// MarkOf returns the AppliedMark that identifies a log entry.
 func MarkOf(l *raft.Log) AppliedMark {
 	return AppliedMark{Index: l.Index, Term: l.Term, Sum: crc32.Checksum(l.Data, castagnoli)}
 }
 
-// AppliedMark returns the most recently saved mark, which may date from before a restart.
+// AppliedMark returns the entry that SaveAppliedMark last recorded, possibly before a restart.
 func (d *Directory) AppliedMark() AppliedMark { return *d.appliedMark.Load() }
 
 // SaveAppliedMark durably records that an entry has been applied, unless a later entry is already

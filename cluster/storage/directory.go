@@ -84,7 +84,8 @@ func Open(l *LockedDirectory, o Options) (_ *Directory, err error) {
 	}
 	d.Store.fault = o.Fault
 
-	// Remove the clean-stop marker before appending to the log, since it would no longer match.
+	// Remove the record of the last clean shutdown, because it will not match the log after an
+	// append.
 	if was.cleanStop != nil {
 		err = d.Store.delete(bucketDaemon, keyStopped)
 	} else { // a killed daemon may not have synced what we have just read
@@ -172,16 +173,16 @@ func (d *Directory) closeFiles() error {
 
 func (d *Directory) Identity() Identity { return *d.identity.current.Load() }
 
-// UpdateIdentity applies change to the host's identity. The result becomes visible only once it is
-// on disk.
+// UpdateIdentity modifies the host's identity with the change callback. The result becomes visible
+// only once it is on disk.
 func (d *Directory) UpdateIdentity(change func(*Identity)) error {
 	return d.identity.change(d.Store, change)
 }
 
 // RaiseFormat durably records that the log and snapshot may use the given format level. It does
 // nothing if that level is already allowed. The caller must not write anything at the new level
-// until it returns, because an older binary relies on this record alone to refuse the directory
-// before modifying it.
+// until RaiseFormat returns. An older binary checks only this record when it decides whether to
+// refuse the directory, and could otherwise modify data that it does not understand.
 func (d *Directory) RaiseFormat(level uint32) error {
 	if d.Identity().Format >= level {
 		return nil
@@ -298,8 +299,8 @@ func (d *Directory) FullError() error {
 	return nil
 }
 
-// SpaceLeft returns how many more bytes the state may grow by. It is negative if there is not
-// enough free space for the next log segment, the next snapshot and the reserve.
+// SpaceLeft returns how many more bytes the state may grow by. It is negative if the disk lacks the
+// space for the next log segment, the next snapshot and the reserve file (see reserve).
 func (d *Directory) SpaceLeft() (int64, error) {
 	free, err := freeSpace(d.Path)
 	return free - d.requiredSpace(), err
@@ -331,9 +332,9 @@ func (d *Directory) SnapshotWanted() <-chan struct{} { return d.trigger.wanted }
 // RetrySnapshot signals SnapshotWanted again if a snapshot is still due.
 func (d *Directory) RetrySnapshot() { d.trigger.addEntries(0, 0) }
 
-// TakeSnapshot calls take, which must write a snapshot through d.Snapshots, and then resets the
-// counters that trigger snapshots. trailing is how many entries raft should keep in the log when it
-// compacts it.
+// TakeSnapshot runs the take callback, which must write a snapshot through d.Snapshots. It then
+// resets the counters that trigger snapshots. The callback receives the number of entries that raft
+// should keep when it compacts the log.
 func (d *Directory) TakeSnapshot(take func(trailing uint64) error) error {
 	t := &d.trigger
 	t.snapshotMu.Lock()

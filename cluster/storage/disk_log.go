@@ -30,8 +30,8 @@ type DiskLog struct {
 	// onAppend, if not nil, receives the result of each append to disk.
 	onAppend func(error)
 	onGrowth func(entries uint64, bytes int64) // called after each successful append; may be nil
-	// droppable, if not nil, limits compaction: given the last entry that raft wants to drop, it
-	// returns the last one that may actually be dropped.
+	// droppable, if not nil, limits compaction. It receives the index of the last entry that raft
+	// wants to drop, and returns the index of the last entry that may actually be dropped.
 	droppable func(last uint64) uint64
 	// onDamage, if not nil, is called when a corrupt entry is read.
 	onDamage func(error)
@@ -163,7 +163,8 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 }
 
 // appendWithRetry appends entries to raft-wal. If that fails, it repairs the log and tries once
-// more, because the first attempt may only have lacked a new segment or space from the reserve.
+// more. The retry can succeed because the repair may start a new segment or free reserved disk
+// space.
 func (l *DiskLog) appendWithRetry(logs []*raft.Log) error {
 	err := l.append(logs)
 	if err != nil {
@@ -301,9 +302,9 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// lockForReading acquires l.mu for reading. If a failed append has left raft-wal closed, it reopens
-// it first. The next append would reopen it too, but a follower reads the log before it appends, so
-// it would never get that far.
+// lockForReading acquires l.mu for reading, after reopening raft-wal if a failed append has left it
+// closed. Leaving that to the next append would not work: a follower reads the log before it
+// appends, so it would never reach the append.
 func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 	if !l.needsReopen() {

@@ -171,8 +171,8 @@ func TestDiskLogAfterFailures(t *testing.T) {
 }
 
 // TestDiskLogModel applies random operations to a log and to a slice, with random disk failures and
-// restarts, and checks that they agree. Close stands in for a kill, since both leave the same
-// files.
+// restarts, and checks that they agree. It simulates killing the daemon by calling Close, which
+// leaves the same files behind.
 func TestDiskLogModel(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
@@ -278,8 +278,8 @@ func TestDiskLogModel(t *testing.T) {
 	})
 }
 
-// The very first start created a segment file, but crashed before it stored the segment list.
-// Entries that are appended after the next start must not be lost.
+// If the very first start crashes after creating a segment file but before storing the segment
+// list, entries that are appended after the next start must not be lost.
 func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(dir, logName), 0o700))

@@ -14,7 +14,7 @@ var (
 	ErrInUse   = errors.New("in use")
 	ErrDamaged = errors.New("damaged") // something in the data directory is corrupt
 	ErrNoSpace = errors.New("the disk of the data directory is full")
-	// ErrSnapshot means that an operator's snapshot is incomplete or corrupt.
+	// ErrSnapshot means that a backup written by SaveSnapshot is incomplete or corrupt.
 	ErrSnapshot = errors.New("not a valid snapshot")
 )
 

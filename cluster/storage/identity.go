@@ -33,8 +33,8 @@ type Identity struct {
 	// ReplacedBy is the ID of the restored cluster that has replaced this one. It implies Left.
 	ReplacedBy string `json:"replaced-by,omitempty"`
 
-	// The machine's UUID and the host's address as of its last admission to the cluster or reload.
-	// They are empty if unknown.
+	// Machine and Address are the machine's UUID and the host's address. They are recorded when the
+	// host is admitted to the cluster and at each reload, and are empty if unknown.
 	Machine string `json:"machine,omitempty"`
 	Address string `json:"address,omitempty"`
 }
@@ -112,7 +112,8 @@ type storedIdentity struct {
 	mu      ioLock // held during a change
 }
 
-// change applies a change to the identity, and publishes the result only once it is on disk.
+// change modifies the identity with the given callback, and publishes the result only once it is on
+// disk.
 func (i *storedIdentity) change(s *Store, change func(*Identity)) error {
 	i.mu.Lock()
 	defer i.mu.Unlock()

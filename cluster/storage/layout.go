@@ -32,8 +32,8 @@ const (
 	oldHistoryName = "history.old"
 	guardName      = "guard" // see cmd/internal/fence/guard
 
-	// DivergedName is the snapshot that a host saves when the cluster's log conflicts with entries
-	// that the host has already applied.
+	// DivergedName is the file in which a host saves a snapshot when the cluster's log conflicts
+	// with entries that the host has already applied.
 	DivergedName = "diverged.snap"
 
 	oldPrefix = "old-" // prefix of directories that hold previous contents; see moveAside

@@ -28,9 +28,9 @@ type LockedDirectory struct {
 type LockOptions struct {
 	Reset bool // skip verification, because the caller will call MoveAside
 
-	// HandedOverState is set during a reload, to the state of the outgoing daemon. Lock then waits
-	// for that daemon to release the directory, and skips verifying the snapshot and log that it
-	// has just been using.
+	// HandedOverState is the old daemon's state during a reload, and nil otherwise. If it is set,
+	// Lock waits for the old daemon to release the directory, and does not verify the snapshot and
+	// log that the old daemon was using.
 	HandedOverState *state.View
 }
 
@@ -130,8 +130,9 @@ type dirLock struct {
 	wasCreated bool // lockDir created the file
 }
 
-// lockDir locks a data directory. If it is already locked, lockDir blocks if wait is set, and
-// otherwise returns ErrInUse. It creates the lock file if necessary, but writes nothing to it.
+// lockDir locks a data directory. If the directory is already locked, lockDir returns ErrInUse, or
+// blocks if the wait argument is true. It creates the lock file if necessary, but writes nothing to
+// it.
 func lockDir(dir string, wait bool) (*dirLock, error) {
 	path := filepath.Join(dir, lockName)
 	_, missing := os.Lstat(path)

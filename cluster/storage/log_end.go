@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SaveLogEnd writes an operator's snapshot from a data directory that no daemon is using. The
-// snapshot includes every entry in the log. The last few may never have been committed, but only
-// the leader knew that, so the directory cannot tell. SaveLogEnd does not modify the directory,
+// SaveLogEnd writes a backup (see SaveSnapshot) of a data directory that no daemon is using. The
+// backup includes every entry in the log. The last few entries may never have been committed,
+// because the directory does not record which ones were. SaveLogEnd does not modify the directory,
 // which may be on a read-only file system.
 func SaveLogEnd(w io.Writer, dir string) error {
 	lock, err := lockForReading(dir)
@@ -39,8 +39,8 @@ func SaveLogEnd(w io.Writer, dir string) error {
 }
 
 // A Replay applies log entries outside of raft, whether or not they were committed. If an entry
-// crashes the state machine, the Replay keeps the state from before that entry, and only counts the
-// remaining commands.
+// crashes the state machine, the Replay keeps the state from before that entry. From then on, it
+// counts commands instead of applying them.
 type Replay struct {
 	View *state.View // the state after the last applied entry
 	End  LogPosition // position of the last entry seen, applied or not
@@ -76,7 +76,7 @@ func (r *Replay) Apply(index uint64, entry []byte) error {
 	return err
 }
 
-// Save writes the replayed state as an operator's snapshot.
+// Save writes the replayed state as a backup, in the format of SaveSnapshot.
 func (r *Replay) Save(w io.Writer, id Identity) error {
 	return SaveSnapshot(w, r.View, SnapshotInfo{
 		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.omitted,

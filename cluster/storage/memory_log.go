@@ -7,13 +7,14 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// memoryLog holds a nonvoter's copy of the replicated log. Its acknowledgments do not count toward
-// a quorum, so its entries need not be durable. It is guarded by DiskLog.mu.
+// memoryLog holds a nonvoter's copy of the replicated log. A nonvoter's acknowledgments do not
+// count toward a quorum, so the entries need not be durable. A memoryLog is guarded by DiskLog.mu.
 type memoryLog struct {
 	entries []*raft.Log // consecutive indexes
 	bytes   int64       // total size of entries, including entryOverhead
 	// wasTruncated is set after the end of the log has been deleted. The next append is then exempt
-	// from the limits, because until it succeeds raft can neither continue nor take a snapshot.
+	// from the size limits, because raft can neither continue nor take a snapshot until that append
+	// succeeds.
 	wasTruncated bool
 
 	// Size limits, which snapshots normally keep the log far below. If the log rejects entries

@@ -34,7 +34,7 @@ const (
 	maxOperatorHeader = 64 << 10
 )
 
-// SnapshotInfo describes an operator's snapshot.
+// SnapshotInfo describes a backup file that `lockfs snapshot save` has written.
 type SnapshotInfo struct {
 	Cluster string    `json:"cluster"` // the cluster's ID
 	Host    string    `json:"host"`    // name of the host that wrote it
@@ -50,8 +50,8 @@ type SnapshotInfo struct {
 	Bytes uint64 `json:"-"` // total size of their values and attributes
 }
 
-// OmittedEntries describes the entries at the end of a log that an operator's snapshot leaves out,
-// because they could not be applied. See [state.Crash].
+// OmittedEntries describes the entries at the end of a log that a backup leaves out, because they
+// could not be applied. See [state.Crash].
 type OmittedEntries struct {
 	Index    uint64 `json:"index"`    // index of the first omitted entry
 	Commands int    `json:"commands"` // number of omitted commands sent on behalf of processes
@@ -65,7 +65,8 @@ type LogPosition struct {
 	Index uint64 `json:"index"`
 }
 
-// SaveSnapshot writes a view as an operator's snapshot, which VerifySnapshot and Restore can read.
+// SaveSnapshot writes a view in the backup format of `lockfs snapshot`, which VerifySnapshot and
+// Restore can read.
 func SaveSnapshot(w io.Writer, view *state.View, info SnapshotInfo) error {
 	header, err := json.Marshal(info)
 	if err != nil {
@@ -112,16 +113,16 @@ func (c *chunkWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// VerifySnapshot reads and verifies an entire operator's snapshot, and returns its description. It
-// returns ErrSnapshot if the snapshot is incomplete or corrupt. It also fails if the snapshot was
-// written by a newer version of lockfs.
+// VerifySnapshot reads and verifies an entire backup written by SaveSnapshot, and returns its
+// description. It returns ErrSnapshot if the backup is incomplete or corrupt. It also fails if the
+// backup was written by a newer version of lockfs.
 func VerifySnapshot(r io.Reader) (SnapshotInfo, error) {
 	info, _, err := readOperatorSnapshot(r)
 	return info, err
 }
 
-// readOperatorSnapshot reads and verifies an operator's snapshot. Memory use is bounded by the data
-// actually read, so corrupt length fields cannot cause huge allocations.
+// readOperatorSnapshot reads and verifies a backup written by SaveSnapshot. Memory use is bounded
+// by the data actually read, so corrupt length fields cannot cause huge allocations.
 func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	sum := sha256.New()
 	c := &chunkReader{from: bufio.NewReader(r), sum: sum}
@@ -148,8 +149,8 @@ func readOperatorSnapshot(r io.Reader) (SnapshotInfo, *state.State, error) {
 	return info, s, nil
 }
 
-// chunkReader reads the contents of an operator's snapshot's chunks, and verifies the checksum
-// after the last one.
+// chunkReader reads the data in the length-prefixed chunks of a backup file, and verifies the
+// checksum after the last chunk.
 type chunkReader struct {
 	from *bufio.Reader
 	sum  hash.Hash

@@ -38,8 +38,8 @@ type pageWalk struct {
 	kv   func(bucket string, key, value []byte) error
 }
 
-// checkPages returns an error if the bbolt file b is corrupt. It calls kv for each key-value pair
-// in each top-level bucket.
+// checkPages returns an error if b, the contents of a bbolt file, is corrupt. It passes each
+// key-value pair of each top-level bucket to the kv callback.
 func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err error) {
 	defer func() {
 		if r := recover(); r != nil { // a corrupt offset caused an out-of-range slice access

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// reserve is a file that holds preallocated disk space. When the disk fills up, it shrinks so that
-// the log can still create a few segments. Those hold the session renewals and lock releases that
-// must keep working while the state is not allowed to grow.
+// reserve is a file that holds preallocated disk space. When the disk fills up, the file shrinks so
+// that the log can still create a few segments. The state may not grow on a full disk, but session
+// renewals and lock releases must keep working, and they need these segments.
 type reserve struct {
 	path string
 	size int64

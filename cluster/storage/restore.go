@@ -26,14 +26,14 @@ const restoredTerm = 1
 // RestoreOptions describe the cluster that Restore creates.
 type RestoreOptions struct {
 	Name string // name of the first host; empty for the machine's hostname
-	// Replaces marks the new cluster as the successor of the snapshot's cluster. Any old host that
-	// finds the new cluster at a member's address then retires. If it is false, both clusters can
-	// run side by side, as in a recovery drill.
+	// Replaces marks the new cluster as the successor of the snapshot's cluster. A host of the old
+	// cluster then retires if it finds the new cluster at a member's address. If Replaces is false,
+	// both clusters can run side by side, as in a recovery drill.
 	Replaces bool
 }
 
-// Restore creates the data directory of a new cluster in dir, starting from the state in an
-// operator's snapshot. The cluster gets a new ID. It has no sessions, locks or waiters, and its
+// Restore creates the data directory of a new cluster in dir, starting from the state in a backup
+// written by SaveSnapshot. The cluster gets a new ID. It has no sessions, locks or waiters, and its
 // fencing tokens continue far above the old ones (see state.ResetForRestore).
 //
 // This host is the only member, and other hosts must join with empty data directories. dir must be
@@ -92,7 +92,7 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 }
 
 // checkRestorable returns an error unless dir is missing, empty, or left over from an interrupted
-// restore. missing reports whether it still has to be created.
+// restore. The boolean result is true if dir still has to be created.
 func checkRestorable(dir string) (missing bool, err error) {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, os.ErrNotExist) {

@@ -9,9 +9,9 @@ import (
 // scanBytes is the read-ahead size used while scanning a segment.
 const scanBytes = 128 << 10
 
-// scannedFile adds read-ahead to one segment file while raft-wal scans it. It serves as both the
-// file and the file system that opens it. Until finishScan is called, it must be used by only one
-// goroutine, and only for reading.
+// scannedFile adds read-ahead to one segment file while raft-wal scans that file. It implements
+// both raft-wal's file interface and the file system interface through which the file is opened.
+// Until finishScan is called, it must be used by only one goroutine, and only for reading.
 type scannedFile struct {
 	*logFiles
 	types.WritableFile

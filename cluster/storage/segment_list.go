@@ -97,9 +97,9 @@ func (f segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) 
 	return f.Filer.Open(info)
 }
 
-// tailSegment wraps the segment being appended to, in order to detect the start of a rotation.
-// raft-wal calls Sealed after each append, and if the segment is full, it creates the next one in
-// another goroutine.
+// tailSegment wraps the segment being appended to, in order to detect when raft-wal starts
+// switching to a new segment. raft-wal calls Sealed after each append. If the segment is full,
+// raft-wal then creates the next one in another goroutine.
 type tailSegment struct {
 	types.SegmentWriter
 	rotation *rotation
@@ -114,7 +114,7 @@ func (t tailSegment) Sealed() (bool, uint64, error) {
 }
 
 // rotation tracks raft-wal's background switch from a full segment to a new one. raft-wal allows
-// DeleteRange to run between the append that fills a segment and that switch, and the switch would
+// DeleteRange to run after an append has filled a segment but before the switch. The switch would
 // then mistake a new segment for the full one. DiskLog therefore waits for the rotation to finish
 // before it modifies the log.
 type rotation struct {

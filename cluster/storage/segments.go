@@ -235,8 +235,8 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 }
 
 // isTorn reports whether the invalid data at the given byte offset could be a batch that a crash
-// left partly written, rather than corruption. For that, every frame up to the first unwritten
-// sector must be plausible.
+// left partly written, rather than corruption. This requires that no valid batch follows, and that
+// every frame before the first unwritten sector is plausible.
 func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	if hasBatchAfter(b, start, info, next) {
 		return false
@@ -284,8 +284,8 @@ func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 }
 
 // lacksSector reports whether any sector that overlaps b[from:to] appears never to have been
-// written, because it is all zeros or lies past the end of the file. Bytes before the offset start
-// belong to an earlier batch, and are ignored.
+// written, because it is all zeros or lies past the end of the file. The bytes in b[:start] belong
+// to earlier batches, and are ignored.
 func lacksSector(b []byte, start, from, to int64) bool {
 	if to > int64(len(b)) {
 		return true

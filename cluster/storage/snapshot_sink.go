@@ -37,7 +37,8 @@ type snapshotSink struct {
 	// verifier feeds the goroutine that validates the snapshot. It is nil until the first write.
 	verifier     *io.PipeWriter
 	verification chan error // receives the verifier's result; capacity 1
-	// level is the state's format level. It is set before the result is sent to verification.
+	// level is the format level of the state in the snapshot. It is set before the result is sent
+	// on the verification channel.
 	level uint32
 }
 
@@ -56,9 +57,9 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// syncStep is how many bytes of a local snapshot are written between syncs. raft syncs only at the
-// end, which for a large snapshot would stall log appends, and thus all lock requests, for a second
-// or more.
+// syncStep is how many bytes of a local snapshot are written between syncs. raft itself syncs only
+// at the end. For a large snapshot, that single sync would stall log appends, and thus all lock
+// requests, for a second or more.
 const syncStep = 1 << 20
 
 // sync flushes the data written so far to disk.

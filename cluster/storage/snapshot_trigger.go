@@ -75,10 +75,10 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
 
-// droppable returns the last entry that may be compacted while a snapshot is being sent to another
-// host. last is the entry up to which raft wants to compact, and sent is the index of that
-// snapshot. The entries after the snapshot are kept, unless there are more of them than would
-// accumulate between two snapshots.
+// droppable returns the index of the last entry that may be compacted while a snapshot is being
+// sent to another host. Its arguments are the index up to which raft wants to compact, and the
+// index of that snapshot. The recipient needs the entries after the snapshot, so they are kept,
+// unless there are more of them than would accumulate between two snapshots.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
 	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last

@@ -86,8 +86,8 @@ const storeSize = 256 << 10
 
 var errValueChecksum = errors.New("the value's checksum does not match it")
 
-// createStore atomically creates lockfs.db. fill, if not nil, can add more values before the file
-// is moved into place.
+// createStore atomically creates lockfs.db. The fill callback, if not nil, can add more values
+// before the file is moved into place.
 func createStore(dir string, id Identity, fill func(*Store) error) (err error) {
 	path := filepath.Join(dir, storeName)
 	tmp := path + tmpSuffix
@@ -139,7 +139,8 @@ func openStoreFile(path string) (*Store, error) {
 	db, err := bbolt.Open(path, 0o600, &bbolt.Options{Timeout: time.Second, NoStatistics: true})
 	switch {
 	case errors.Is(err, bbolterrors.ErrTimeout):
-		// The directory's lock was free, but a dying process releases its mapped files last.
+		// The directory was unlocked, but a dying daemon may still hold this file, because a
+		// process releases its mapped files last.
 		return nil, &kindError{ErrInUse,
 			"a lockfs daemon that was killed has not exited yet; if it stays stuck, `umount -f MOUNTPOINT` unblocks it"}
 	case err != nil:

@@ -49,10 +49,11 @@ type Contents struct {
 // is wrong and how to fix it.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
-// VerifyInUse checks a data directory before a reload, while its daemon is still running. view is
-// that daemon's state. Files that change while being read look corrupt, but in a different way each
-// time, so only an error that repeats is returned. If the daemon has already applied the snapshot,
-// only its metadata is read, so a reload does not detect corruption in the snapshot's data.
+// VerifyInUse checks a data directory before a reload, while its daemon is still running. The view
+// argument is that daemon's state. Files that change while being read look corrupt, but in a
+// different way each time, so VerifyInUse retries and returns only an error that repeats. If the
+// daemon has already applied the snapshot, VerifyInUse reads only the snapshot's metadata. A reload
+// therefore does not detect corruption in the snapshot's data.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
@@ -239,7 +240,7 @@ func (c *Contents) readSegments(dir string) error {
 	return nil
 }
 
-// readSegment verifies one segment. tail is set for the log's last segment.
+// readSegment verifies one segment. The tail argument is true for the log's last segment.
 func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) error {
 	if info.Codec != codecID {
 		return &versionError{fmt.Sprintf("%s is laid out in a way that this program does not know (%#x): run the version "+
@@ -293,8 +294,8 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 }
 
 // checkUnlistedFiles checks that it is safe for raft-wal to delete the segment files that lockfs.db
-// does not list. It is safe if a crash came between updating the list and updating the files, but
-// entries would be lost if lockfs.db is older than the log.
+// does not list. Deleting them is safe if a crash occurred between updating the list and updating
+// the files. But if lockfs.db is older than the log, deleting them would lose entries.
 func (c *Contents) checkUnlistedFiles(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

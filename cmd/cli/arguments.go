@@ -14,7 +14,7 @@ import (
 // This file has the helpers for arguments, flags and errors that several commands share.
 
 // argumentCount returns a validator that checks the number of positional arguments against an
-// inclusive range. names describes the required arguments, for the error if some are missing.
+// inclusive range. If arguments are missing, its error uses the names string to describe them.
 func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {

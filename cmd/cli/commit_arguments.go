@@ -94,8 +94,8 @@ func (p *commitParser) addSource(f *ioc.FileUpdate, path string) error {
 	return p.addValue(f, string(value))
 }
 
-// readSource reads the file at path, or standard input for "-". It stops one byte past the commit
-// size limit, which is enough for the commit to be rejected as too large.
+// readSource reads the file at path, or standard input for "-". It reads at most one byte more than
+// the commit size limit, which is enough for the commit to be rejected as too large.
 func (p *commitParser) readSource(path string) ([]byte, error) {
 	source := p.stdin
 	if path == "-" {

@@ -9,7 +9,7 @@ import (
 // This file has the shell completions that query the daemon. They offer nothing if the query fails.
 
 // completeHosts returns a function that completes a command's only argument with the cluster's host
-// names. mount points to the value of --mount.
+// names. The mount argument points to the value of --mount.
 func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 		if d, err := finder.find(*mount); err == nil && len(args) == 0 {

@@ -92,9 +92,9 @@ witness, or a daemon that is still waiting for its cluster, is located through i
 	return cmd
 }
 
-// hostWarnings returns the warnings that `lockfs hosts` prints. It warns if the daemon is still
-// waiting for its cluster, if it has an address or join error, if it has lost contact with the
-// cluster, or if the cluster cannot tolerate a voter failure.
+// hostWarnings returns the warnings that `lockfs hosts` prints. There are warnings for a daemon
+// that is still waiting for its cluster, has an address or join error, or has lost contact with the
+// cluster. There is also one for a cluster that cannot tolerate a voter failure.
 func hostWarnings(d *foundDaemon, status control.Fields, hosts []control.Fields) (warnings []string) {
 	if text := d.waitText(); text != "" {
 		return []string{text}

@@ -107,8 +107,9 @@ To retire a job, remove its file.`,
 
 func needsAttention(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }
 
-// checkJobsVisible returns an error if path is missing, or if its permissions hide every job there.
-// Otherwise, --check would pass for a monitoring user that can see nothing.
+// checkJobsVisible returns an error if path does not exist, or if its permissions hide all jobs at
+// or below it. Without this check, `lockfs jobs --check` would succeed for a monitoring user who
+// cannot see any job.
 func checkJobsVisible(m control.Mount, path string) error {
 	isDir, err := m.IsDir(path)
 	if err != nil {

@@ -81,8 +81,8 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 	return cmd
 }
 
-// reportHolders lists the processes on this host that still hold locks. The host leaves only once
-// they have released them or the --drain period has passed.
+// reportHolders lists the processes on this host that still hold locks. The host does not leave
+// until they have released their locks or the --drain period has passed.
 func reportHolders(w io.Writer, m control.Mount, status control.Fields) {
 	held, err := m.Held("")
 	if err != nil {
@@ -123,7 +123,7 @@ func leaveSelf(d *foundDaemon, status control.Fields) error {
 	return nil
 }
 
-// awaitExit waits for the process behind pidfd to exit. It returns false on timeout.
+// awaitExit waits until a process, identified by its pidfd, exits. It returns false on timeout.
 func awaitExit(pidfd int, limit time.Duration) bool {
 	for end := time.Now().Add(limit); ; {
 		fds := []unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}

@@ -44,9 +44,9 @@ func findResource(op, path string) (r resource, err error) {
 }
 
 // findListedPath takes a path relative to the root of the tree, as `lockfs ls` prints it, and
-// returns its location in the default mount. A backslash is ambiguous, because listings escape
-// unprintable characters but not backslashes, so the literal name is tried before the unescaped
-// one.
+// returns its location in the default mount. Listings escape unprintable characters but not
+// backslashes, so a backslash may or may not start an escape sequence. findListedPath therefore
+// tries the path literally first, and then with its escape sequences decoded.
 func findListedPath(op, path string) (inMount string, exists bool) {
 	m, _, err := control.Find(op, "")
 	if err != nil || !filepath.IsAbs(path) {
@@ -80,16 +80,18 @@ func (r resource) holders() ([]control.Lock, error) {
 	return r.ownLocks(held), err
 }
 
-// ownLocks removes the locks of other resources from a listing. This is needed because the listing
-// DIR/.lock mixes the directory's locks with those of a regular file named .lock. The two are told
-// apart by the directory's path, since a file's locks may be listed under another hard link.
+// ownLocks filters a listing down to the locks on this resource. This is needed because the listing
+// DIR/.lock mixes the directory's locks with those of a regular file named .lock. A lock counts as
+// the directory's if its path field is DIR. Comparing with the file's path would not work, because
+// a file's locks may be listed under another hard link.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }
 
-// explainDenial makes an EACCES error explain which permissions are needed to list locks. The
-// default advice for EACCES is about lock modes. Other errors are returned unchanged.
+// explainDenial adds advice to an EACCES error about the permissions that are needed to list locks.
+// This replaces the default advice for EACCES, which is about lock modes. Other errors are returned
+// unchanged.
 func explainDenial(err error) error {
 	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
 		e.Do = "to see locks, you need search permission on all directories above them, and for a directory also read and search permission on the directory itself"

@@ -125,9 +125,10 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 }
 
 // revokeLocks revokes the given locks. A lock's entry in .lockfs/held may have vanished since it
-// was listed, because the lock was released or converted, or because an earlier revocation hit it
-// instead of another lock of the same process. revokeLocks then lists the locks again and retries
-// with those that the same processes still hold, except for locks acquired in the meantime.
+// was listed. The lock may have been released or converted, or an earlier revocation that was meant
+// for another lock of the same process may have removed it. revokeLocks then lists the locks again,
+// and retries with those that the same processes still hold. It spares locks that were acquired in
+// the meantime.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
@@ -161,9 +162,10 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// findHolders returns the resource's held locks for which isMeant returns true. It trusts an empty
-// result only after listing the locks twice and checking that the daemon is running. A listing can
-// miss a lock that is passing to another process, and an unmounted mount point lists nothing.
+// findHolders returns the resource's held locks for which the isMeant callback returns true. Before
+// it returns an empty result, it lists the locks twice, because a listing can miss a lock that is
+// passing to another process. It also checks that the daemon is running, because an unmounted mount
+// point lists nothing.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
 	for range 2 {
 		held, err := r.holders()
@@ -182,9 +184,10 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// locksToRetry selects the held locks that revokeLocks must try again. missed maps each process to
-// its locks whose entries had vanished. A lock of such a process is retried if its mode has
-// changed, or if it is no newer than the newest lock of that process that was already tried.
+// locksToRetry selects the held locks that revokeLocks must try again. The missed argument holds,
+// by process, the locks whose entries vanished before they could be revoked. Only the locks of
+// those processes are retried. A lock that is newer than all of the process's already tried locks
+// was acquired in the meantime, so it is retried only if its mode shows that it was converted.
 func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
@@ -244,10 +247,10 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 	}
 }
 
-// revokeUntilGone keeps revoking a lock until it is gone, looking it up each time because the name
-// of its entry can change. Revoking a keyed lock only asks its holder to release it. If that holder
-// is unreachable or takes longer than revokeTimeout, the lock is removed if force is set, and
-// otherwise revokeUntilGone fails.
+// revokeUntilGone keeps revoking a lock until it is gone. It looks the lock up each time, because
+// the name of the lock's entry can change. Revoking a keyed lock only asks its holder to release
+// it. If that holder is unreachable or takes longer than revokeTimeout, revokeUntilGone fails,
+// unless the force argument is true, in which case it removes the lock.
 func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
 	for begin, hasReported := time.Now(), false; ; time.Sleep(revokeInterval) {
 		held, err := r.findHolders(l.IsSameLock)

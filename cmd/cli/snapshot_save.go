@@ -140,8 +140,8 @@ func saveFromDirectory(op, dir string) snapshotSource {
 	}
 }
 
-// saveSnapshot writes a snapshot to a temporary file next to name, reads it back to verify it, and
-// renames it to name.
+// saveSnapshot saves a snapshot in the named file. It writes a temporary file in the same
+// directory, reads that file back to verify it, and then renames it into place.
 func saveSnapshot(name string, write snapshotSource) (info storage.SnapshotInfo, err error) {
 	dir := filepath.Dir(name)
 	f, err := os.CreateTemp(dir, "."+filepath.Base(name)+".*") // mode 0600

@@ -71,8 +71,9 @@ func withSuggestion(e *exit.Error, suggestion string) *exit.Error {
 	return e
 }
 
-// resembles reports whether word is a prefix of name with at least three letters, or differs from
-// name by one typo: a wrong, missing or extra letter, or two swapped letters.
+// resembles reports whether a typed word is similar to a name. That is the case if the word is a
+// prefix of the name and has at least three letters, or if the two differ by one typo: a wrong,
+// missing or extra letter, or two swapped letters.
 func resembles(word, name string) bool {
 	word = strings.ToLower(word)
 	if len(word) >= 3 && strings.HasPrefix(name, word) {

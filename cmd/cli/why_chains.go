@@ -14,8 +14,8 @@ import (
 const (
 	// maxChain limits how deeply a printed chain of blockers is nested.
 	maxChain = 32
-	// fewBlockers is the longest list of blockers that is always printed in full. A longer list is
-	// abbreviated if it is the same as the previous request's.
+	// fewBlockers is the maximum length of a list of blockers that is always printed in full. A
+	// longer list is abbreviated if the previous request had the same blockers.
 	fewBlockers = 3
 )
 
@@ -29,12 +29,14 @@ type chainPrinter struct {
 	// waitsOf indexes waiting requests by process (HOST:PID). A request also appears under each
 	// process whose locks the requester has inherited.
 	waitsOf map[string][]control.Lock
-	// holders has the processes that hold a lock on, above or below the resource.
+	// holders is the set of processes that hold a lock on the resource, or on a path above or below
+	// it.
 	holders   map[string]bool
 	ahead     map[string]bool     // processes whose request for the resource was printed
 	followed  map[string]bool     // processes whose own waiting requests were printed
 	explained map[requestKey]bool // requests whose blockers were printed, or will be
-	// lastBlockers has the previous request's blockers, except those merely queued ahead of it.
+	// lastBlockers lists the processes that block the previously printed request, except those that
+	// are merely queued ahead of it.
 	lastBlockers []string
 }
 
@@ -77,8 +79,9 @@ func processName(party string) string {
 	return name
 }
 
-// printBlockers prints what blocks a waiting request. It must be called in queue order. Of the
-// requests that are ahead in the queue, it names only the first, since all have been printed.
+// printBlockers prints what blocks a waiting request. It must be called for the requests in queue
+// order. If several requests are queued ahead of this one, it names only the first, because they
+// have all been printed already.
 func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {

@@ -11,7 +11,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// FeedReceiver writes the entries and snapshots that a relay's FeedSender sends to this host's log.
+// FeedReceiver receives entries and snapshots from a relay's FeedSender, and writes them to this
+// host's log.
 type FeedReceiver struct {
 	Log     raftadapter.RelayedLog
 	Receive func() (*clusterpb.Feed, error) // returns the next message

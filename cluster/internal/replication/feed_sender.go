@@ -40,10 +40,11 @@ type FeedSender struct {
 	ticks <-chan time.Time
 }
 
-// Run sends the follower the committed log after the given index, until the stream ends. It starts
-// with the last entry that both hosts have, so that the follower can check that their logs agree
-// (raftadapter.ErrContradiction). If this relay has compacted that entry, it sends the snapshot
-// instead, because the later entries alone could not reveal a divergence.
+// Run streams the committed log to the follower until the stream ends. The argument is the
+// follower's commit index. Run starts with the last entry that both hosts have, so that the
+// follower can check that their logs agree (raftadapter.ErrContradiction). If this relay has
+// compacted that entry, Run sends the snapshot instead, because the later entries alone could not
+// reveal a divergence.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
@@ -90,7 +91,7 @@ func (s *FeedSender) sendEntries() error {
 		return nil
 	}
 
-	// read after Committed, so it is at least the commit's term
+	// Term is read after Committed, so it is at least the term in which these entries committed.
 	m := &clusterpb.Feed{Term: s.Term()}
 	var rest []byte
 	for room := feedBytes; s.next <= last && room > 0; s.next++ {
@@ -129,8 +130,8 @@ func (s *FeedSender) sendSnapshot() error {
 		return err
 	}
 
-	// A follower that skips the snapshot has compared only the term of its last entry, so resend
-	// that entry if we still have it.
+	// A follower that skips the snapshot has compared only the term of the snapshot's last entry,
+	// so resend that entry if we still have it.
 	s.next = meta.Index + 1
 	if s.Log.GetLog(meta.Index, new(raft.Log)) == nil {
 		s.next = meta.Index
@@ -138,8 +139,8 @@ func (s *FeedSender) sendSnapshot() error {
 	return s.sendData(data, meta.Size)
 }
 
-// openSnapshot opens the newest snapshot. That can be slow, because the store reads the whole file
-// to verify its checksum, so it keeps sending heartbeats meanwhile.
+// openSnapshot opens the newest snapshot, and keeps sending heartbeats in the meantime. Opening can
+// be slow, because the store reads the whole file to verify its checksum.
 func (s *FeedSender) openSnapshot() (meta *raft.SnapshotMeta, data io.ReadCloser, err error) {
 	list, err := s.Snapshots.List()
 	if err != nil {

@@ -12,9 +12,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FollowerStream is the leader's end of a follower's Forward stream. It proposes the follower's
-// entries like local ones, except that they fail if this host loses leadership. A relay also has a
-// FollowerStream for each of its followers, but on a relay the entries wait for the next leader.
+// FollowerStream is the leader's end of the stream on which a follower forwards its entries. The
+// leader proposes these entries like its own, except that they fail if it loses leadership. A relay
+// also has a FollowerStream for each of its followers, but on a relay the entries wait for the next
+// leader.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -24,7 +25,8 @@ type FollowerStream struct {
 	isFull  func() bool
 	level   func() uint32
 
-	// the follower was told that the disk is full; only Send uses this
+	// hasReportedFull is true if the follower has been told that the leader's disk is full. Only
+	// Send uses it.
 	hasReportedFull bool
 	wake            chan struct{} // capacity 1: there is a result, receipt or read response to send
 	slots           chan struct{} // semaphore that limits results to maxInFlight
@@ -52,8 +54,8 @@ type FollowerStreamConfig struct {
 	Level   func() uint32 // returns the format level of the cluster
 }
 
-// NewFollowerStream returns the serving end of a follower's stream. full is true if the follower
-// has already been told that the leader's disk is full.
+// NewFollowerStream returns the serving end of a follower's stream. The full argument is true if
+// the follower has already been told that the leader's disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
 		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, hasReportedFull: full,
@@ -132,8 +134,8 @@ func (f *FollowerStream) setResult(id uint64, err error) {
 	}
 }
 
-// queueReceipt queues a renewal receipt for the follower. It drops the receipt if maxInFlight are
-// already waiting to be sent.
+// queueReceipt queues a receipt, which acknowledges a batch of the follower's session renewals. It
+// drops the receipt if maxInFlight receipts are already waiting to be sent.
 func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -143,9 +145,9 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 	signal(f.wake)
 }
 
-// fullUpdatePeriod is how often a follower gets an update about the leader's disk, once it has been
-// told that the disk is full. The news normally comes with the results of its entries, but such a
-// follower sends few entries.
+// fullUpdatePeriod is how often a follower is told whether the leader's disk is still full. That
+// information normally arrives with the results of the follower's entries, but a follower sends few
+// entries while the disk is full.
 const fullUpdatePeriod = time.Second
 
 // Send sends results to the follower until the stream ends. It sends them in order, batching all

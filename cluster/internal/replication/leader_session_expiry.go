@@ -39,7 +39,7 @@ type SessionExpirer struct {
 
 	// For batches (renewal_batches.go).
 	hostView *state.View // the last view passed to the Host
-	// delivers receipts to each follower's stream
+	// senders holds, for each follower's stream, the function that delivers its renewal receipts.
 	senders     map[expiry.Sender]func(expiry.Receipt)
 	lastSender  expiry.Sender
 	isGathering bool // a gatherTime timer is pending
@@ -107,8 +107,9 @@ func (e *SessionExpirer) logExpired(changes []state.Change) {
 	}
 }
 
-// StartLeading starts timing all sessions, giving each a full TTL from now. It calls view while
-// holding the mutex, so that HandleChanges cannot run in between and no change is missed.
+// StartLeading starts timing all sessions, giving each a full TTL from now. It gets the state from
+// the view callback while holding the mutex, so that HandleChanges cannot run in between and no
+// change is missed.
 func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -128,8 +128,8 @@ func TestSessionsExpire(t *testing.T) {
 	})
 }
 
-// A leader that wakes from a pause proposes to expire all sessions, although it has been deposed.
-// Those proposals are never applied, so it must not log that the sessions expired.
+// A leader that was deposed while it was paused proposes to expire all sessions when it resumes.
+// Those proposals are never applied, so the host must not log that the sessions expired.
 func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newExpirerTest()

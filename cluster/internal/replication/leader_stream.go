@@ -44,7 +44,7 @@ type LeaderStream struct {
 }
 
 // NewLeaderStream returns a stream that, once running, sends entries from p and renewals from e.
-// The stream sets the full flag for as long as the leader reports that its disk is full.
+// The stream keeps *full set to true for as long as the leader reports that its disk is full.
 func NewLeaderStream(p *EntryRouter, e *SessionExpirer, full *atomic.Bool) *LeaderStream {
 	return &LeaderStream{router: p, expirer: e, full: full, wake: make(chan struct{}, 1)}
 }
@@ -93,7 +93,8 @@ func (s *LeaderStream) send(ctx context.Context, stream clusterpb.Cluster_Forwar
 	}
 }
 
-// nextMessage returns the next message, or nil if there is nothing to send or too much in flight.
+// nextMessage returns the next message to send. It returns nil if there is nothing to send, or if
+// the in-flight limits have been reached.
 func (s *LeaderStream) nextMessage() *clusterpb.ForwardIn {
 	in := &clusterpb.ForwardIn{Batch: s.expirer.takeBatch()}
 	for session, stamp := range s.expirer.takeRenewals() {

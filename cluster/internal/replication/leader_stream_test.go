@@ -78,7 +78,7 @@ func (l *linkTest) run() {
 	go func() { l.ended <- NewLeaderStream(l.EntryRouter, l.expirer, new(atomic.Bool)).Run(l.stream) }()
 }
 
-// breaks breaks the stream, and waits for Run to return.
+// breaks simulates a failure of the stream, and waits for Run to return.
 func (l *linkTest) breaks() {
 	l.stream.end <- errors.New("broken")
 	l.cancel()

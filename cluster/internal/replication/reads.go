@@ -19,8 +19,8 @@ type ReadDone func(index uint64, err error)
 // leader, the leader has just been elected, or the leader or a relay runs an older version.
 var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
-// RequestReadIndex asks the leader for the index of a linearizable read. done may be called before
-// RequestReadIndex returns.
+// RequestReadIndex asks the leader for the log index that a linearizable read must wait for. The
+// done callback receives the result, possibly before RequestReadIndex returns.
 func (r *EntryRouter) RequestReadIndex(done ReadDone) {
 	r.mu.Lock()
 	s := r.stream
@@ -43,8 +43,8 @@ func (s *LeaderStream) addRead(done ReadDone) (isAdded bool) {
 	return true
 }
 
-// addReadRequest adds a read index request to in, if reads are waiting and no request is in flight.
-// The caller must hold s.mu.
+// addReadRequest adds a read index request to the given message, if reads are waiting and no
+// request is in flight. The caller must hold s.mu.
 func (s *LeaderStream) addReadRequest(in *clusterpb.ForwardIn) {
 	if len(s.inFlightReads) == 0 && len(s.reads) > 0 {
 		s.inFlightReads, s.reads = s.reads, nil

@@ -25,7 +25,8 @@ func (e *SessionExpirer) RenewOwn(r expiry.Renewal, view *state.View) {
 	e.wake()
 }
 
-// ResendBatches makes the next LeaderStream resend all renewals that have no receipt yet.
+// ResendBatches makes the next LeaderStream resend all session renewals that have not been
+// acknowledged yet.
 func (e *SessionExpirer) ResendBatches() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -41,8 +42,8 @@ func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.deliverAndUnlock()
 }
 
-// addSender registers a follower's stream. deliver is called with the receipts for its batches, and
-// must not block.
+// addSender registers a follower's stream as a source of renewal batches. The deliver callback
+// receives the receipts that acknowledge those batches, and must not block.
 func (e *SessionExpirer) addSender(deliver func(expiry.Receipt)) expiry.Sender {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -37,9 +37,10 @@ type StateMachine struct {
 	view         atomic.Pointer[state.View]
 	captureIndex atomic.Uint64 // see CaptureViewAt; 0 if no capture is pending
 
-	// skipUntil is the state's index after a reload, or when raft offered an older snapshot. Raft
-	// redelivers the entries up to that index, and they are skipped. It is 0 once raft has caught
-	// up with the state. After startup, only the applying goroutine uses it.
+	// skipUntil is the index of the last entry to skip because the state already includes it. Raft
+	// redelivers such entries after a reload, or after it has offered a snapshot that is older than
+	// the state. skipUntil is 0 once raft has caught up with the state. After startup, only the
+	// goroutine that applies entries uses it.
 	skipUntil uint64
 }
 
@@ -174,8 +175,8 @@ func (m *StateMachine) Snapshot() (raft.FSMSnapshot, error) {
 }
 
 // Restore replaces the state with a snapshot, unless the snapshot is older than the current state.
-// If the snapshot cannot be read, the node must stop, because the leader has no other and would
-// resend it forever.
+// If the snapshot cannot be read, the node must stop, because the leader would resend the same
+// snapshot forever.
 func (m *StateMachine) Restore(r io.ReadCloser) error {
 	s, err := state.ReadSnapshot(r)
 	if err == nil && !s.View().CanDescendFrom(m.View()) {

@@ -45,7 +45,7 @@ func (l *listener) Close() error {
 
 func (l *listener) Addr() net.Addr { return l.port.config.Advertise }
 
-// These bound the delay before accept(2) is retried after an error, such as too many open files.
+// The minimum and maximum delay before accept(2) is retried after an error, such as EMFILE.
 const (
 	minAcceptPause = 5 * time.Millisecond
 	maxAcceptPause = time.Second
@@ -203,7 +203,7 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	case pre.purpose.needsMembers() && pre.from.Cluster == "":
 		return NotMember
 	case pre.purpose.needsMembers() && self.Cluster == "":
-		// The leader's connection arrived before its response that admits this host.
+		// The leader has admitted this host, and has connected before its response arrived here.
 		return Starting
 	case isSameCluster && self.Cluster != "" && p.config.IsRemoved != nil && p.config.IsRemoved(pre.from.Host):
 		return Removed
@@ -234,8 +234,8 @@ func refuseUser(c net.Conn, userErr error) error {
 	if !ok {
 		return userErr
 	}
-	// Wait for the preface. The dialer sends it after checking which user owns our end, which must
-	// stay open until then.
+	// Wait for the preface. The dialer sends it only after checking which user owns our socket, so
+	// the socket must stay open until then.
 	_, _ = readPreface(c)
 	if _, err := c.Write(prefaceReply{version: Version, code: OtherUser, text: stranger.MessageForPeer()}.encode()); err == nil {
 		awaitHangup(c)
@@ -252,8 +252,8 @@ func awaitHangup(c net.Conn) {
 	}
 }
 
-// logFailure logs why a handshake failed. It ignores peers that simply hang up, as port scans and
-// health checks do, and refusals because this host is still starting.
+// logFailure logs why a handshake failed. It logs nothing if the peer simply hung up, as port scans
+// and health checks do, or was refused because this host is still starting.
 func (p *Port) logFailure(c net.Conn, err error) {
 	var r *RefusedError
 	switch {

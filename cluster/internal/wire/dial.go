@@ -107,8 +107,8 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 }
 
 // checkAcceptorUser returns an error if the dialed socket belongs to an untrusted user. The check
-// comes before the preface, because even a refusal has effects: a host that is told that it was
-// removed stops permanently.
+// comes before the preface, because even a forged refusal would do harm: a host stops permanently
+// when it is told that it was removed.
 func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
 	if !p.config.OwnUserOnly {
 		return nil

@@ -56,7 +56,8 @@ type Client struct {
 func (c *Client) Peer() Identity { return c.conn.Peer() }
 
 // Close cancels all calls and closes the connection. It closes the underlying connection first,
-// because gRPC would otherwise spend seconds trying to send a final message over one that hangs.
+// because gRPC could otherwise spend seconds trying to send a final message to an unresponsive
+// peer.
 func (c *Client) Close() error { return errors.Join(c.conn.Close(), c.ClientConn.Close()) }
 
 var errBroken = errors.New("the connection is broken")

@@ -44,7 +44,8 @@ func (l *logBuffer) String() string {
 	return l.buf.String()
 }
 
-// testPort is a port on loopback with its log. A test may change its identity.
+// testPort is a Port on the loopback interface, together with its log output. A test may change the
+// port's identity.
 type testPort struct {
 	*Port
 	log  *logBuffer

@@ -74,8 +74,8 @@ type Port struct {
 	listeners map[Purpose]*listener
 	portID    uint64 // random number that identifies this Port
 
-	// appendOffers records, by host ID, whether each host offered Appends connections when raft
-	// last connected to it.
+	// appendOffers records, by host ID, whether each host advertised support for pipelined entries
+	// (see Appends) when raft last connected to it.
 	appendOffers sync.Map
 	// foreignCaller is the last dialer that was refused because it belongs to another cluster.
 	foreignCaller atomic.Pointer[ForeignCaller]
@@ -93,8 +93,8 @@ type Port struct {
 	pendingPerIP map[netip.Addr]int
 }
 
-// New returns a Port that accepts connections. It refuses those for a purpose until Listen has been
-// called for that purpose.
+// New returns a Port that accepts connections. A connection is refused unless Listen has been
+// called for its Purpose.
 func New(c Config) (*Port, error) {
 	if c.Logger == nil {
 		c.Logger = slog.Default()
@@ -133,8 +133,8 @@ func New(c Config) (*Port, error) {
 	return p, nil
 }
 
-// Listen returns a listener for the connections that other hosts make for a purpose. Once it is
-// closed the port refuses such connections; the existing ones stay open.
+// Listen returns a listener for incoming connections that have the given purpose. Once the listener
+// is closed, the port refuses new connections for that purpose, but existing ones stay open.
 func (p *Port) Listen(purpose Purpose) net.Listener {
 	l := p.listeners[purpose]
 	l.open.Store(true)

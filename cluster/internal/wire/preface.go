@@ -114,7 +114,7 @@ var (
 	errMalformed = errors.New("it sent a malformed preface")
 )
 
-// foreignBytes is the error for a message that does not begin with magic.
+// foreignBytes is the error for a message that does not start with the protocol's magic string.
 type foreignBytes struct{ head []byte }
 
 func (e *foreignBytes) Error() string { return errNotLockfs.Error() }

@@ -58,9 +58,9 @@ type streamLayer struct {
 // redialInterval is the delay between attempts to reach a daemon that is down.
 const redialInterval = 50 * time.Millisecond
 
-// dialUntilUp keeps dialing until the daemon is up or ctx is done. Raft doubles its backoff with
-// each failure, up to 10 s, so it would otherwise ignore a returning host for about as long as it
-// was down.
+// dialUntilUp keeps dialing until the daemon is up or ctx is done. It avoids returning failures to
+// raft, which doubles its backoff after each one, up to 10 s. That backoff would make raft ignore a
+// restarted host for about as long as the host had been down.
 func (s streamLayer) dialUntilUp(ctx context.Context, address string) (*Conn, error) {
 	for {
 		c, err := s.port.Dial(ctx, address, s.purpose)

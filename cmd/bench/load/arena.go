@@ -10,8 +10,8 @@ import (
 )
 
 // An arena is a page of memory that all workers in a round share, to verify that a contended lock
-// is really exclusive. Only the lock's holder writes the first group of fields. They are atomic so
-// that a broken lock shows up as a wrong count rather than as a data race.
+// is really exclusive. Only the lock's holder writes the first group of fields. These fields are
+// atomic, so that a lock that fails to exclude causes a wrong count rather than a data race.
 type arena struct {
 	holder     atomic.Int64 // holder's worker number + 1; 0 if free
 	lastHolder atomic.Int64 // most recent holder's worker number + 1
@@ -62,9 +62,9 @@ func mapArena(path string) (a *arena, unmap func(), err error) {
 	return (*arena)(unsafe.Pointer(&page[0])), func() { _ = unix.Munmap(page) }, nil
 }
 
-// noteAcquire records that worker was granted the lock, and fails if another worker still holds it.
-// It returns the nanoseconds since the last release started, and whether the previous holder was a
-// different worker.
+// noteAcquire records that the given worker was granted the lock, and fails if another worker still
+// holds it. It returns the nanoseconds since the last release started, and whether the previous
+// holder was a different worker.
 func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, err error) {
 	me := int64(worker) + 1
 	if !a.holder.CompareAndSwap(0, me) {
@@ -75,8 +75,8 @@ func (a *arena) noteAcquire(worker int, now int64) (since int64, handOff bool, e
 	return now - a.releasedAt.Load(), last != 0 && last != me, nil
 }
 
-// noteRelease records that worker is about to release the lock, and fails if it is not the recorded
-// holder.
+// noteRelease records that the given worker is about to release the lock. It fails if that worker
+// is not the recorded holder.
 func (a *arena) noteRelease(worker int, now int64) error {
 	a.releasedAt.Store(now)
 	if me := int64(worker) + 1; !a.holder.CompareAndSwap(me, 0) {

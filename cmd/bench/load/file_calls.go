@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onFile sets up a workload that repeats one file operation on a 64-byte file private to the
-// worker. The call argument builds that operation from the file's path and a descriptor that holds
+// onFile sets up a workload in which each worker repeats one operation on its own 64-byte file. The
+// callback returns that operation. It receives the file's path, and an open descriptor that holds
 // no lock.
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)

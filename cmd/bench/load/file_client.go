@@ -35,8 +35,8 @@ func Files(address string) (Client, error) {
 // (CollectGarbage).
 //
 // With GOMAXPROCS=1 and no goroutine locked to a thread, the runtime stays on the same thread after
-// a long call. With more, it wakes other threads, which costs 10% of the machine with 64 workers.
-// The runtime's sysmon threads would cost another 5%, so they are slowed down.
+// a long call. With a higher GOMAXPROCS, it wakes other threads, which costs 10% of the machine
+// with 64 workers. The runtime's sysmon threads would cost another 5%, so they are slowed down.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)

@@ -13,7 +13,8 @@ type Job struct {
 	Clients   int
 	Addresses []string      // one per host; clients are assigned round-robin
 	For       time.Duration // duration of the measurement
-	// Locks is the total number of locks held at once in W4, rounded up to a multiple of Clients.
+	// Locks is the total number of locks that the clients hold concurrently in workload W4. It is
+	// rounded up to a multiple of Clients.
 	Locks    int
 	Unlocked bool         // the service does not lock, so skip the exclusion checks
 	Outage   func() error // W5: kills the leader
@@ -29,7 +30,7 @@ func (j Job) Workers() int {
 	return j.Clients + w.LinearizableReaders
 }
 
-// locksPerClient returns how many locks each client holds at once in workload W4.
+// locksPerClient returns how many locks each client holds concurrently in workload W4.
 func (j Job) locksPerClient() int { return (j.Locks + j.Clients - 1) / j.Clients }
 
 // Measure runs one measurement. After an error the pool must not be used again.
@@ -97,8 +98,8 @@ func (p *Pool) Measure(j Job) (Figures, error) {
 
 func continueLine(int) any { return "go on" }
 
-// killLeader kills the leader by calling outage, and records the call's start and end times in the
-// arena.
+// killLeader runs the outage callback, which kills the leader. It records the callback's start and
+// end times in the memory that the workers share.
 func killLeader(a *arena, outage func() error) error {
 	a.outage[0].Store(clock())
 	if err := outage(); err != nil {
@@ -108,8 +109,8 @@ func killLeader(a *arena, outage func() error) error {
 	return nil
 }
 
-// round returns the task for worker i of n. name is the prefix for its lock names, and path is the
-// location of the arena file.
+// round returns the task for worker i of n. The name argument is the prefix for the worker's lock
+// names, and the path argument is the file that all workers map as shared memory (see arena).
 func (j Job) round(i, n int, name, path string) round {
 	host := func(i int) string {
 		if strings.EqualFold(j.Workload, "W5") {

@@ -64,8 +64,8 @@ func prepareKeys(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// makeEphemeralDir creates the parent directory of key and marks it ephemeral. It fails if the
-// daemon is too old to support the create alias.
+// makeEphemeralDir creates the parent directory of the given key and marks it ephemeral. It fails
+// if the daemon is too old to support the `create` alias option.
 func (f *fileClient) makeEphemeralDir(key string) error {
 	n, err := f.pathOf(key)
 	if err != nil {

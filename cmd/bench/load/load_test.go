@@ -21,8 +21,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A service is a fake, in-memory lock service. It has flags that each make it violate one
-// guarantee, to test that the workloads notice.
+// A service is a fake, in-memory lock service. Each of its flags makes it violate one guarantee, so
+// that tests can check that the workloads detect the violation.
 type service struct {
 	mu     sync.Mutex
 	free   sync.Cond
@@ -215,7 +215,8 @@ func TestUnlockedJobSkipsExclusionCheck(t *testing.T) {
 	}
 }
 
-// TestArena checks that the arena detects a second holder, and a release by a non-holder.
+// TestArena checks that the workers' shared record of the lock's holder (see arena) detects a
+// second holder, and a release by a worker that does not hold the lock.
 func TestArena(t *testing.T) {
 	var a arena
 	if _, handOff, err := a.noteAcquire(1, 10); handOff || err != nil {

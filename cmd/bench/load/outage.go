@@ -12,10 +12,11 @@ const (
 	retryAfter    = 2 * time.Millisecond
 )
 
-// prepareOutage sets up workload W5, which measures a leader failure. Even-numbered clients
-// repeatedly acquire and release their own cached lock, and odd-numbered clients acquire new locks.
-// The parent kills the leader after t.For. The clients retry failed calls, and stop t.For after the
-// first grant of a new lock that was requested after the kill.
+// prepareOutage sets up workload W5, which measures the effect of a leader failure. Even-numbered
+// clients repeatedly acquire and release their own cached lock, and odd-numbered clients acquire
+// new locks. All clients retry failed calls. The parent process kills the leader once the duration
+// t.For has passed. The cluster counts as recovered when it first grants a new lock that was
+// requested after the kill. The clients then keep running for another t.For.
 func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if t.Worker%2 == 1 {
 		return prepareNewLocks(t), t.makeOwnDir()
@@ -67,8 +68,9 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// outageEnded tells a worker of the leader failure workload when to stop. done means that it has
-// measured for long enough since the cluster recovered, and late that the workload has timed out.
+// outageEnded tells a worker of the leader failure workload (W5) when to stop. The first result is
+// true once the worker has measured for long enough since the cluster recovered. The second is true
+// if the workload has timed out.
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)

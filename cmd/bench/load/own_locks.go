@@ -122,8 +122,8 @@ func prepareFresh(t *workerRound) (workloadSteps, error) {
 	}, t.makeOwnDir()
 }
 
-// exclusionSamples is the number of locks that each client spot-checks in workload W4. It try-locks
-// that many of the next worker's locks, to verify that they are exclusive.
+// exclusionSamples is how many locks each client spot-checks in workload W4. The client verifies
+// that the locks are exclusive by attempting a try-lock on locks that another worker holds.
 const exclusionSamples = 4
 
 // prepareHeld sets up workload W4, in which the clients acquire many locks and hold them all.

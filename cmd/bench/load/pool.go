@@ -105,7 +105,7 @@ func (p *Pool) Close() {
 }
 
 // runStep sends line(i) to each worker i and collects all responses, which keeps the workers in
-// lockstep. It kills the workers if they take longer than limit.
+// lockstep. It kills the workers if they exceed the time limit.
 func runStep(workers []*workerHandle, limit time.Duration, line func(i int) any) ([]workerResult, error) {
 	late := time.AfterFunc(limit, func() {
 		for _, w := range workers {

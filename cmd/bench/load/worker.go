@@ -23,7 +23,8 @@ type round struct {
 	For     time.Duration `json:"for"`     // duration
 	Locks   int           `json:"locks"`   // W4: how many locks this worker holds
 	Arena   string        `json:"arena"`   // path of the shared arena file
-	// Unlocked means that the service does not lock, so the exclusion checks are skipped.
+	// Unlocked means that the service provides no mutual exclusion, so the exclusion checks are
+	// skipped.
 	Unlocked bool `json:"unlocked"`
 }
 
@@ -44,7 +45,7 @@ type workerResult struct {
 }
 
 // workloadSteps are the steps that one worker performs for a workload. All workers finish each step
-// before any starts the next. hold and check may be nil.
+// before any starts the next. The hold and check steps may be nil.
 type workloadSteps struct {
 	run     func(o *workerResult) error
 	hold    func() error // take the lock that another worker checks
@@ -52,7 +53,8 @@ type workloadSteps struct {
 	cleanUp func()
 }
 
-// A workerRound is a round in progress, with the worker's client and the mapped arena.
+// A workerRound is one worker's measurement in progress. It holds the worker's task, its client,
+// and the memory that it shares with the other workers.
 type workerRound struct {
 	round
 	client Client
@@ -60,8 +62,8 @@ type workerRound struct {
 	arena  *arena
 }
 
-// RunWorker reads rounds from its input, runs them and writes the results to its output, until the
-// input reaches EOF. After each round, it calls the function between.
+// RunWorker reads tasks (see round) from its input, runs them and writes the results to its output,
+// until the input reaches EOF. It runs the between callback after each task.
 func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 	w := worker{bufio.NewReader(in), json.NewEncoder(out)}
 	for {

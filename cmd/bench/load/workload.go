@@ -66,12 +66,13 @@ func Find(name string) (Workload, bool) { return find(name) }
 // ownName returns the name of a lock or value that only one worker uses in this round.
 func (t *workerRound) ownName(worker int) string { return fmt.Sprintf("%s%d", t.Name, worker) }
 
-// neighbor returns the worker whose lock this worker try-locks to verify exclusion. A lone worker
-// checks its own lock, using a second client.
+// neighbor returns the worker whose lock this worker must fail to acquire in the exclusion check.
+// If there is only one worker, it checks its own lock, using a second client.
 func (t *workerRound) neighbor() int { return (t.Worker + 1) % t.Workers }
 
-// checkExclusion verifies that a new client on the next host cannot take the named lock, which must
-// be held.
+// checkExclusion verifies that a new client cannot take the named lock, which must be held. The
+// client connects to the next worker's service address, so it uses another host if there are
+// several.
 func (t *workerRound) checkExclusion(name string) error {
 	c, err := t.dial(t.Beside)
 	if err != nil {

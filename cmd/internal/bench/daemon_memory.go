@@ -14,8 +14,8 @@ import (
 // heapTimeout limits how long to wait for a daemon to run a garbage collection.
 const heapTimeout = 30 * time.Second
 
-// heapSize returns the combined live heap of the daemons behind the mounts, counting each daemon
-// once.
+// heapSize returns the combined live heap size of the daemons that serve the mounts, counting each
+// daemon once.
 func (p benchDirs) heapSize() (bytes int64, err error) {
 	var seen []string
 	for _, m := range p.mounts {

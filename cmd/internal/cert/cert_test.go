@@ -291,7 +291,7 @@ func (k *kit) use(use x509.ExtKeyUsage) Pair {
 }
 
 // TestExpiryWarningIsLoggedDaily checks that warnings start only once the certificate's remaining
-// lifetime has dropped to warnBefore, and then repeat once a day.
+// lifetime has dropped to the warnBefore threshold, and then repeat once a day.
 func TestExpiryWarningIsLoggedDaily(t *testing.T) {
 	k := newKit(t)
 	s, err := k.load("127.0.0.1")

@@ -19,15 +19,16 @@ type Keyring struct {
 }
 
 // HostCredentials are the certificate files and gossip key that a host is explicitly configured
-// with. The OwnCertificates entry in a secret file refers to them.
+// with, as opposed to those derived from a secret. The OwnCertificates entry in a secret file
+// refers to them.
 type HostCredentials struct {
 	Source    *Source
 	GossipKey []byte
 }
 
 // NewKeyring derives the keys from the secrets and creates a host certificate. The host argument is
-// the IP address or DNS name that other hosts connect to. The own argument is needed only if the
-// secrets include OwnCertificates.
+// the IP address or DNS name that other hosts connect to. The HostCredentials are needed only if
+// the secrets include OwnCertificates.
 func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)

@@ -35,8 +35,8 @@ func TestDerivationNeverChanges(t *testing.T) {
 }
 
 // TestHostsOneRoundApartAcceptEachOther checks that during a secret rotation, two hosts accept each
-// other if and only if they are at most one round of the rotation apart. It rotates both from an
-// old secret and from the hosts' own certificates.
+// other if and only if they are at most one round of the rotation apart. It covers two rotations:
+// one starts from an old secret, and the other from the hosts' own certificates.
 func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 	kit := newKit(t)
 	kit.clock = time.Now()

@@ -31,8 +31,8 @@ func IsLockFile(path string) bool {
 	return err == nil && fs.IsLockFile(st.Ino)
 }
 
-// resourceOf returns the tree path rel, with its suffix removed if the file is an alias. The path
-// argument is the same file's path in the mount.
+// resourceOf returns rel, a file's path in the tree, without its alias suffix (such as @ex) if it
+// has one. The path argument is the same file's path in the mount.
 func resourceOf(path, rel string) string {
 	if !IsAlias(path) {
 		return rel

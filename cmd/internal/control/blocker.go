@@ -13,12 +13,13 @@ import (
 // NoResponseReason is the explanation for a timeout when no more specific cause is known.
 const NoResponseReason = "the cluster has not answered in time"
 
-// DescribeBlocker explains why a lock cannot be granted even though no process may be holding it:
-// because of a lock delay, or an unresponsive host. It returns "" if neither applies.
+// DescribeBlocker explains why a lock cannot be granted when the cause is a lock delay or an
+// unresponsive host. Either can block a lock that no process holds. It returns "" if neither
+// applies.
 //
-// Pass hasTimedOut if the caller's non-blocking request has just timed out. That can also happen
-// when it loses a race with a healthy host, so DescribeBlocker then probes the other hosts with
-// ProbeBlocker.
+// Set hasTimedOut if the caller's non-blocking request has just timed out. A timeout does not prove
+// that a host has failed, because the request may have lost a race with a healthy host.
+// DescribeBlocker therefore checks the other hosts with ProbeBlocker.
 func (m Mount) DescribeBlocker(path string, hasTimedOut bool) string {
 	if hasTimedOut && strings.Trim(computedAttribute(path, "holders"), "0") == "" {
 		if reason := m.ProbeBlocker(path); reason != "" || isInUse(path) {

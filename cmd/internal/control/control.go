@@ -46,8 +46,8 @@ func (m Mount) query(op, file, line string) (answer string, err error) {
 	return strings.TrimPrefix(string(text), "ok\n"), nil
 }
 
-// commandPause is the delay before resending a command that the daemon refused because it is
-// running too many.
+// commandPause is the delay before resending a command that the daemon refused because too many
+// commands were already running.
 const commandPause = 50 * time.Millisecond
 
 // writeCommand writes a line to a control file, retrying on EAGAIN. It bypasses os.File.Write,

@@ -32,9 +32,9 @@ func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 	return fd, info, nil
 }
 
-// DescriptorsOfDaemon returns those of the given descriptors that refer to files on this mount or
-// on another mount of the same daemon. It sends no requests to other file systems, which might
-// hang.
+// DescriptorsOfDaemon filters the given descriptors, and returns those that refer to files on this
+// mount or on another mount of the same daemon. It sends no requests to other file systems, which
+// might hang.
 func (m Mount) DescriptorsOfDaemon(op string, descriptors []int) []int {
 	mounts, _ := lockfile.Mounts() // on error, only this mount is considered
 	return slices.DeleteFunc(slices.Clone(descriptors), func(fd int) bool {

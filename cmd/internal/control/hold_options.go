@@ -30,8 +30,9 @@ func (l Lock) DescribeUser() string {
 	return text
 }
 
-// IsSameLock reports whether other, from a later listing, is the same lock as l. Entry names cannot
-// be compared, because a hold or a keyed lock moves from process to process.
+// IsSameLock reports whether the given lock, which comes from a later listing, is the same lock as
+// l. It cannot compare entry names, because they identify the process, and a hold or a keyed lock
+// can move from one process to another.
 func (l Lock) IsSameLock(other Lock) bool {
 	isSame := func(key string) bool { return l.Fields.Get(key) == other.Fields.Get(key) }
 	switch {
@@ -77,8 +78,9 @@ func (l Lock) NoteSuffix() string {
 	return ""
 }
 
-// DescribeHold describes a hold or an orphaned keyed lock with a phrase that follows its path, such
-// as "is held EX by alice for another 5m". It returns "" for all other locks.
+// DescribeHold describes a hold or an orphaned keyed lock in a phrase such as "is held EX by alice
+// for another 5m". The caller prints the lock's path in front of it. DescribeHold returns "" for
+// all other locks.
 func (l Lock) DescribeHold(now time.Time) string {
 	end := "until it is released"
 	if left := l.TimeLeft(now); left != "" {

@@ -16,8 +16,8 @@ type Lock struct {
 	Range         string // for a byte-range lock, such as "0-99" or "100-"; otherwise empty
 	Host          string
 	PID           int
-	// PseudoPID identifies a process that is in a different PID namespace than the daemon, because
-	// the PID of such a process is reported as 0. It is empty for other processes.
+	// PseudoPID identifies a process that is in a different PID namespace than the daemon. It is
+	// needed because the PID of such a process is reported as 0. It is empty for other processes.
 	PseudoPID string
 	UID       string    // user ID of the process; empty if unknown
 	Since     time.Time // when the lock was granted or, if it is waiting, requested

@@ -10,9 +10,9 @@ import (
 // A path in the tree may be longer than PATH_MAX, the limit for a single system call. The functions
 // in this file accept paths of any length.
 
-// atLongPath opens leading directories of path until the rest is shorter than PATH_MAX. It then
-// runs call, which should be an *at system call, with the last directory and the rest of the path.
-// It retries on EINTR.
+// atLongPath opens the leading directories of a path until the rest is shorter than PATH_MAX. It
+// then passes the last opened directory and the rest of the path to the callback, which should make
+// an *at system call such as openat(2). It retries on EINTR.
 func atLongPath(op, path string, call func(dir int, rest string) error) error {
 	dir, rest := unix.AT_FDCWD, path
 	var err error

@@ -133,8 +133,9 @@ func hasService() bool {
 	return syscall.Access("/run/systemd/system", 0) == nil && syscall.Access("/etc/lockfs/lockfs.toml", 0) == nil
 }
 
-// PreferUnrestricted picks one of a daemon's mounts. It prefers the first that is neither read-only
-// nor squashed, because only such a mount accepts all commands, and falls back to the first mount.
+// PreferUnrestricted picks one of a daemon's mounts. It returns the first that is not read-only and
+// does not squash users (as with squash-root), because only such a mount accepts all commands. If
+// there is none, it returns the first mount.
 func PreferUnrestricted(op string, mounts []Mount) Mount {
 	if len(mounts) > 1 {
 		for _, m := range mounts {

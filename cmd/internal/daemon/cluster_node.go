@@ -31,7 +31,8 @@ func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	return nil
 }
 
-// openNode opens this host's cluster node. next is the handover during a reload, and nil otherwise.
+// openNode opens this host's cluster node. The argument is the handover during a reload, and nil
+// otherwise.
 func (d *daemon) openNode(next *cluster.Handover) (err error) {
 	c := d.clusterConfig
 	c.Handover = next
@@ -43,7 +44,7 @@ func (d *daemon) openNode(next *cluster.Handover) (err error) {
 }
 
 // clusterError converts an error from package cluster into an exit.Error with the matching exit
-// code. The usual argument is the exit code for errors that have no specific one.
+// code. The second argument is the default exit code, for errors that have no specific one.
 func clusterError(err error, usual int) error {
 	e := &exit.Error{Op: "mount", What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: usual, Err: err}
 	switch {

@@ -170,9 +170,9 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		if idles && err == nil {
 			err = d.becomeIdle(signals)
 		}
-		// The service manager is stopping the service but has signaled only this process, so
-		// forward the signal. If instead the successor has already died, the manager will not adopt
-		// it as the main process and uses our exit code.
+		// If the service manager is stopping the service, it has signaled only this process, so
+		// forward the signal. If instead the successor has already died, the manager does not adopt
+		// it as the main process, and uses our exit code.
 		if d.isService() && (end.signaled || len(signals) > 0) {
 			err = errors.Join(err, signalAndWait(d.handoverSource.Successor(), unix.SIGTERM))
 		} else if d.isService() && hasExited(d.handoverSource.Successor()) {

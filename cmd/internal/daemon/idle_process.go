@@ -52,8 +52,9 @@ func replaceProcess(signals chan os.Signal, args, environment []string) error {
 // IsIdle reports whether this process is a former daemon that should call WaitIdle.
 func IsIdle() bool { return os.Getenv(idleEnv) != "" }
 
-// WaitIdle waits for SIGTERM or SIGINT. If the serving daemon is told to stop first, this process
-// re-executes itself as a daemon and takes the mounts back.
+// WaitIdle runs in a former daemon that has handed over to a newer container, and waits for SIGTERM
+// or SIGINT. If the new daemon is told to stop first, this process re-executes itself as a daemon
+// and takes the mounts back.
 func WaitIdle() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
@@ -79,8 +80,9 @@ func WaitIdle() error {
 	}
 }
 
-// standBy registers with the serving daemon and blocks until it responds or disconnects. It reports
-// whether the daemon has asked this process to take over.
+// standBy tells the serving daemon that this process can take the mounts back, and blocks until
+// that daemon responds or disconnects. It reports whether the daemon has asked this process to take
+// over.
 func (r idleDaemon) standBy() bool {
 	c, err := socket.Dial(r.DataDir)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 )
 
 // A leaseWatch estimates the remaining lease of every host, for the status page. The log does not
-// record when a renewal happened, so each lease is counted from the time at which the leases method
-// first saw the renewal. The estimate may therefore be too long, by up to the interval between that
+// record when a renewal happened, so each lease is counted from the first call to leaseWatch.leases
+// that saw the renewal. The estimate may therefore be too long, by up to the interval between that
 // call and the previous one.
 type leaseWatch struct {
 	mu       sync.Mutex

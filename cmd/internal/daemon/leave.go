@@ -50,9 +50,9 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 // leaveTimeout limits how long this host waits for the cluster to remove it.
 const leaveTimeout = 30 * time.Second
 
-// leaveCluster removes this host from its cluster. It drains until hurry is closed or --drain has
-// passed, closes the session, and gives up the membership. The mounts stay up until the client has
-// read the result.
+// leaveCluster removes this host from its cluster. It first lets processes release their locks,
+// until the --drain timeout passes or the hurry channel is closed. It then closes the session and
+// gives up the membership. The mounts stay up until the client has read the result.
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
 	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {
@@ -78,8 +78,9 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	return err
 }
 
-// removeHost removes another host from the cluster and frees its slots, even if the host itself was
-// removed earlier. The response has one line for each freed slot.
+// removeHost removes another host from the cluster, and frees the `lockfs run --slots` slots that
+// the host still holds. It frees them even if the host was already removed. The response has one
+// line for each freed slot.
 func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answer string, err error) {
 	if name == d.node.Name() {
 		return "", errors.New("this is the host itself; run lockfs leave without a name")

@@ -27,9 +27,10 @@ const (
 	addressInterval = 250 * time.Millisecond
 )
 
-// awaitAddress calls open, and retries while it fails because an address is missing or a name does
-// not resolve. A service retries forever, because a failed start would also fail the units that
-// need its mount. Under mount.lockfs it does not retry, because mount.lockfs does so itself.
+// awaitAddress runs the open callback, and retries while it fails because an address is missing or
+// a name does not resolve. A daemon that runs as a service retries forever, because a failed start
+// would also fail the units that need its mount. A daemon started by mount.lockfs does not retry,
+// because mount.lockfs does so itself.
 func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 	for began, said := time.Now(), ""; ; {
 		err := open()

@@ -17,8 +17,8 @@ import (
 type previousMounts struct {
 	areUnused bool
 	reason    string // explains areUnused, for the log
-	// record lists the previous instances and their mounts that are still in use, with the current
-	// boot ID and data directory.
+	// record lists the previous instances, and those of their mounts that are still in use. It also
+	// holds the current boot ID and data directory.
 	record mountuse.Record
 }
 
@@ -44,7 +44,8 @@ func checkPreviousMounts(node *cluster.Node, dataDir, bootID string, findUsers f
 const recheckPause = 50 * time.Millisecond
 
 // watchPreviousMounts closes the sessions of previous daemons as soon as nothing uses their mounts.
-// It returns once those sessions are closed or have expired. own lists this daemon's mounts.
+// It returns once those sessions are closed or have expired. The slice argument lists this daemon's
+// own mounts.
 func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) {
 	record := d.previousMounts.record
 	// If one of our mounts has the device number of a previous mount, that mount is gone: the
@@ -69,8 +70,9 @@ func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) 
 }
 
 // recordWith durably records this daemon's mounts for the next daemon, together with the previous
-// mounts that were still in use at startup. The runs argument lists the instances whose mounts are
-// fully accounted for by this record.
+// mounts that were still in use at startup. The runs argument lists the IDs of daemon instances. It
+// must include an instance only if the record covers all of that instance's mounts that may be in
+// use.
 func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
 	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
 	record, err := json.Marshal(e.record)
@@ -81,7 +83,8 @@ func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []m
 }
 
 // recordMount records a new mount before any process can open a file in it, so that the next daemon
-// on this host can check whether it is still in use. others says whether the mount has allow_other.
+// on this host can check whether the mount is still in use. The boolean argument is true if the
+// mount has the allow_other option.
 func (d *daemon) recordMount(mountPoint string, others bool) error {
 	m, err := mountuse.MountOf(mountPoint)
 	if err != nil {

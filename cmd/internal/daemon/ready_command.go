@@ -29,7 +29,7 @@ type readyResponse struct{ Reason, Warning string }
 
 // handleReady reports whether this host can grant locks. If the request names an instance that has
 // already handed over, that instance counts as ready only if it could take the mounts back. This is
-// because a service manager may stop the serving instance as soon as the other one is ready.
+// because a service manager may stop the serving instance as soon as the named one is ready.
 func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
 		return readyResponse{Reason: err.Error()}

@@ -130,8 +130,8 @@ func (d *daemon) startSuccessor() (text string, code int, err error) {
 	return "", code, errors.New(text)
 }
 
-// withFlag returns args with flag added after the other flags, replacing any earlier use of the
-// same flag.
+// withFlag returns a command line with the given flag added after the other flags. It removes any
+// earlier use of the same flag.
 func withFlag(args []string, flag string) []string {
 	end := slices.Index(args, "--")
 	if end < 0 {

@@ -44,8 +44,8 @@ func (d *daemon) restart() error {
 	return exit.Of("mount", program, syscall.Exec(program, args, environment))
 }
 
-// awaitOrRestart runs the blocking function await. If a reload requests a restart in the meantime,
-// it cancels the function's context and returns errRestart.
+// awaitOrRestart runs the await callback, which may block. If a reload requests a restart in the
+// meantime, awaitOrRestart cancels the callback's context and returns errRestart.
 func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -103,9 +103,9 @@ func (d *daemon) checkNextSettings() error {
 	return cmp.Or(d.checkReachable(o), o.CheckPorts(os.Getpid()))
 }
 
-// finish is called once the daemon has shut down after a failed start. It returns the error to exit
-// with. If the reason is errRestart, it restarts the daemon instead, unless the shutdown failed or
-// a signal is pending.
+// finish is called once the daemon has shut down after a failed start, and returns the error to
+// exit with. If the start was aborted with errRestart, finish restarts the daemon instead, provided
+// that the shutdown succeeded and no signal is pending.
 func (d *daemon) finish(reason, stopErr error, signals <-chan os.Signal) error {
 	switch {
 	case !errors.Is(reason, errRestart):

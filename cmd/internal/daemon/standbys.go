@@ -9,34 +9,34 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// standbyRequest registers an idle process as able to take the mounts back. The registration lasts
-// as long as the connection.
+// standbyRequest is sent by a former daemon that has handed over (see idleEnv), to register as able
+// to take the mounts back. The registration lasts as long as the connection.
 type standbyRequest struct{ Instance string }
 
-// standbyCall tells an idle process to take over.
+// standbyCall tells a former daemon, which is idle in an older container, to take the mounts back.
 type standbyCall struct{ TakeOver bool }
 
 const (
 	// standbyDelay is how long the previous daemon may take to become idle and reconnect.
 	standbyDelay = 5 * time.Second
-	// handBackTimeout is how long a daemon that was told to stop waits for an idle process to take
-	// over.
+	// handBackTimeout is how long a daemon that was told to stop waits for a former daemon to take
+	// the mounts back.
 	handBackTimeout = 10 * time.Second
 )
 
-// standbys tracks the idle processes of older containers that are connected to this daemon and
-// could take the mounts back.
+// standbys tracks the former daemons that could take the mounts back. Each is an idle process in an
+// older container, and stays connected to this daemon.
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
 	// expected is closed once the previous daemon has connected or standbyDelay has passed. It is
-	// nil if no standby is expected.
+	// nil if the previous daemon is not expected to connect.
 	expected    chan struct{}
 	markArrived func() // closes expected
 }
 
-// expect records that the previous daemon has just handed over and is about to connect as a
-// standby. Calls to find wait for that connection, for up to standbyDelay.
+// expect records that the previous daemon has just handed over, and is about to connect and offer
+// to take the mounts back. The find method waits for that connection, for up to standbyDelay.
 func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +45,7 @@ func (s *standbys) expect() {
 	time.AfterFunc(standbyDelay, s.markArrived)
 }
 
-// serve keeps an idle process registered until it disconnects.
+// serve keeps a former daemon registered as able to take the mounts back, until it disconnects.
 func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 	_ = c.SetDeadline(time.Time{}) // if this fails, so does Receive
 	s.mu.Lock()
@@ -65,8 +65,8 @@ func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 	delete(s.instances, c)
 }
 
-// find returns the connection to the idle process of the given instance, or to any idle process if
-// instance is empty. It returns nil if there is none.
+// find returns the connection to the former daemon that has the given instance ID, or to any former
+// daemon if the ID is empty. It returns nil if there is none.
 func (s *standbys) find(instance string) *socket.Conn {
 	s.mu.Lock()
 	expected := s.expected
@@ -85,9 +85,9 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// handBack is called when this daemon has been told to stop. It asks an idle process to take over,
-// and reports whether the process did so. A second signal aborts the wait, and is put back into the
-// signals channel.
+// handBack is called when this daemon has been told to stop. It asks a former daemon, which is idle
+// in an older container, to take the mounts back, and reports whether that succeeded. A second
+// signal aborts the wait, and is put back into the signals channel.
 func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false

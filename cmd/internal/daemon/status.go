@@ -14,14 +14,16 @@ import (
 // This file provides the fields of .lockfs/status and .lockfs/hosts that describe the log, the
 // cluster and the daemon process.
 
-// logLocation gives the value of a host's "log" field. The key is true if its log is durable.
+// logLocation holds the values of a host's "log" status field. The map key is true if the host's
+// log is durable.
 var logLocation = map[bool]string{true: "disk", false: "memory"}
 
-// logSource gives the value of a host's "log-source" field. The key is true if the host receives
-// the log through a relay.
+// logSource holds the values of a host's "log-source" status field. The map key is true if the host
+// receives the log through a relay.
 var logSource = map[bool]string{true: "relay", false: "leader"}
 
-// diskState gives the value of a host's "disk" field. The key is true if its disk is full.
+// diskState holds the values of a host's "disk" status field. The map key is true if the host's
+// disk is full.
 var diskState = map[bool]string{true: "full"}
 
 // flagValue gives the value of a boolean field such as "witness": "1" for true, and "" for false.

@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/web"
 )
 
-// Page returns the contents of the status page. File and process names are included only if names
-// is true. filter selects locks by path.
+// Page returns the contents of the status page. File and process names are included only if the
+// boolean argument is true. The filter argument selects locks by path.
 func (d *daemon) Page(names bool, filter string) *web.Page {
 	p := &web.Page{Host: output.Printable(d.o.Name), State: "starting", Made: time.Now(), Facts: []web.StatusField{}, Hosts: []web.Host{}}
 	if err := d.Ready(); err != nil {

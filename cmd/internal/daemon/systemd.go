@@ -55,8 +55,8 @@ func watchdogTimeout() time.Duration {
 const statusInterval = 2 * time.Second
 
 // reportToManager keeps the service's status up to date, and feeds systemd's watchdog while the
-// daemon is healthy, until stop is called. Every feed also re-enables the watchdog, in case an
-// earlier reload disabled it (see successorState).
+// daemon is healthy. It does so until the returned function is called. Each time it feeds the
+// watchdog, it also re-enables it, in case an earlier reload disabled it (see successorState).
 func (d *daemon) reportToManager() (stop func()) {
 	if !systemd.IsListening() {
 		return func() {}

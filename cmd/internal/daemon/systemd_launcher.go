@@ -32,25 +32,26 @@ import (
 // launcherEnv is the environment variable that tells the new daemon its launcher's PID.
 const launcherEnv = "LOCKFS_LAUNCHER"
 
-// dismissSignal tells a launcher to exit.
+// dismissSignal tells a launcher (see launchSuccessor) to exit.
 const dismissSignal = unix.SIGUSR1
 
-// takeLauncherPID returns the PID of this process's launcher, or 0 if it has none, and removes
-// launcherEnv from the environment.
+// takeLauncherPID returns the PID of this process's launcher (see launchSuccessor), or 0 if it has
+// none. It removes launcherEnv from the environment.
 func takeLauncherPID() int {
 	pid, _ := strconv.Atoi(os.Getenv(launcherEnv))
 	os.Unsetenv(launcherEnv)
 	return pid
 }
 
-// needsLauncher reports whether this process was started by a reload under systemd, and so must act
-// as a launcher.
+// needsLauncher reports whether this process was started by a reload under systemd. If so, it must
+// not become the daemon itself, but start the daemon as its child with launchSuccessor.
 func needsLauncher(o *settings.Options) bool {
 	return o.TakeOver == settings.TakeOverRequired && IsAwaited() && systemd.IsListening()
 }
 
-// launchSuccessor starts the new daemon as a child, and returns when that child exits or dismisses
-// this launcher.
+// launchSuccessor makes this process a launcher: an intermediate process that starts the new daemon
+// and later exits, so that systemd adopts that daemon. It returns when the new daemon exits or
+// sends dismissSignal.
 func launchSuccessor() error {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, dismissSignal, unix.SIGTERM)
@@ -85,8 +86,8 @@ func launchSuccessor() error {
 	}
 }
 
-// dismissLauncher tells this process's launcher, if any, to exit, and waits for it. The service
-// manager is then this process's parent.
+// dismissLauncher tells this process's launcher (see launchSuccessor), if any, to exit, and waits
+// until it has. The service manager is then this process's parent.
 func dismissLauncher(pid int) error {
 	if pid == 0 || os.Getppid() != pid {
 		return nil
@@ -94,16 +95,16 @@ func dismissLauncher(pid int) error {
 	return signalAndWait(pid, dismissSignal)
 }
 
-// killUnlessExited gives the process behind pidfd the given time to exit, and kills it if it is
-// still running then.
+// killUnlessExited gives a process, identified by its pidfd, the given time to exit. It kills the
+// process if it is still running then.
 func killUnlessExited(pidfd int, patience time.Duration) {
 	if !awaitExit(pidfd, patience) {
 		_ = unix.PidfdSendSignal(pidfd, unix.SIGKILL, nil, 0) // it may have just exited
 	}
 }
 
-// awaitExit reports whether the process behind pidfd exits within limit. A negative limit means no
-// timeout.
+// awaitExit reports whether a process, identified by its pidfd, exits within the time limit. A
+// negative limit means no timeout.
 func awaitExit(pidfd int, limit time.Duration) bool {
 	for {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(pidfd), Events: unix.POLLIN}}, int(limit.Milliseconds()))

@@ -23,9 +23,9 @@ import (
 )
 
 // takeOver takes over the running daemon's mounts. During a reload, it is called instead of start.
-// Until the old daemon commits by sending its Decision, takeOver changes nothing and can be
-// canceled through ctx. There is no way back after the Decision, so takeOver first checks for
-// everything that could keep this process from serving.
+// Until the old daemon commits to the handover by sending a takeover.Decision, takeOver changes
+// nothing and can be canceled through ctx. The reload cannot be undone after that, so takeOver
+// first checks for everything that could keep this process from serving.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.isReloaded = true
 	log := new(pendingLog)

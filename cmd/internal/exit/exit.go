@@ -61,8 +61,8 @@ func FlagText(err error) string {
 	return strings.Replace(err.Error(), number.Error(), text, 1)
 }
 
-// Of wraps the error from a system call on path. The message and exit code are derived from its
-// errno.
+// Of wraps the error from a system call on the given path. The message and exit code are derived
+// from the error's errno.
 func Of(op, path string, err error) *Error { return &Error{Op: op, Path: path, Err: err} }
 
 // LevelTooLow returns the error for a request that needs a higher format level than the cluster

@@ -21,7 +21,7 @@ func TestReport(t *testing.T) {
 		{Usagef("ls", "no %s", "way"), Usage, "lockfs: ls: no way; see lockfs ls --help\n"},
 		{Of("run", "/l/a", syscall.EDEADLK), Refused, "lockfs: run /l/a: waiting would deadlock; release a lock of this process or of the other one, then try again\n"},
 		{Of("ls", "/l", &os.PathError{Op: "open", Path: "/l", Err: syscall.ENOTCONN}), Unavailable, "lockfs: ls /l: the daemon of this mount has exited; start lockfs mount on it again\n"},
-		// An error with its own What does not get the errno's default advice.
+		// An error that sets the What field does not get the errno's default advice.
 		{&Error{Op: "run", Path: "/l", What: "no", Code: NoInput, Err: syscall.EACCES}, NoInput, "lockfs: run /l: no\n"},
 		{&Error{Op: "run", Path: "/l", Do: "do", Err: syscall.EACCES}, Refused, "lockfs: run /l: no permission; do\n"},
 		{errors.New("odd"), Software, "lockfs: odd\n"},

@@ -64,8 +64,8 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 	return boottime.Never
 }
 
-// stopProcesses sends SIGSTOP to the processes, their descendants and the members of the cgroups,
-// except for the spared PIDs.
+// stopProcesses sends SIGSTOP to the given processes, their descendants and the members of the
+// given cgroups. It skips the PIDs in the last argument.
 func stopProcesses(processes []Process, cgroups []string, spared []int) {
 	trees := []*kill.Tree{{Spared: spared, SparesWatchers: true}}
 	isOpen := map[uint32]bool{}

@@ -19,8 +19,8 @@ import (
 // and updates it by checking only the PIDs that the kernel has allocated since.
 type childLister struct {
 	// mu is held while reading the children files, because hundreds of concurrent reads would
-	// starve lease renewal of CPU. /proc/PID/stat must not be read under mu: that read waits for an
-	// execve(2), which may be closing a lock and so waiting for mu.
+	// starve lease renewal of CPU. /proc/PID/stat must not be read while holding mu. That read
+	// waits for any execve(2) in the process, and the execve may be closing a lock, which needs mu.
 	mu    sync.Mutex
 	lists map[int]childList
 }
@@ -62,8 +62,8 @@ func (l *childLister) list(pid uint32) []int {
 }
 
 // read returns a process's children, from the cache if possible. A cached list may lack the newest
-// children, so the caller must add them by passing lastPID to the list's complete method. lastPID
-// is 0 if the list was freshly read.
+// children, so the caller must add them by passing the lastPID result to childList.complete. That
+// result is 0 if the list was freshly read.
 func (l *childLister) read(parent *kill.Process, now time.Duration) (known childList, lastPID int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -167,8 +167,8 @@ func (c *Client) serveConnection(conn *socket.Conn) error {
 	return err
 }
 
-// makeHello returns the first request for a new connection. It repeats every holder and kill that
-// earlier guards have accepted.
+// makeHello returns the first request for a new connection. The request lists every current holder
+// that was already registered with a guard, and any pending kills of those holders.
 func (c *Client) makeHello() guard.Request {
 	hello := &guard.Hello{PIDNamespace: guard.PIDNamespace()}
 	var processes [][]Process

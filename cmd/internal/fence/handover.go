@@ -19,8 +19,8 @@ type Handover struct {
 }
 
 // AwaitGuard waits until the guard, if there is one, responds. An unresponsive guard is replaced in
-// the meantime. Call it before pausing for a reload, because the pause is too short for such a
-// replacement.
+// the meantime. Call AwaitGuard before pausing requests for a reload, because the pause is too
+// short to replace a guard.
 func (c *Client) AwaitGuard() error {
 	c.mu.Lock()
 	if c.guardPID != 0 {

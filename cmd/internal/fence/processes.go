@@ -21,8 +21,9 @@ type Processes struct {
 	Comm    string    // the requester's command name
 	HasDied bool      // a signal killed the holder, so its remaining processes must die; see diesWith
 
-	// HasStrangers is true if processes outside the holder share the descriptor. This happens when
-	// the requester inherited the descriptor but the lock belongs to the requester alone.
+	// HasStrangers is true if the descriptor is shared with processes that do not count as holding
+	// the lock. This happens when the requesting process inherited the descriptor, but the lock
+	// belongs to that process alone.
 	HasStrangers bool
 }
 
@@ -46,9 +47,10 @@ func listPIDs(list []Process) (pids []int) {
 	return pids
 }
 
-// findProcesses returns the processes of a new holder. The requester may be a helper that exits
-// immediately, like flock(1) in `exec 9>file; flock 9`. The holder therefore also includes the
-// ancestors that passed the descriptor down, and the opener if it still has the file open.
+// findProcesses returns the processes of a new holder. The process that requested the lock may be a
+// helper that exits immediately, like flock(1) in `exec 9>file; flock 9`. The holder therefore also
+// includes the ancestors that passed the descriptor down, and the process that opened the file if
+// it still has the file open.
 func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	now := boottime.Now()
 	if (Process{f.PID, f.Requested}).exists() {
@@ -84,13 +86,14 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 }
 
 // searchMu serializes scans of all processes, so that many concurrent grants cannot starve lease
-// renewal of CPU. Handling a close must never wait for it, because a scan may itself be waiting for
-// an execve(2) that is blocked in that close.
+// renewal of CPU. Code that handles a close must never wait for this mutex, because a scan may
+// itself be waiting for an execve(2) that is blocked in that close.
 var searchMu sync.Mutex
 
-// findSharers scans the machine for further processes that have a holder's descriptor. This is
-// needed if a process other than the opener closed the descriptor before the lock was requested, as
-// date does in `exec 9>FILE; date; flock 9`.
+// findSharers scans the machine for further processes that have a holder's descriptor. The scan is
+// needed if a process that inherited the descriptor closed it before the lock was requested, which
+// shows that the descriptor has been passed on. For example, date(1) does so in `exec 9>FILE; date;
+// flock 9`.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	if p.HasStrangers {
 		return nil
@@ -131,11 +134,11 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDying()
 }
 
-// findHeirs is called when a process, identified by closer, closes one of the lock's descriptors.
-// That process may be about to exit, after which the guard could no longer find its descendants, so
-// findHeirs returns those that the guard must be told about. If the process is being killed, these
-// are all its children. Otherwise they are its nearest descendants that have the file open, as when
-// a program daemonizes.
+// findHeirs is called when a process closes one of the lock's descriptors. The closer argument
+// identifies that process. The process may be about to exit, after which the guard could no longer
+// find its descendants. findHeirs therefore returns the descendants that the guard must be told
+// about. If the process is being killed, these are all its children. Otherwise they are its nearest
+// descendants that have the file open, as when a program daemonizes.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil

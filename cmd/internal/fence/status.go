@@ -24,7 +24,7 @@ type Status struct {
 	Counts
 }
 
-// Counts holds the number of fence kills since the daemon started.
+// Counts holds the number of fenced holders that have been killed since the daemon started.
 type Counts struct {
 	Kills     uint64 // holders for which the guard killed a process or ran a command
 	LateKills uint64 // holders that were still alive at their deadline

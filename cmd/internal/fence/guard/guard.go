@@ -259,7 +259,8 @@ func (g *guard) leaveGroup(h *holder) {
 	}
 }
 
-// remove forgets a holder without killing it, and releases its targets.
+// remove forgets a holder without killing it, and drops the holder's references to its processes
+// and cgroups.
 func (g *guard) remove(h *holder) {
 	g.leaveGroup(h)
 	delete(g.overdue, h)

@@ -123,8 +123,8 @@ func (g *guard) awaitPass(h *holder) {
 	}
 }
 
-// syncSearches updates t.searches to contain exactly one search for each holder without a daemon.
-// The caller must hold g.mu.
+// syncSearches updates t.searches to contain exactly one heirSearch for each holder whose daemon
+// has exited. The caller must hold g.mu.
 func (t *heirTracker) syncSearches(g *guard) {
 	before := t.searches
 	t.searches = map[*holder]*heirSearch{}
@@ -141,9 +141,9 @@ func (t *heirTracker) syncSearches(g *guard) {
 	}
 }
 
-// findMembers refreshes each search's members, which are the processes already known to belong to
-// its holder. As a side effect, the targets remember their current descendants, which could no
-// longer be found once their parents exit.
+// findMembers updates, in each heirSearch, the set of processes that are already known to belong to
+// the holder. As a side effect, each process tree to be killed (see target) records its current
+// descendants, which could no longer be found once their parents exit.
 func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
@@ -171,8 +171,8 @@ func (t *heirTracker) findMembers(spared []int) {
 	}
 }
 
-// findHeirs examines the processes that have started since the last pass, in a single scan for all
-// searches, and returns the PIDs of each holder's new heirs.
+// findHeirs examines the processes that have started since the last scan of /proc, and returns the
+// PIDs of each holder's new heirs. A single scan serves all holders.
 func (t *heirTracker) findHeirs() map[*holder][]int {
 	byFile := map[process.File][]*heirSearch{}
 	for _, s := range t.searches {
@@ -209,9 +209,9 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs examines descriptors for the holder's file that were found in processes not yet known
-// to belong to the holder. It decides whether each one belongs to an heir or to a bystander, which
-// opened the file separately, and returns the heirs' PIDs.
+// pickHeirs returns the PIDs of the holder's new heirs. It is given descriptors for the locked file
+// that were found in processes not yet known to belong to the holder. For each one, it decides
+// whether the process inherited the descriptor or opened the file separately.
 func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
@@ -235,10 +235,10 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 }
 
 // isBystander reports whether a process's start time proves that its descriptor does not carry the
-// lock. There are two such cases. In the first, the process started before the holder opened the
-// file. In the second, the process already existed at the search's first pass, the holder's
-// processes still had descriptors for the file at that time, and this descriptor matches none of
-// them.
+// lock. This is so if the process started before the holder opened the file. It is also so if the
+// process already existed at the first scan for this holder's heirs, and its descriptor matches
+// none of those that the holder had then. The second rule applies only if that scan found at least
+// one descriptor of the holder.
 func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

@@ -18,8 +18,8 @@ type killAttempt struct {
 // attemptTimeout limits one kill attempt. After that, the guard records the survivors and retries.
 const attemptTimeout = 250 * time.Millisecond
 
-// startKillAttempts starts a kill attempt for each of a holder's targets, or joins the one already
-// in progress. The caller must hold g.mu.
+// startKillAttempts starts an attempt to kill each of a holder's process trees and cgroups, and
+// returns the attempts. If one is already in progress, it is reused. The caller must hold g.mu.
 func (g *guard) startKillAttempts(h *holder) (all []*killAttempt) {
 	h.hasNewHeirs = false
 	for t := range h.targets {
@@ -35,8 +35,8 @@ func (g *guard) startKillAttempts(h *holder) (all []*killAttempt) {
 	return all
 }
 
-// killDueTargets kills all due targets in one batch. It waits for them to die in a separate
-// goroutine, because more targets may become due in the meantime.
+// killDueTargets kills, in one batch, all process trees and cgroups that are due. It waits for them
+// to die in a separate goroutine, because more may become due in the meantime.
 func (g *guard) killDueTargets() {
 	g.mu.Lock()
 	targets, spared := g.dueTargets, g.listPeers()

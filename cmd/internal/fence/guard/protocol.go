@@ -73,7 +73,8 @@ type Watchdog struct {
 	Delay   time.Duration // how long after its timeout the device may reset the machine
 }
 
-// resetTime returns the longest possible time between the last feed and the reset.
+// resetTime returns the longest possible time from when the watchdog is last fed until it resets
+// the machine.
 func (w *Watchdog) resetTime() time.Duration { return w.Timeout + w.Delay }
 
 // Heirs asks the guard to add processes to the registered holder with the given ID.
@@ -97,8 +98,8 @@ type WatchdogCheck struct {
 	Wanted time.Duration
 }
 
-// A Message is sent by the guard to a peer. Exactly one field is set. The field names are part of
-// the wire format, which is why they differ from their types.
+// A Message is sent by the guard to a connected daemon or command. Exactly one field is set. The
+// field names are part of the wire format, which is why they differ from the names of their types.
 type Message struct {
 	Answer *Response
 	Ending *Termination

@@ -37,7 +37,8 @@ type resetter struct {
 	recordedReason string // the reason last passed to record
 }
 
-// A device is the part of watchdog.Device that the resetter uses, so that tests can fake it.
+// A device is the subset of watchdog.Device's methods that the guard uses, so that tests can fake
+// the watchdog.
 type device interface {
 	SetTimeout(time.Duration) (time.Duration, error)
 	Feed() error

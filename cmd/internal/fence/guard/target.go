@@ -32,9 +32,9 @@ type targetKey struct {
 	cgroup string
 }
 
-// addProcesses adds the processes that currently have these PIDs to a holder's targets, and drops
-// targets that have exited. A terminating holder keeps all its targets, because its kill attempts
-// use them.
+// addProcesses adds the processes that currently have these PIDs to those that are killed for a
+// holder, and drops any that have exited. Nothing is dropped from a holder that is being
+// terminated, because its kill attempts still use those entries.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	h.hasNewHeirs = true
 	for t := range h.targets {
@@ -77,7 +77,7 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	return g.targets[key], nil
 }
 
-// setCgroups makes a holder's cgroup targets match h.Cgroups.
+// setCgroups updates the cgroups that are killed for a holder to match h.Cgroups.
 func (g *guard) setCgroups(h *holder) {
 	for t := range h.targets {
 		if t.process == nil && !slices.Contains(h.Cgroups, t.key.cgroup) {
@@ -137,7 +137,7 @@ func (t *target) listMembers(spared []int) (pids []int) {
 	return pids
 }
 
-// listPeers returns the PIDs of the connected peers, which the guard never kills.
+// listPeers returns the PIDs of the connected daemons and commands, which the guard never kills.
 func (g *guard) listPeers() (pids []int) {
 	for p := range g.peers {
 		pids = append(pids, p.conn.PeerPID())

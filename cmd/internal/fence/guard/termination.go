@@ -41,9 +41,9 @@ func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	go g.awaitDeath(h, g.startKillAttempts(h))
 }
 
-// awaitDeath retries a holder's kill attempts and fence commands until they succeed. It gives up
-// once a session TTL and the holder's deadline have both passed, unless the watchdog is about to
-// reset the machine.
+// awaitDeath keeps killing a holder's processes and running its fence commands until both succeed.
+// It gives up once it has tried for a session TTL and the holder's deadline has passed, unless the
+// watchdog is about to reset the machine.
 func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Termination{ID: h.ID, HasKilled: len(commands) > 0}
@@ -116,8 +116,8 @@ func (g *guard) logSurvivors(h *holder) {
 	g.log.Error(message, "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", h.reason, "alive", strings.Join(h.survivors, ", "))
 }
 
-// finish removes a terminated holder and notifies the peers. If anything was killed, it also logs
-// the kill and adds it to the history.
+// finish removes a terminated holder, and notifies the connected daemons and commands. If anything
+// was killed, it also logs the kill and adds it to the history.
 func (g *guard) finish(h *holder, e Termination) {
 	g.remove(h)
 	g.notifyPeers(e)
