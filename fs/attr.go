@@ -113,8 +113,8 @@ func lockBitOf(n *state.Node) uint64 {
 	return 0
 }
 
-// GetAttr handles stat(2). The kernel may not cache the size of an uncommitted value, because that
-// value may still be discarded.
+// GetAttr handles stat(2). The kernel is not allowed to cache the size of an uncommitted value,
+// because that value may still be discarded.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.control.GetAttr(f.call(&in.InHeader, nil), in.NodeId, out)

@@ -52,9 +52,9 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
-// checkWriteMayWait returns ENOMEM if the user is so far over their memory limit that another of
-// their writes must not be allowed to wait. A waiting write holds a large request buffer. The
-// request loop never refuses buffered writes, so the few that have to wait are limited here.
+// checkWriteMayWait is called before a write blocks. It returns ENOMEM if the user is too far over
+// their memory limit, because a blocked write ties up a large request buffer. The request loop
+// itself never refuses buffered writes, so the few that have to block are limited here.
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
@@ -81,23 +81,25 @@ func (w *handleWork) size() int {
 	return bytes
 }
 
-// chargeWork charges the opener after h.work has grown. If it returns ENOMEM, the caller must undo
-// the growth and call updateWorkCharge. The caller must hold mu.
+// chargeWork counts the growth of the handle's buffers (h.work) against the memory limit of the
+// user who opened it. If it returns ENOMEM, the caller must undo the growth and call
+// updateWorkCharge. The caller must hold mu.
 func (h *handle) chargeWork() syscall.Errno {
 	return errno(h.fs.host.Memory().TrySet(&h.work.charge, h.work.size()), treeCall)
 }
 
-// updateWorkCharge sets the opener's charge to the current size of h.work. Unlike chargeWork, it
-// ignores the memory limit. The caller must hold mu.
+// updateWorkCharge counts the current size of the handle's buffers (h.work) as memory used by the
+// user who opened it. Unlike chargeWork, it ignores the memory limit. The caller must hold mu.
 func (h *handle) updateWorkCharge() {
 	if h.work != nil {
 		h.fs.host.Memory().Set(&h.work.charge, h.work.size())
 	}
 }
 
-// chargeWriteBuffer charges the opener for the memory of the write buffer after a write, and
-// normally passes the write's errno through. If the opener is over their memory limit, it marks the
-// write buffer as failed and returns the error for that failure instead. The caller must hold mu.
+// chargeWriteBuffer is called after a write, and counts the write buffer against the memory limit
+// of the user who opened the handle. It normally returns the write's errno unchanged. If the user
+// is over the limit, it marks the write buffer as failed and returns the error for that failure
+// instead. The caller must hold mu.
 func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
 	if refusal := h.chargeWork(); refusal != 0 {
 		errno = h.work.writeBuffer.Fail(refusal)

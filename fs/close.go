@@ -87,7 +87,7 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 
 // invalidateIfPossiblyKilled marks the value invalid after a process in another PID namespace has
 // committed it by closing the file. The daemon cannot tell whether such a process closed the file
-// itself, or was killed between two writes so that the kernel closed it.
+// itself, or whether it was killed between two writes and the kernel closed the file.
 //
 // In the dlmfs view, an invalid value reads as empty, so this would discard everything that such
 // processes write. There, the value is invalidated only if the request was interrupted. The kernel

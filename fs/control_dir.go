@@ -20,7 +20,7 @@ type StatusField = controldir.StatusField
 // HostStatus describes one host of the cluster, as shown in .lockfs/hosts/NAME.
 type HostStatus = controldir.HostStatus
 
-// HiddenDirName is the substitute name for a real directory called .lock in the listings of
+// HiddenDirName is the name under which a real directory called .lock appears in
 // .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock.
 const HiddenDirName = controldir.HiddenDirName
 

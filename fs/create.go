@@ -156,9 +156,9 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	return res.Ino, err == nil, 0
 }
 
-// creationTimeout returns how long an open may wait for its file to be created by
-// lockd.Host.MakeForLock. If the alias has no wait= option, only a blocking open keeps waiting
-// during an outage, just as it would for the lock of an existing file.
+// creationTimeout returns how long an open may wait for lockd.Host.MakeForLock to create its file.
+// If the alias has no wait= option, a blocking open keeps waiting during an outage, just as it
+// would for the lock of an existing file. A non-blocking open does not.
 func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
 	if isBlocking {
 		return cmp.Or(wait, lockd.Forever)
@@ -217,10 +217,10 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	return uid, gid
 }
 
-// deleteUnlockedEphemeral deletes an ephemeral file that was created for a lock request that then
-// failed. If another host has locked a directory above the file, the file is created without a host
-// lock, so no release would ever delete it. This function takes and releases an NL lock, which
-// deletes the file unless somebody else is using it by then.
+// deleteUnlockedEphemeral deletes an ephemeral file after the lock request for which it was created
+// has failed. This is needed if another host had locked a directory above the file: the file was
+// then created without a host lock, so no release would ever delete it. The function takes and
+// releases an NL lock, which deletes the file unless somebody else is using it by then.
 func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return
@@ -234,9 +234,8 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	})
 }
 
-// bindAlias makes the alias through which the handle was opened refer to the handle's file. The
-// former argument is the file that the alias referred to when the OPEN started, or 0 if it referred
-// to no file.
+// bindAlias points the alias through which the handle was opened at the handle's file. The argument
+// is the file that the alias referred to when the OPEN started, or 0 if there was none.
 func (h *handle) bindAlias(former uint64) {
 	f, id := h.fs, h.nodeID()
 	file := f.fileOf(h.ino)

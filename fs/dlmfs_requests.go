@@ -18,8 +18,8 @@ import (
 
 // acquireName is called when a program looks up a name in the dlmfs view, where each host has its
 // own set of names. It adds the name to this host's set if the program has permission to do so, and
-// returns false if the name has been removed on this host. The daemon's own calls never acquire
-// names, because they only mirror what other hosts do.
+// returns false if the name has been removed on this host. The daemon's calls on its own mount
+// never add names, because they only mirror what other hosts do.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -33,22 +33,22 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
-// mayKeepName reports whether the caller may add a node to this host's dlmfs names. A name is
-// backed by a lock that outlives the process. Like a persistent lock, it therefore requires write
-// permission and a writable mount.
+// mayKeepName reports whether the caller may add a node to the names that this host shows in the
+// dlmfs view. Each such name is backed by a lock that outlives the process. Like a persistent lock,
+// it therefore requires write permission and a writable mount.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	v := f.permissions.VisibilityOf(c)
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
-// mayAcquireName reports whether looking up n could add it to this host's dlmfs names, in which
-// case the kernel must not serve the lookup from its cache.
+// mayAcquireName reports whether looking up n could add it to the names that this host shows in the
+// dlmfs view. If so, the kernel must not serve the lookup from its cache.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
-// isListed reports whether a node appears in directory listings. The dlmfs view lists only the
-// names that this host has acquired.
+// isListed reports whether a node appears in directory listings. In the dlmfs view, each host has
+// its own set of names, and only those are listed.
 func (f *FS) isListed(ino uint64) bool {
 	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
 }
@@ -62,8 +62,9 @@ func (f *FS) generation(node uint64) uint64 {
 	return f.hostMounts.dlmfsNames.Generation(nodeid.Resource(node))
 }
 
-// makeDlmfsName creates a dlmfs domain (a directory) or a lock file in a domain. If the name
-// already exists, but only on other hosts, this host acquires it too.
+// makeDlmfsName creates a dlmfs domain (a directory) or a lock file in a domain. In the dlmfs view,
+// each host has its own set of names. If the name already exists, but only on other hosts, it is
+// added to this host's set too.
 func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool, out *fuse.EntryOut) fuse.Status {
 	if errno := f.rules.checkNewName(name, dir, h.NodeId == rootIno); errno != 0 {
 		return fuse.Status(errno)
@@ -93,8 +94,8 @@ func (f *FS) makeDlmfsName(h *fuse.InHeader, name string, perm uint32, dir bool,
 	}
 }
 
-// nodeOfOtherHosts returns the named node if it exists in the tree but is not among this host's
-// dlmfs names. Otherwise it returns nil.
+// nodeOfOtherHosts returns the named node if it exists in the tree but is not among the names that
+// this host shows in the dlmfs view. Otherwise it returns nil.
 func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	n := f.host.View().Lookup(parent, name)
 	if n == nil || f.hostMounts.dlmfsNames.Has(n.Ino) {
@@ -138,7 +139,7 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	return fuse.OK
 }
 
-// hasNamesIn reports whether this host has acquired any name in a dlmfs domain.
+// hasNamesIn reports whether this host shows any names in a dlmfs domain (a directory).
 func (f *FS) hasNamesIn(domain uint64) bool {
 	for n := range f.host.View().ReadDir(domain, "") {
 		if f.hostMounts.dlmfsNames.Has(n.Ino) {

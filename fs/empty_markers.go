@@ -21,11 +21,13 @@ import (
 // the log after the lock is released, and in the posix view the open also updates the mtime.
 // Scripts that lock with `9>FILE` look the same and run frequently, so these closes are coalesced.
 
-// emptyCloseInterval is the minimum time between two logged closes of the same empty file.
+// emptyCloseInterval limits how often the close of an empty file is recorded in the replicated log.
+// It is the minimum time between two such entries for the same file.
 const emptyCloseInterval = time.Second
 
 // emptyFiles tracks the files on a mount that have never had a value and were recently created or
-// closed. Programs use such files as markers, so their closes are logged, at a limited rate.
+// closed. Programs watch such files as markers, so closing one is recorded in the replicated log,
+// at a limited rate.
 type emptyFiles struct {
 	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
@@ -34,7 +36,7 @@ type emptyFiles struct {
 }
 
 // A marker tracks a recently closed file that has never had a value, so that repeated closes of the
-// file can be coalesced before they are logged.
+// file can be combined into one entry in the replicated log.
 type marker struct {
 	ino        uint64
 	announceMu sync.Mutex // held from taking the pending close until it is committed
@@ -48,8 +50,9 @@ func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
-// noteClose records that a file was closed and that the close still has to be logged. If isNew is
-// true, the caller must start announceEmptyCloses for the returned marker.
+// noteClose records that an empty file was closed, and that this still has to be written to the
+// replicated log. If isNew is true, the caller must start announceEmptyCloses for the returned
+// marker.
 func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -64,8 +67,8 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	return m, isNew
 }
 
-// takeClose removes the close that is waiting to be logged for the marker, and returns that close's
-// lockd.Call.Origin. ok is false if no close was waiting.
+// takeClose clears the marker's pending close, which has not been written to the replicated log
+// yet. It returns the lockd.Call.Origin of that close. ok is false if none was pending.
 func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -73,8 +76,8 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	return m.origin, ok
 }
 
-// forgetUnlessClosed deletes the marker unless a close is still waiting to be logged. It reports
-// whether the marker was deleted.
+// forgetUnlessClosed stops tracking an empty file, unless a close of the file still has to be
+// written to the replicated log. It reports whether it has stopped tracking the file.
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -110,15 +113,16 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	}), treeCall)
 }
 
-// marksFile reports whether the open(2) flags are typical of a program that creates a marker file.
-// Plain O_RDWR is the usual way to take a lock, so its close must stay out of the log.
+// marksFile reports whether the open(2) flags are typical of a program that creates an empty file
+// as a marker. Plain O_RDWR does not count: it is the usual way to take a lock, and closing such a
+// descriptor must not cost a log entry.
 func marksFile(flags uint32) bool {
 	access := flags & syscall.O_ACCMODE
 	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
 }
 
-// noteEmptyClose arranges for the close of an empty marker file to be logged, so that watchers on
-// other hosts see it. It does not block.
+// noteEmptyClose arranges for the close of an empty marker file to be recorded in the replicated
+// log, so that watchers on other hosts see it. It does not block.
 func (h *handle) noteEmptyClose() {
 	f, ino := h.fs, h.ino
 	var origin any
@@ -133,18 +137,18 @@ func (h *handle) noteEmptyClose() {
 	}
 }
 
-// isEmptyMarker reports whether the close of a file should be logged even though it commits
-// nothing. The file must never have had a value and must still have a name, and the format level
-// must support such a log entry.
+// isEmptyMarker reports whether the close of a file should be recorded in the replicated log even
+// though it commits no value. The file must never have had a value and must still have a name, and
+// the format level must support such a log entry.
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
 	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
 
-// announceEmptyCloses logs the close that is pending for a marker file, and then logs at most one
-// further close per emptyCloseInterval. It returns once an interval passes in which the file was
-// not closed.
+// announceEmptyCloses writes the pending close of an empty marker file to the replicated log,
+// followed by at most one further close per emptyCloseInterval. It returns once an interval passes
+// in which the file was not closed.
 func (f *FS) announceEmptyCloses(m *marker) {
 	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
 		f.announceClose(m)
@@ -155,8 +159,9 @@ func (f *FS) announceEmptyCloses(m *marker) {
 	}
 }
 
-// announceClose logs the close that is pending for a marker file, if any. It also waits for any
-// concurrent call to announceClose, so that no earlier close is still in flight when it returns.
+// announceClose writes the pending close of an empty marker file, if any, to the replicated log. It
+// also waits for any concurrent call to announceClose, so that no earlier close is still in flight
+// when it returns.
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
@@ -170,8 +175,8 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announcePendingClose logs the close of an empty marker file, if one is still waiting to be
-// logged. It is called before the file is removed or renamed, so that watchers see the close first.
+// announcePendingClose writes the pending close of an empty marker file, if any, to the replicated
+// log. It is called before the file is removed or renamed, so that watchers see the close first.
 func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
@@ -179,8 +184,8 @@ func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	}
 }
 
-// announcePendingCloses logs all closes of empty marker files that are still waiting to be logged.
-// It is called before the daemon stops serving the mount, and waits for at most emptyCloseInterval.
+// announcePendingCloses writes all pending closes of empty marker files to the replicated log. It
+// is called before the daemon stops serving the mount, and waits for at most emptyCloseInterval.
 func (f *FS) announcePendingCloses() {
 	var announcing await.Operations
 	for _, m := range f.emptyFiles.allMarkers() {

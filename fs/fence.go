@@ -38,9 +38,9 @@ func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) er
 	return err
 }
 
-// wouldRemoveFence reports whether the caller must not remove, replace or move n because of a
-// fence. That is the case if n or a node below it has a fence and the caller is not root. The
-// caller could otherwise get rid of the fence by recreating the file. n may be nil.
+// wouldRemoveFence reports whether a fence forbids the caller to remove, replace or move n. That is
+// the case if n or a node below it has a fence and the caller is not root. Without this rule, the
+// caller could get rid of the fence by recreating the file. n may be nil.
 func (f *FS) wouldRemoveFence(h *fuse.InHeader, n *state.Node) bool {
 	return h.Uid != 0 && n != nil && f.host.View().ContainsFence(n)
 }

@@ -48,9 +48,9 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	return st
 }
 
-// flockModes maps each flock(2) operation to two lock modes. The take mode is used for a plain
-// flock(2) lock. The convert mode is used if the handle's lock came from OPEN or an ioctl (see
-// handle.ownMode).
+// flockModes maps each flock(2) operation to two lock modes. The first is the mode of a plain
+// flock(2) lock. The second is the mode to convert to if the handle's lock came from OPEN or an
+// ioctl (see handle.ownMode).
 var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_RDLCK: {queue.PR, queue.PR},
 	syscall.F_WRLCK: {queue.EX, queue.EX},

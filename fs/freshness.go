@@ -57,10 +57,10 @@ func kernelTime() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the kernel can no longer report a newly created name as absent. It
-// returns true once the mount's invalidations up to the given log index have been written to the
-// kernel. It returns false if the cached negative entries expire first. Only entries that were
-// cached by the given time, as measured by kernelTime, are considered.
+// awaitAbsentNames waits until the kernel can no longer report a newly created name as absent. That
+// happens in one of two ways. Either the mount's invalidations up to the given log index are
+// written to the kernel, and it returns true. Or the cached negative entries expire first, and it
+// returns false. It considers only entries that were cached before the given kernelTime.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
@@ -107,9 +107,9 @@ func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	}
 }
 
-// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. If
-// the caller's system call modifies the tree, it may hold the directory lock that those
-// invalidations need, so it waits only briefly.
+// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. The
+// wait is only brief if the caller's system call modifies the tree, because such a call may hold
+// the directory lock that those invalidations need.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	index := f.invalidations.Overdue()
 	if index == 0 {
@@ -122,8 +122,9 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 }
 
-// refreshAfterRefusal passes the status of a name operation through. If the status is an error that
-// reveals whether a name exists, it first ensures that the kernel's caches show no older state.
+// refreshAfterRefusal returns the given status of a name operation unchanged. If the status is an
+// error that reveals whether a name exists, it first ensures that the kernel's caches show no older
+// state.
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
@@ -191,8 +192,8 @@ func (s *freshDirs) take(h *fuse.InHeader) bool {
 func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
 // invalidationTimeout limits how long a request waits for the kernel to accept notifications. The
-// kernel takes longer only if it is itself waiting for a program. A request that is waiting for
-// invalidations then keeps waiting until the cached names and attributes have expired.
+// kernel takes longer only if it is itself waiting for a program. After the timeout, a request that
+// needs the caches invalidated waits for the cached names and attributes to expire instead.
 const invalidationTimeout = time.Second
 
 // awaitInvalidations waits until the kernel has been notified, on all mounts of the host, of every

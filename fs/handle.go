@@ -198,10 +198,10 @@ func (h *handle) writeLimit() writebuffer.Limit {
 	return writebuffer.Limit{Size: size, Errno: rules.fullErrno}
 }
 
-// isLost reports whether the handle has lost its lock or any related byte-range locks. Those are
-// the ranges that were locked through the handle, or by the given lock owner (0 if unknown). It
-// reads the clock, so it detects an expired lease immediately. After a loss, the handle can neither
-// read nor write.
+// isLost reports whether the handle has lost its lock or any related byte-range lock. A byte-range
+// lock is related if it was taken through the handle, or by the given lock owner (0 if unknown).
+// isLost reads the clock, so it detects an expired lease immediately. After a loss, the handle can
+// neither read nor write.
 func (h *handle) isLost(owner uint64) bool {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return true

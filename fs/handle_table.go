@@ -13,8 +13,8 @@ import (
 type openFile any
 
 // handleTable assigns IDs to open files. IDs are never reused, so looking up the ID of a closed
-// file fails. The table also charges the user who opened a file for its fixed memory use (see
-// fixedBytes).
+// file fails. The table also counts each file's fixed memory use (see fixedBytes) against the limit
+// of the user who opened it.
 type handleTable struct {
 	memory *memory.Ledger
 
@@ -146,8 +146,8 @@ func (t *handleTable) each(yield func(id uint64, file openFile, uid uint32)) (us
 	return uses
 }
 
-// restore fills an empty table after a reload. The previous daemon process exported the open files
-// and the number of times that each slot has been used.
+// restore fills an empty table after a reload, from what the previous daemon process exported: the
+// number of times that each slot has been used, and the open files.
 func (t *handleTable) restore(uses []uint32, files map[uint64]handleSlot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

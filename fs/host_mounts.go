@@ -95,8 +95,8 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 }
 
 // emitBlockingEvent tells inotify watchers on all mounts that the handle's lock is blocking a
-// request. The event accompanies a blocking notice, and is emitted only if the lock still blocks a
-// request a moment later.
+// request. It is called when the holder is sent a notice to the same effect. The event is emitted a
+// moment later, and only if the lock still blocks a request then.
 func (m *HostMounts) emitBlockingEvent(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
@@ -108,7 +108,7 @@ func (m *HostMounts) emitBlockingEvent(h *handle) {
 
 // awaitClosed waits until the locks of a resource's already closed descriptors have been released.
 // That takes a moment, because close(2) waits neither for RELEASE nor for the commit that RELEASE
-// triggers. It returns ctx.Err() if ctx ends first.
+// triggers. It returns ctx.Err() if ctx is done first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// This fails if the mount has been detached, but files may still be open on it.

@@ -165,9 +165,9 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 	}
 }
 
-// emitSnapshotMoves queues the removal of the old names for moves that arrived in a snapshot. Such
-// moves have no session and no order: two files may even have swapped names. All old names are
-// therefore removed before any new one is added.
+// emitSnapshotMoves queues inotify events that remove the old names of files whose moves arrived in
+// a snapshot. A snapshot does not say which session made these moves, or in what order: two files
+// may even have swapped names. All old names are therefore removed before any new one is added.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
@@ -177,8 +177,7 @@ func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) 
 }
 
 // isReplaced reports whether a removal is the first half of a rename that overwrites the name. That
-// is the case if, among the later changes, the next one to change a name is a move to the removed
-// name.
+// is the case if the next change that affects any name moves a node to the removed name.
 func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {

@@ -11,9 +11,9 @@ import (
 // batches, and the tree shows only the names after the last one. This file reconstructs the earlier
 // names.
 
-// formerNames works out which names each change's node had just before that change, for use in
-// inotify events. The result is keyed by the index of the change, and omits changes whose node
-// still has the same names.
+// formerNames works out, for each change, the names that the affected node had just before it.
+// Inotify events need these names. The result is keyed by the index of the change, and omits
+// changes whose node still has the same names.
 func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify.Name) (former map[int][]inotify.Name) {
 	type namedNode struct {
 		names []inotify.Name

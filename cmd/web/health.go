@@ -116,8 +116,8 @@ func (h *Health) addJobs(c JobCounts) {
 	}
 }
 
-// group returns one line that stands for n similar problems, using the singular or plural wording
-// given. The headline still counts each of the problems.
+// group returns a single line that summarizes n similar problems, using the given singular or
+// plural wording. The banner's headline still counts all n of them.
 func (h *Health) group(n int, one, many string) string {
 	h.unlisted += n - 1
 	return countOf(n, one, many)

@@ -51,7 +51,7 @@ type Host struct {
 }
 
 // Locks is the part of the status page that lists held locks and waiting requests. It includes only
-// those that every user may see and whose paths contain Filter.
+// those that every user may see and whose paths contain the text in Filter.
 type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`

@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// pageJobsRead limits how many jobs are read to build the status page. It applies separately to
-// public and hidden jobs, so that hidden jobs cannot crowd out public ones.
+// pageJobsRead limits how many jobs are read to build the status page. It applies separately to the
+// jobs that every user may see and to those that the page hides, so that hidden jobs cannot use up
+// the whole limit.
 const pageJobsRead = 10_000
 
 // Jobs is the part of the status page that lists scheduled jobs. It includes only jobs whose files
@@ -58,9 +59,9 @@ type Run struct {
 	ExitCode *int      `json:"exit,omitempty"`
 }
 
-// PublicJobs returns the jobs that every user on this machine may see and whose paths contain
-// filter, along with counts of all jobs. If no mount is open to all users, every job counts as
-// hidden and the list is nil.
+// PublicJobs returns the jobs that every user on this machine may see and whose paths contain the
+// filter string. It also returns counts of all jobs. If no mount is open to all users, every job
+// counts as hidden and the list is nil.
 func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
 	var counts JobCounts
 	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // non-nil, so that JSON shows []

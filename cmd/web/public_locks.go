@@ -43,7 +43,7 @@ type publicReader struct {
 }
 
 // PublicLocks returns the locks and requests that every user on this machine may see and whose
-// paths contain filter. It returns nil if no mount is open to all users.
+// paths contain the filter string. It returns nil if no mount is open to all users.
 func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) *Locks {
 	p := publicReader{view: v, now: now, filter: filter, cycles: map[state.ReportKey]state.CycleLink{}, users: map[uint32]string{}}
 	for _, m := range mounts {
@@ -82,8 +82,8 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 	return l
 }
 
-// findLocks returns the public locks and requests that match the filter. It sets *more if it gives
-// up early because it has reached the pageLocksRead limit.
+// findLocks returns the locks and requests that match the filter and that every user may see. If it
+// stops early at the pageLocksRead limit, it sets *more to true.
 func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	read, last, matches := 0, uint64(0), false // reports are ordered by file
 	for r := range p.view.AllReports() {
@@ -106,8 +106,9 @@ func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	return held, waits
 }
 
-// findOrphans returns the public orphan locks that match the filter. findLocks misses these because
-// no host reports them. *more is set if the search reaches the pageLocksRead limit.
+// findOrphans returns the orphan locks that match the filter and that every user may see. findLocks
+// misses these because no host reports them. If it stops early at the pageLocksRead limit, it sets
+// *more to true.
 func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {
@@ -241,8 +242,8 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	return isPublic
 }
 
-// describeBlocker converts a blocking lock or request, which must be public, to the form shown on
-// the status page.
+// describeBlocker converts a blocking lock or request to the form shown on the status page. The
+// caller must have checked that every user may see it.
 func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
 	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
@@ -311,8 +312,8 @@ func newMode(x lockd.StateLock) Mode {
 	return m
 }
 
-// timeSince returns the time from ns, in Unix nanoseconds, until now, rounded to 0.1 s and never
-// negative.
+// timeSince returns the time that has elapsed since a timestamp in Unix nanoseconds. The result is
+// rounded to 0.1 s and is never negative.
 func timeSince(now time.Time, ns int64) time.Duration {
 	return max(0, now.Sub(time.Unix(0, ns))).Round(100 * time.Millisecond)
 }

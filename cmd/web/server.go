@@ -36,7 +36,7 @@ type Daemon interface {
 	// Warning describes a problem that does not affect readiness, or returns "".
 	Warning() string
 	// Page returns the contents of the status page. It includes file and process names only if the
-	// names argument is true. If filter is not empty, only paths that contain it are shown.
+	// first argument is true. If the filter is not empty, only paths that contain it are shown.
 	Page(names bool, filter string) *Page
 }
 

@@ -12,7 +12,8 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 )
 
-// Name is the program name that makes the lockfs binary act as the mount(8) helper.
+// Name is the name of the mount(8) helper. The lockfs binary acts as that helper when it is invoked
+// under this name.
 const Name = "mount.lockfs"
 
 // The exit codes of mount(8).

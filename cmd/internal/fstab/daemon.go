@@ -127,7 +127,8 @@ func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signa
 const readyLine = "ready"
 
 // readOutput collects a daemon's standard output until the daemon is ready or exits. Lines that say
-// what the daemon is waiting for are not collected, but are printed to errs immediately.
+// what the daemon is waiting for are not collected. They are printed immediately to the errs
+// writer.
 func readOutput(r io.Reader, errs io.Writer) (lines []string) {
 	in := bufio.NewScanner(r)
 	for in.Scan() {

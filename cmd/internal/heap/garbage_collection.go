@@ -19,11 +19,12 @@ const defaultGCPercent = 100
 // keeps the whole state in memory, so memory use matters more than collection time.
 const minGCPercent = 50
 
-// These constants limit how much a very large heap may grow between collections. The cost of a
-// collection depends on how much of the heap contains pointers; locks and files contain pointers,
-// but values do not. The headroom is therefore minGCPercent of just the part with pointers, which
-// keeps the cost per lock constant. It is clamped between largeHeapHeadroom and maxHeapHeadroom,
-// but is always at least leastGCPercent of the whole heap.
+// These constants limit the headroom of a very large heap, that is, how much it may grow between
+// collections. The cost of a collection depends on how much of the heap contains pointers. Locks
+// and files contain pointers, but the files' values do not. The headroom is therefore minGCPercent
+// of just the part with pointers, which keeps the cost per lock constant. The result is clamped
+// between largeHeapHeadroom and maxHeapHeadroom, and then raised to at least leastGCPercent of the
+// whole heap.
 const (
 	largeHeapHeadroom = 256 << 20
 	maxHeapHeadroom   = 768 << 20
@@ -31,9 +32,9 @@ const (
 )
 
 // gcPercent returns the percentage by which the heap may grow before the next collection. Its
-// arguments are the size of the live heap and the size of the part that contains pointers. For a
-// small heap, the headroom is smallHeapHeadroom minus a quarter of the heap, so that a daemon's
-// first locks use memory that it has already allocated.
+// arguments are the size of the live heap and the size of the part that contains pointers. A small
+// heap may grow by smallHeapHeadroom minus a quarter of its own size. Because this allowance
+// shrinks as the heap grows, a daemon's first locks fit in memory that it has already allocated.
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)

@@ -21,8 +21,8 @@ import (
 
 const (
 	hugePageSize = 2 << 20
-	// leastHeapForHugePages is how many heap bytes must contain pointers before huge pages are
-	// worth the cost of copying.
+	// leastHeapForHugePages is the minimum size, in bytes, of the part of the heap that contains
+	// pointers. Below this size, moving the heap into huge pages is not worth the cost of copying.
 	leastHeapForHugePages = 128 << 20
 	hugePageSetting       = "/sys/kernel/mm/transparent_hugepage/enabled"
 )

@@ -16,8 +16,8 @@ var shellVariable = regexp.MustCompile(`(^|/)\$[{A-Za-z_]`)
 // Path normalizes a path that no shell has processed, such as one from a configuration file. It
 // strips surrounding whitespace and quotes, expands ~ and ~USER, and rejects shell variables and
 // control characters. If such a path were taken literally as the data directory, the daemon would
-// silently create a new cluster. A path that exists exactly as written is returned unchanged,
-// because changing it could have the same effect.
+// not find its data and would silently create a new cluster. For the same reason, a path that
+// exists exactly as written is returned unchanged: a daemon may already keep its data there.
 func Path(text string) (string, error) {
 	path := Value(text)
 	if path == text && !strings.HasPrefix(path, "~") && checkPath(path) == nil {

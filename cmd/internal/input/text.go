@@ -10,8 +10,9 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-// Value strips what environment files tend to leave around a value: whitespace, a carriage return,
-// invisible format characters, and a pair of quotes, which docker's --env-file does not remove.
+// Value strips the stray characters that environment files tend to leave around a value:
+// whitespace, a carriage return and invisible format characters. It also strips a pair of quotes,
+// because docker's --env-file does not remove them.
 func Value(text string) string {
 	text = strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
 	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
@@ -21,8 +22,8 @@ func Value(text string) string {
 }
 
 // FileText converts a text file to UTF-8 with \n line endings. It decodes UTF-16 with a byte order
-// mark, as PowerShell writes it. It removes byte order marks everywhere, because concatenating
-// files leaves them in the middle.
+// mark, as PowerShell writes it. It removes byte order marks wherever they occur, because a file
+// that was concatenated from others can have them in the middle.
 func FileText(contents []byte) []byte {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		if len(contents) >= 2 && order.Uint16(contents) == 0xfeff {

@@ -12,8 +12,9 @@ func PastTime(text string, now time.Time) (time.Time, bool) { return parseTime(t
 // FutureTime is like PastTime, but a time of day alone means its next occurrence.
 func FutureTime(text string, now time.Time) (time.Time, bool) { return parseTime(text, now, 1) }
 
-// parseTime implements PastTime (direction -1) and FutureTime (direction 1). A time of day that
-// falls on the wrong side of now is moved by one day.
+// parseTime implements PastTime (direction -1) and FutureTime (direction 1). A time of day without
+// a date is taken as today's, and then moved by one day if necessary to put it in the past or the
+// future, respectively.
 func parseTime(text string, now time.Time, direction int) (time.Time, bool) {
 	year, month, day := now.Date()
 	for _, layout := range []string{"15:04", time.TimeOnly} {

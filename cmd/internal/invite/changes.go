@@ -51,7 +51,8 @@ func withNote(err error, note string) error {
 }
 
 // writeFile atomically replaces a file's contents, and records how to undo the change. It does
-// nothing if the contents already match. The what argument describes the contents in messages.
+// nothing if the contents already match. The first argument is a description of the contents, for
+// use in messages.
 func (c *changeList) writeFile(what, name string, text []byte, mode os.FileMode) error {
 	former, err := os.ReadFile(name)
 	undo := func() error { return atomicfile.Write(name, former, mode) }

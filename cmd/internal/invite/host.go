@@ -57,8 +57,8 @@ func lockSettings(config string) (*os.File, error) {
 	return dir, nil
 }
 
-// deferSignals returns a context that is canceled by Ctrl-C, SIGTERM or the loss of the terminal,
-// so that these cannot kill the command halfway through its changes.
+// deferSignals catches Ctrl-C, SIGTERM and the loss of the terminal, so that they cannot kill the
+// command halfway through its changes. They cancel the returned context instead.
 func deferSignals(ctx context.Context) (context.Context, context.CancelFunc) {
 	return signal.NotifyContext(ctx, unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGPIPE)
 }
@@ -127,7 +127,7 @@ func storeSettings(c *changeList, s settings.Setup, values map[string]string) er
 	return c.writeFile(what, settings.StoredSettingsFile(s.ConfigFile), append([]byte(head), text...), 0o644)
 }
 
-// asExitError converts err to an *exit.Error. If it is not one already, it gets the exit code
+// asExitError converts err to an *exit.Error. An error of any other type is given the exit code
 // exit.OS.
 func asExitError(err error) *exit.Error {
 	if e, ok := errors.AsType[*exit.Error](err); ok {

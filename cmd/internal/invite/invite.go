@@ -132,8 +132,8 @@ func (i *inviter) awaitDaemon(ctx context.Context) (*daemon.Membership, error) {
 	}
 }
 
-// checkCanInvite returns an error if the cluster has no secret yet and it would be unsafe for this
-// host to introduce one on its own.
+// checkCanInvite returns an error if the cluster has no secret yet and this host cannot safely add
+// one by itself.
 func checkCanInvite(m *daemon.Membership) error {
 	switch {
 	case slices.Contains(m.Secrets, cert.OwnCertificates):

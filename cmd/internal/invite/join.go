@@ -140,17 +140,18 @@ type joiner struct {
 	noStart    bool
 	timeout    time.Duration
 	notes      io.Writer
-	// changesKind is true if the --witness and --transient flags override the values that an
-	// earlier join stored.
+	// changesKind is true if this invocation's --witness and --transient flags override the values
+	// that an earlier `lockfs join` stored.
 	changesKind bool
 
 	setup      settings.Setup
 	daemonInfo *daemon.Membership // latest response; nil if no daemon is running
 	service    serviceState       // state before join changed anything
-	// isMember means that the data directory already belongs to the inviting cluster, and is kept.
+	// isMember means that the data directory already belongs to the inviting cluster, so
+	// `lockfs join` keeps its contents.
 	isMember bool
-	// isWaiting means that the data directory belongs to a host that is still waiting to join. It
-	// is kept too, because the cluster may admit the host at any moment.
+	// isWaiting means that the data directory belongs to a host that is still waiting to join.
+	// `lockfs join` keeps its contents, because the cluster may admit the host at any moment.
 	isWaiting bool
 	settings  map[string]string // to be stored
 	changes   changeList
@@ -186,8 +187,9 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 		err = j.check(ctx)
 	}
 
-	// If the cluster admitted the waiting daemon during the checks, they may have mistaken it for
-	// another host and failed. Query the daemon again, so that such a failure is ignored below.
+	// If the cluster admitted the waiting daemon while the checks ran, the checks may have mistaken
+	// it for another host and failed. Query the daemon again, so that such a failure is ignored
+	// below.
 	if j.isWaiting && j.daemonInfo != nil {
 		if now, _ := queryMembership(j.setup.DataDir); now != nil {
 			j.daemonInfo = now
@@ -312,8 +314,8 @@ func (j *joiner) startService() error {
 	return nil
 }
 
-// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. The started
-// argument is the time at which join started the service, or zero if the service was already
+// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. The time
+// argument says when `lockfs join` started the service, and is zero if the service was already
 // running.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)

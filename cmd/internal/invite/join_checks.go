@@ -129,8 +129,8 @@ func (j *joiner) chooseSettings() error {
 	return j.chooseBind()
 }
 
-// isKind reports whether the boolean setting key ("witness" or "transient") will be true after the
-// join. isAsked is the value of the corresponding join flag.
+// isKind reports whether a boolean setting, "witness" or "transient", will be true once this host
+// has joined. isAsked is the value of the `lockfs join` flag with the same name.
 func (j *joiner) isKind(key string, isAsked bool) bool {
 	if j.changesKind {
 		return isAsked || j.setup.Own[key].Value == "true"
@@ -160,9 +160,9 @@ func (j *joiner) chooseBind() (err error) {
 	return err
 }
 
-// checkData returns an error if joining would abandon this host's own tree or cluster, unless
-// --reset was passed. If the data directory already belongs to the inviting cluster, it returns the
-// host's identity in that cluster.
+// checkData returns an error if joining would abandon this host's existing files or its current
+// cluster, unless --reset was passed. If the data directory already belongs to the inviting
+// cluster, it returns the host's identity in that cluster.
 func (j *joiner) checkData() (self cluster.ReturningHost, err error) {
 	dir := j.setup.DataDir
 	var own daemon.Membership

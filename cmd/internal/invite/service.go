@@ -70,8 +70,8 @@ func readService() (serviceState, error) {
 	}, nil
 }
 
-// serviceFailure returns the error for a failed service, including the last error message that the
-// daemon wrote to the journal after since.
+// serviceFailure returns the error for a failed service. It includes the last error message that
+// the daemon has written to the journal since the given time.
 func serviceFailure(since time.Time) error {
 	e := &exit.Error{What: "the daemon has failed", Do: "see journalctl --unit lockfs", Code: exit.Unavailable}
 	_ = exec.Command("journalctl", "--sync").Run() // otherwise the last lines may be missing

@@ -135,8 +135,8 @@ func (p *Process) readThread(dir string) thread {
 }
 
 // isOtherFUSEBusy reports whether any FUSE mount other than lockfs may have a request in flight.
-// Its argument is the text of a thread's mountinfo. It checks every such mount, because the kernel
-// does not reveal which one a thread is waiting for.
+// Its argument is the contents of a thread's mountinfo file. It checks all FUSE mounts listed
+// there, because the kernel does not reveal which one a thread is waiting for.
 func isOtherFUSEBusy(text string) bool {
 	return text == "" || slices.ContainsFunc(mountinfo.Parse(text), func(m mountinfo.Mount) bool {
 		kind, _, _ := strings.Cut(m.Type, ".")

@@ -179,8 +179,8 @@ func readPIDs(dir int, name string) []int {
 	return toPIDs(numbers)
 }
 
-// toPIDs converts numbers to PIDs, omitting 0. In a cgroup, 0 stands for a process in another PID
-// namespace, but kill(2) would take it to mean the caller's own process group.
+// toPIDs converts numbers to PIDs, omitting 0. A cgroup lists a process in another PID namespace as
+// 0, but kill(2) would take 0 to mean the caller's own process group.
 func toPIDs(numbers []uint32) (pids []int) {
 	for _, n := range numbers {
 		if n > 0 {

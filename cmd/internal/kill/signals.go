@@ -19,10 +19,10 @@ const (
 	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
 )
 
-// Kill sends SIGKILL to every member of the trees, including processes that are just being forked.
-// It first sends all of them SIGSTOP, which takes about 30 µs per process. The remaining steps take
-// at most 50 ms, plus about 100 µs per process. Kill reports for each tree whether any member was
-// alive.
+// Kill sends SIGKILL to every process in the trees, including those that are just being forked. It
+// first sends all of them SIGSTOP, which takes about 30 µs per process. The remaining steps take at
+// most 50 ms, plus about 100 µs per process. Kill reports for each tree whether any of its
+// processes was alive.
 func Kill(trees ...*Tree) (wasAlive []bool) {
 	Stop(trees...)
 	wasAlive = make([]bool, len(trees))
@@ -41,9 +41,9 @@ func Kill(trees ...*Tree) (wasAlive []bool) {
 	return wasAlive
 }
 
-// Await repeatedly kills each tree until all its members are dead, the remaining members cannot be
-// signaled, or ctx is done. As soon as it has finished with a tree, it passes the tree's index and
-// survivors to the done callback, and does not use that tree again.
+// Await repeatedly kills the processes in each tree until all of them are dead, the remaining ones
+// cannot be signaled, or ctx is done. As soon as it has finished with a tree, it passes the tree's
+// index and surviving processes to the callback, and does not use that tree again.
 func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survivor)) {
 	isDone := make([]bool, len(trees))
 	for pause := firstPause; ; pause = min(2*pause, lastPause) {
@@ -76,15 +76,16 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 	}
 }
 
-// A stopProgress tracks a tree that may still have running members during Stop.
+// A stopProgress tracks Stop's progress on a process tree in which some processes may still be
+// running.
 type stopProgress struct {
 	tree        *Tree
 	members     map[int]bool // PIDs found by the last pass
 	isQuiescent bool         // no member could have been forking during that pass
 }
 
-// Stop sends SIGSTOP to the members of the trees. It repeats this until it finds no new members and
-// no member that may be forking, or until stopTimeout has passed. It is the first step of Kill.
+// Stop sends SIGSTOP to every process in the trees. It repeats this until it finds no process that
+// is new or may be forking, or until stopTimeout has passed. It is the first step of Kill.
 func Stop(trees ...*Tree) {
 	var all []*stopProgress
 	for _, t := range trees {
@@ -102,7 +103,7 @@ func Stop(trees ...*Tree) {
 	}
 }
 
-// stopAgain sends SIGSTOP to the tree's members once more, and reports whether the tree is now
+// stopAgain sends SIGSTOP to the tree's processes once more, and reports whether the tree is now
 // completely stopped.
 func (s *stopProgress) stopAgain() (isStopped bool) {
 	before, wasStill := s.members, s.isQuiescent

@@ -24,19 +24,20 @@ import (
 //	PID 1, Spared, and their descendants     no
 //	a watcher, with SparesWatchers           no, but its children are
 type Tree struct {
-	// Roots are members, along with their descendants. The caller remains responsible for closing
-	// them. The calling process is never signaled; as a root, it contributes only its descendants.
+	// Roots lists processes that belong to the tree, along with their descendants. The caller
+	// remains responsible for closing these handles. If the calling process is listed, only its
+	// descendants belong to the tree, so it is never signaled itself.
 	Roots []*Process
-	// Parents lists processes whose descendants are members, but which are not members themselves.
-	// If one of them descends from another, the descendant must be listed first.
+	// Parents lists processes that do not belong to the tree themselves, but whose descendants do.
+	// If one of these processes descends from another, the descendant must be listed first.
 	Parents []*Process
-	// Cgroup is the directory of a cgroup. The processes in it, and in the cgroups below it, are
-	// members. If it is set, Roots and Parents must be empty.
+	// Cgroup is the directory of a cgroup. The processes in it, and in the cgroups below it, belong
+	// to the tree. If this field is set, Roots and Parents must be empty.
 	Cgroup string
 	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
-	// SparesWatchers makes the tree spare any process that has called DeclareWatcher, but not its
-	// descendants, as if it were listed in Parents.
+	// SparesWatchers excludes from the tree any process that has called DeclareWatcher. The
+	// descendants of such a process are still included, as if it were listed in Parents.
 	SparesWatchers bool
 
 	seen      map[int]*Process
@@ -57,8 +58,9 @@ func (s Survivor) String() string {
 	return fmt.Sprintf("%d (%s)", s.PID, cmp.Or(s.Name, "hidden"))
 }
 
-// spareDescriptors is how many file descriptors a Tree leaves free. Each remembered process uses
-// one, so the tree stops remembering processes near the limit.
+// spareDescriptors is how many file descriptors a Tree leaves free for other uses. A Tree keeps one
+// descriptor open for each process that it remembers, so it stops remembering new processes when it
+// gets this close to the limit on open files.
 const spareDescriptors = 256
 
 // Close forgets the processes that the tree has seen.
@@ -69,18 +71,18 @@ func (t *Tree) Close() {
 	t.seen = nil
 }
 
-// Members returns the PIDs of the members and of Parents. The tree remembers these members from
-// then on.
+// Members returns the PIDs of the processes in the tree and of those in t.Parents. The tree
+// remembers the processes that it finds, so they stay in it even if their parents exit.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
-// Signal sends a signal to each member once, parents first.
+// Signal sends a signal once to each process in the tree, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
 	// Record all members first, because a parent that dies of the signal orphans its children.
 	t.walk(nil, nil)
 	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors reports failures
 }
 
-// SignalOwnGroup is like Signal, but signals only the members in the caller's process group.
+// SignalOwnGroup is like Signal, but signals only the processes in the caller's process group.
 func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	groupIn := func(status fields) string { return strings.Split(status.text("NSpgid"), "\t")[0] }
 	own := groupIn(readFields(unix.AT_FDCWD, "/proc/self/status"))
@@ -92,8 +94,8 @@ func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	}, nil)
 }
 
-// HasHandler reports whether a live member in one of the given process groups catches sig, or
-// blocks it as programs that use signalfd(2) do.
+// HasHandler reports whether any live process in the tree catches sig, or blocks it as programs
+// that use signalfd(2) do. It considers only processes in the given process groups.
 func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	t.walk(func(p *Process) {
 		status := p.status()
@@ -104,7 +106,7 @@ func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 	return has
 }
 
-// KillAndWait kills the tree's members, and waits until all of them are dead, the remaining ones
+// KillAndWait kills the tree's processes, and waits until all of them are dead, the remaining ones
 // cannot be signaled, or ctx is done. It returns the survivors.
 func (t *Tree) KillAndWait(ctx context.Context) (survivors []Survivor) {
 	Kill(t)
@@ -112,13 +114,14 @@ func (t *Tree) KillAndWait(ctx context.Context) (survivors []Survivor) {
 	return survivors
 }
 
-// Survivors returns the members that can still write.
+// Survivors returns the processes in the tree that are not dead, and so can still write.
 func (t *Tree) Survivors() []Survivor {
 	left, _ := t.findSurvivors()
 	return left
 }
 
-// findSurvivors returns the survivors, and reports whether another member is still exiting.
+// findSurvivors returns the processes in the tree that can still write. It also reports whether any
+// of the other processes is still exiting.
 func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 	note := func(p *Process) {
 		l := p.liveness()
@@ -142,7 +145,7 @@ func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 	return left, isExiting
 }
 
-// A treeWalk is one traversal of a Tree, which visits each member once.
+// A treeWalk is one traversal of a Tree, which visits each process once.
 type treeWalk struct {
 	tree          *Tree
 	before, after func(*Process) // called before and after the children of a process; may be nil
@@ -150,9 +153,9 @@ type treeWalk struct {
 	maxDescriptor int
 }
 
-// walk visits every member of the tree, and returns the set of visited PIDs. For each member, it
-// calls the first callback before visiting the member's children, and the second one afterwards.
-// Either callback may be nil.
+// walk visits every process in the tree, and returns the set of visited PIDs. For each process, it
+// calls the first callback before visiting the children, and the second one afterwards. Either
+// callback may be nil.
 func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 	var limit unix.Rlimit
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // on error, no processes are remembered

@@ -12,8 +12,9 @@ import (
 const maxWatcherThreads = 128
 
 // DeclareWatcher declares that the calling process will only monitor its descendants from now on:
-// it does no work under their lock and starts no more processes. A Tree with SparesWatchers then
-// leaves it alive, so that it can report their death. Children do not inherit the declaration.
+// it does no work under their lock and starts no more processes. When a Tree with SparesWatchers is
+// killed, this process is left alive to report the death of its descendants. Children do not
+// inherit the declaration.
 func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
 // isWatcher reports whether the process has called DeclareWatcher.

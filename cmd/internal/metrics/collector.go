@@ -30,7 +30,7 @@ type Sources struct {
 }
 
 // A Collector is a prometheus.Collector for a daemon's metrics. It reports nothing until the daemon
-// has started, because its sources function returns nil until then.
+// has started, because the callback that supplies its Sources returns nil until then.
 type Collector struct{ sources func() *Sources }
 
 // NewRegistry returns a registry with the daemon's metrics and the standard Go runtime and process

@@ -36,17 +36,18 @@ import (
 type Record struct {
 	BootID string  `json:"boot_id"` // the boot during which the mounts were made; see BootID
 	Mounts []Mount `json:"mounts"`
-	// Runs lists the instances, identified by lockd.Host.InstanceID, for which this record is
-	// complete: any of their mounts that may still be in use is listed in Mounts. Version 0.6 and
-	// earlier leave it empty.
+	// Runs lists daemon instances by their lockd.Host.InstanceID. The record is complete for these
+	// instances: Mounts includes every mount of theirs that may still be in use. Version 0.6 and
+	// earlier leave Runs empty.
 	Runs      []uint32 `json:"runs,omitempty"`
 	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
 }
 
-// SetDirectory records the identity of the data directory that holds the record, which the caller
-// must have locked. That lock proves that the recorded daemons have exited, but only if they used
-// this very directory. If it turns out to be a copy, SetDirectory clears the mounts' serial
-// numbers, so that FindUsers never aborts them.
+// SetDirectory records the identity of the data directory that holds the record. The caller must
+// have locked the directory. Holding that lock proves that the recorded daemons have exited, but
+// only if they used the same directory. If the directory turns out to be a copy, those daemons may
+// still be running, so SetDirectory clears the mounts' serial numbers to keep FindUsers from
+// aborting the mounts.
 func (r *Record) SetDirectory(path string) error {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -104,14 +105,14 @@ func BootID() (string, error) {
 type Users struct {
 	PIDs   []int
 	Hidden int // the number of possible users that we lack permission to inspect
-	// HasInvisible is true if the mount has a user that /proc does not show, because of hidepid or
-	// because it is in another PID namespace.
+	// HasInvisible is true if the mount is in use by a process that /proc does not show, because of
+	// hidepid or because the process is in another PID namespace.
 	HasInvisible bool
 }
 
 func (u Users) exist() bool { return len(u.PIDs)+u.Hidden > 0 || u.HasInvisible }
 
-// String describes one of the users, for log messages.
+// String describes one of the processes that use the mount, for log messages.
 func (u Users) String() string {
 	switch {
 	case len(u.PIDs) > 0:
@@ -156,9 +157,9 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 
 // FindUsers finds the processes that may still be using the mounts of previous daemons.
 //
-// It first unmounts any mounts that have neither a daemon nor users, and scans all processes only
+// It first unmounts any mounts that have no daemon and are not in use. It scans all processes only
 // if some mounts remain. If a mount still exists although the scan found no process using it, it
-// must have a user that /proc does not show.
+// must be in use by a process that /proc does not show.
 func FindUsers(mounts []Mount) (Users, error) {
 	var left []Mount
 	for _, m := range mounts {
@@ -239,7 +240,8 @@ func abort(m Mount) bool {
 
 // isReused reports whether a live mount now has the device number of an earlier one. The kernel
 // reuses the number only once the earlier mount has no open files. A live mount at the same path
-// does not count, because if the data directory is a copy, that may be the earlier mount itself.
+// does not count. It could be the earlier mount itself, whose daemon may still be running if our
+// data directory is a copy.
 func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
 	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })

@@ -22,8 +22,8 @@ var errTooMany = errors.New("the processes of this machine have too many open fi
 
 // scanProcesses finds other processes that have opened or mapped a file on the given mounts. It
 // matches files by device number, so it works across mount namespaces and for detached mounts
-// (umount -l). The reads argument limits how many descriptors and mappings it inspects; beyond
-// that, it returns errTooMany.
+// (umount -l). The second argument limits how many descriptors and mappings it inspects. If there
+// are more, it returns errTooMany.
 func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {
@@ -47,7 +47,7 @@ func scanProcesses(mounts []Mount, reads int) (Users, error) {
 		case errors.Is(err, errTooMany):
 			return users, err
 		case err == nil, errors.Is(err, fs.ErrNotExist), errors.Is(err, unix.ESRCH):
-			// The process is not a user, or has exited in the meantime.
+			// The process does not use the mounts, or has exited in the meantime.
 		case s.mayUse(p.Name()):
 			users.Hidden++
 		}

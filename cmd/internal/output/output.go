@@ -23,7 +23,7 @@ func Printable(s string) string { return escapeUnprintable(s, quoteCharacter) }
 func quoteCharacter(character string) string { return strings.Trim(strconv.Quote(character), `"`) }
 
 // escapeUnprintable replaces each unprintable character and each invalid UTF-8 byte in s with the
-// result of escape.
+// text that the callback returns for it.
 func escapeUnprintable(s string, escape func(character string) string) string {
 	var b strings.Builder
 	var escapes map[string]string // cached, since a character may repeat thousands of times

@@ -23,10 +23,10 @@ func WithSoleReleaser[T any](fd int, f func() (T, error)) (T, error) {
 }
 
 // declareSoleReleaser tells the daemon that no other thread of this process will release a lock
-// while the calling thread waits. The declaration lasts until the returned function is called. It
-// lets the daemon break a deadlock immediately. Without it, the daemon waits for --deadlock-wait,
-// because any of the Go runtime's idle threads might still release a lock. The caller must have
-// locked the goroutine to its thread.
+// while the calling thread waits. The declaration lasts until the returned function is called, and
+// lets the daemon break a deadlock immediately. Otherwise the daemon would wait for
+// --deadlock-wait, because it has to assume that any of the Go runtime's idle threads might still
+// release a lock. The caller must have locked the goroutine to its thread.
 func declareSoleReleaser(fd int) (end func()) {
 	if ioc.ActAlone(fd, true) != nil {
 		return func() {} // the daemon cannot see this process; deadlocks take longer to break

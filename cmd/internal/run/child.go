@@ -119,9 +119,9 @@ func replaceProcess(binary string, argv, env []string) error {
 	}))
 }
 
-// commandEnvironment returns the environment for the command. It consists of this process's
-// environment and the LOCKFS_* variables that describe the lock, which replace any that an
-// enclosing `lockfs run` has set.
+// commandEnvironment returns the environment for the command: this process's environment, plus the
+// LOCKFS_* variables that describe the lock. These variables replace any that an enclosing
+// `lockfs run` has set.
 func (o *options) commandEnvironment(h acquiredLock) []string {
 	env := slices.DeleteFunc(os.Environ(), func(s string) bool {
 		name, _, _ := strings.Cut(s, "=")

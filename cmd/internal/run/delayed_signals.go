@@ -28,7 +28,7 @@ type cancellation struct {
 	hasTimedOut bool
 }
 
-// errCancelled means that a signal stopped run before it started its command.
+// errCancelled means that a signal stopped `lockfs run` before it started its command.
 var errCancelled = errors.New("cancelled by a signal")
 
 const (
@@ -64,7 +64,7 @@ func (c *cancellation) isCancelled() bool {
 
 // cancellable wraps a blocking call so that it can be interrupted inside WithSignalsBlocked. The
 // wrapper fails with errCancelled after a termination signal, and with ETIMEDOUT once c.timeLimit
-// fires. If the lock is granted at the same moment, the grant wins.
+// fires. If the lock is granted at the same moment, the wrapper succeeds.
 func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
 	if !c.isCatching && c.timeLimit == nil {
 		return wait
@@ -96,7 +96,7 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 }
 
 // withCancellation returns a context that is canceled by a termination signal. The caller must call
-// stop before using c again.
+// the returned stop function before using c again.
 func (c *cancellation) withCancellation(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	var watching sync.WaitGroup

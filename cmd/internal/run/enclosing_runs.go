@@ -13,8 +13,9 @@ import (
 )
 
 // runsVariable is the environment variable that lists the enclosing `lockfs run` processes as
-// space-separated PID:FD pairs. It lets a nested run find a lock whose descriptor it did not
-// inherit, because of -o or because a program in between closed it, as Python's subprocess does.
+// space-separated PID:FD pairs. It lets a nested `lockfs run` find a lock whose descriptor it did
+// not inherit. That happens with -o, or if an intermediate program closes the descriptor, as
+// Python's subprocess module does.
 const runsVariable = "LOCKFS_RUNS"
 
 // enclosingRunsWith returns the value of LOCKFS_RUNS to pass to the command. It is the inherited
@@ -52,9 +53,9 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns this process's ancestors, starting with its parent. The list ends before
-// the reaper of another `lockfs run` if that reaper merely adopted a process whose real parent had
-// exited.
+// findAncestors returns this process's ancestors, starting with its parent. If a process in the
+// chain has lost its original parent and was adopted by the subreaper of a `lockfs run`, the list
+// stops there and does not include that subreaper.
 func findAncestors() (pids []int) {
 	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid

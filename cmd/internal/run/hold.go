@@ -233,12 +233,13 @@ func releaseAndClose(fd int) {
 	unix.Close(fd)
 }
 
-// isNoHold reports whether err means that reclaim found no hold.
+// isNoHold reports whether err means that holdOptions.reclaim found no hold.
 func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT) }
 
 // reclaim attaches the caller's existing hold to a new descriptor, and returns that descriptor and
-// the hold's mode. If no owner is set, a hold that was taken on another host may belong to a
-// different job of the same user, so it is reclaimed only for --release.
+// the hold's mode. Without --owner or LOCKFS_OWNER, a hold that was taken on another host may
+// belong to a different job of the same user. Such a hold is therefore reclaimed only for
+// --release.
 func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
@@ -263,16 +264,16 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	return fd, queue.Mode(held.Mode), err
 }
 
-// reclaimOrAwait returns a descriptor that has the caller's existing hold. If there is no such
-// hold, it waits for a new lock. The loss result is a warning about what the new options change in
-// the existing hold (see describeReplacedHold), or "".
+// reclaimOrAwait attaches the caller's existing hold to a new descriptor, and returns that
+// descriptor. If there is no such hold, it waits for a new lock. The string result is a warning
+// about how the new options change the existing hold (see describeReplacedHold), or "".
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
 			return fd, o.describeReplacedHold(file), nil
 		} else if errors.Is(err, unix.EAGAIN) && !o.waitFlags.NoWait && time.Since(commandStart) < o.waitFlags.Limit {
-			// A command has adopted the hold. It may be waiting for this process, so retry only
-			// with -w.
+			// A command has adopted the hold. That command may be waiting for this process, so
+			// retry only with -w.
 			time.Sleep(retryPause())
 			continue
 		} else if !isNoHold(err) {

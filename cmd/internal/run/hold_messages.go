@@ -21,8 +21,8 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// findUsersHold returns the first of the calling user's holds on file for which isMeant returns
-// true.
+// findUsersHold returns the first of the calling user's holds on file that satisfies the given
+// predicate.
 func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) (control.Lock, bool) {
 	m, holds := listHolds(file)
 	for _, l := range holds {
@@ -33,8 +33,8 @@ func findUsersHold(file string, isMeant func(control.Mount, control.Lock) bool) 
 	return control.Lock{}, false
 }
 
-// explainOwnHold prints a warning if no owner is set and the command is about to wait for a hold
-// that the same user took on another host.
+// explainOwnHold prints a warning if the command is about to wait for a hold that the same user
+// took on another host. It does nothing if --owner or LOCKFS_OWNER is set.
 func (o *holdOptions) explainOwnHold(path, file string) {
 	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
 		return
@@ -47,9 +47,10 @@ func (o *holdOptions) explainOwnHold(path, file string) {
 	}
 }
 
-// describeReplacedHold returns a warning if the new options would shorten the hold that this
-// process has reclaimed, add or drop its expiry time, or replace its note. Otherwise it returns "".
-// The warning matters because the hold may belong to a colleague who shares the account.
+// describeReplacedHold compares the new options with the hold that this process has reclaimed. It
+// returns a warning if they would shorten the hold, add or drop its expiry time, or replace its
+// note. Otherwise it returns "". The warning matters because the hold may belong to a colleague who
+// shares the account.
 func (o *holdOptions) describeReplacedHold(file string) string {
 	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
 		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
@@ -84,8 +85,8 @@ func (w *holdOwner) adviseOnOtherHold(file string) string {
 		return fmt.Sprintf("%s; if that hold is yours, pass --owner %q before PATH", text, l.HoldOwner())
 	}
 
-	// Only root, the daemon's user and the file's owner may revoke. The last two can be recognized
-	// as the owners of these directories.
+	// Only root, the daemon's user and the file's owner may revoke. The daemon's user owns .lockfs,
+	// and the file's owner owns the file's directory under .lockfs/held.
 	if os.Geteuid() == 0 || isOwnFile(m.ControlPath()) || isOwnFile(m.ControlPath("held", l.Path)) {
 		return text + "; use lockfs revoke to remove another user's lock"
 	}
@@ -97,7 +98,7 @@ func isOwnFile(path string) bool {
 	return err == nil && int(info.Sys().(*syscall.Stat_t).Uid) == os.Geteuid()
 }
 
-// reclaimError converts an error from reclaim into a message for the user.
+// reclaimError converts an error from holdOptions.reclaim into a message for the user.
 func (o *holdOptions) reclaimError(path, file string, err error) error {
 	switch {
 	case errors.Is(err, unix.ENOKEY):

@@ -36,8 +36,8 @@ func checkHoldLevel(path string) error {
 }
 
 // findHoldAround looks for a hold or an orphaned keyed lock on the given lock file or on a
-// directory above it. For a directory's lock file, it also searches below the directory, but only
-// if one of the given blockers is a hold, because there may be many locks to list.
+// directory above it. For a directory's lock file, it can also search below the directory. That
+// search may have to list many locks, so it runs only if one of the given blockers is a hold.
 func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {

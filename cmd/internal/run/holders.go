@@ -15,9 +15,9 @@ import (
 
 // This file tells the user, on standard error, what a request is waiting for.
 
-// reportHolders periodically prints the message returned by the describe callback to standard
-// error, until stop is called. It prints first after one second, and then at intervals that double
-// up to a minute. It skips empty and unchanged messages.
+// reportHolders periodically gets a message from the callback and prints it to standard error,
+// until the returned function is called. It prints first after one second, and then at intervals
+// that double up to a minute. It skips empty and unchanged messages.
 func (o *options) reportHolders(path string, describe func() string) (stop func()) {
 	if o.quiet || o.waitFlags.NoWait {
 		return func() {}
@@ -43,9 +43,9 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 }
 
 // describeBlockers describes what blocks this process's request for path: earlier requests, and the
-// holders of locks on, above or below the resource. In a container, the request may be impossible
-// to find, because the daemon knows this process by a different PID. In that case it lists all
-// holders of the resource. It returns "" if the request has just been granted.
+// holders of locks on, above or below the resource. In a container, it may be unable to find the
+// request in the listing, because the daemon knows this process by a different PID. It then lists
+// all holders of the resource instead. It returns "" if the request has just been granted.
 func describeBlockers(path string) string {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -93,8 +93,8 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns advice to append to a message if the resource has an orphan lock, because
-// a request might wait for such a lock forever. Otherwise it returns "".
+// adviseOnOrphan returns advice for the user if the resource has an orphan lock, and "" otherwise.
+// The advice is appended to a message, because a request might wait for such a lock forever.
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)
@@ -165,7 +165,8 @@ func describeNoContact(path string) string {
 }
 
 // explainRefusal explains why a lock was not granted. It returns "" if the cause is simply that
-// someone holds it. See control.Mount.DescribeBlocker for isUnanswered.
+// someone holds it. Set isUnanswered if a try-lock has just timed out, so that the other hosts are
+// probed too (see control.Mount.DescribeBlocker).
 func explainRefusal(path string, isUnanswered bool) string {
 	limit := mountQueryTimeout
 	if isUnanswered {

@@ -90,8 +90,9 @@ func isHeldExclusively(fd int) bool {
 	return err == nil && string(mode[:n]) == queue.EX.String()
 }
 
-// recordStart records the start of this run through the lock's descriptor. It writes the attribute
-// first and then the value. Only the write to the value marks the job as having run in this period.
+// recordStart records the start of this run in the job's file, through the lock's descriptor. It
+// writes an extended attribute first and then the file's value. Only the write to the value marks
+// the job as having run in this period.
 func (j *periodicJob) recordStart(fd int) error {
 	err := repeatWhileLocked(fd, func() error { return j.writeRecord(fd) })
 	if errors.Is(err, unix.EIO) && !isStillLocked(fd) {
@@ -178,8 +179,8 @@ func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	return nil
 }
 
-// loadHistory loads the job's history before a run. It appends the previous run if that run did not
-// record itself.
+// loadHistory loads the job's history before a run. If the previous run is missing from the
+// history, loadHistory appends it.
 func (j *periodicJob) loadHistory(fd int, file job.File) {
 	j.history, _ = job.ParseHistory(file.History) // a malformed history is replaced
 	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.IsNewest(last) {
@@ -194,9 +195,9 @@ func (j *periodicJob) appendToHistory(fd int, r job.Run) {
 	_, _ = WithSignalsBlocked(func() (any, error) { return nil, writeAttribute(fd, job.HistoryAttribute, j.history) })
 }
 
-// keepOutput stores this run's output, unless a later run has stored its own. It does so even if
-// the lock was lost, because the output of a command that hung until its --ttl expired is the only
-// clue to the cause.
+// keepOutput stores this run's output, unless a later run has stored its own. It stores the output
+// even if the lock was lost. A command that hangs loses its lock when its --ttl expires, and its
+// output is then the only clue to why it hung.
 func (j *periodicJob) keepOutput(fd int, tail []byte) {
 	_, err := WithSignalsBlocked(func() (any, error) {
 		text, _ := readAttribute(fd, job.OutputAttribute) // the write below reports any error

@@ -38,8 +38,8 @@ var flockOptions = []map[string]string{
 	{"fcntl": "fcntl", "start": "start", "length": "length"},
 }
 
-// expandAbbreviation expands an abbreviated flock(1) option to the name of run's flag. Other names
-// are returned unchanged.
+// expandAbbreviation expands an abbreviated flock(1) option to the name of the corresponding
+// `lockfs run` flag. Other names are returned unchanged.
 func expandAbbreviation(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	for _, options := range flockOptions {
 		var matches []string

@@ -155,8 +155,8 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
-// openAlias locks a file by opening its PATH@MODE alias, which is given as name. An alias cannot
-// express a TTL, an owner or most request flags.
+// openAlias locks the file at path by opening its PATH@MODE alias, which is the second argument. An
+// alias cannot express a TTL, a hold's owner or most request flags.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() && o.owner.name != "" {
 		return 0, ioc.Request{}, holdError(path, unix.EACCES)

@@ -85,8 +85,9 @@ func (t *outageTolerance) underLock(change func() error) error {
 	}
 }
 
-// markInterrupted makes the release of a keyed lock invalidate the value. ioc.IvClose is not
-// enough, because a reclaim replaces the descriptor that has that flag.
+// markInterrupted arranges for the file's value to be marked invalid when the keyed lock is
+// released. The ioc.IvClose flag is not enough for this: it is set on a descriptor, and that
+// descriptor is replaced when the lock is reclaimed after an outage.
 func (t *outageTolerance) markInterrupted() {
 	if t.reclaimer != nil {
 		t.reclaimer.MarkInterrupted()

@@ -124,9 +124,8 @@ func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) 
 	return h, binary, err
 }
 
-// startUnderLock checks again whether the job may start, and records the start. Unlike the earlier
-// check, this one is authoritative, because the lock is now held. It returns the program to
-// execute.
+// startUnderLock checks again whether the job may start, and records the start. Unlike the check
+// before the lock was requested, this one is authoritative. It returns the program to execute.
 func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) {
 	fd := h.fd
 	file, err := j.read(fd)
@@ -161,7 +160,7 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 }
 
 // acquire waits for the lock. It gives up if the job's file shows, before or during the wait, that
-// this call should not run the command.
+// this invocation should not run the command.
 func (j *periodicJob) acquire() (acquiredLock, error) {
 	o := j.options
 	fd, err := o.openJobFile(j.path)
@@ -219,8 +218,8 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 // checkUnlocked checks the job's file without holding the lock, and returns an error if the lock
 // should not be requested. It may see stale data, so a nil result must be confirmed under the lock.
 //
-// A call that is only waiting for the outcome of another run does not queue for the lock. Its
-// request would count as a long wait in the metrics, and would trigger that run's --on-blocking
+// An invocation that is only waiting for the outcome of another run does not queue for the lock.
+// Its request would count as a long wait in the metrics, and would trigger that run's --on-blocking
 // signal.
 func (j *periodicJob) checkUnlocked(fd int) error {
 	file, err := j.read(fd)
@@ -330,8 +329,8 @@ func isDaemonDown(err error) bool {
 	return errors.Is(err, lockfile.ErrNotMounted) || errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)
 }
 
-// notStartedError returns the final result of a call that did not start the command. It is nil if
-// the job was skipped because it has already run.
+// notStartedError returns the final result of a `lockfs run --once-per` invocation that did not
+// start the command. The result is nil if the job was skipped because it has already run.
 func (j *periodicJob) notStartedError(err error) error {
 	waiting, notStarted := j.options.waitFlags, j.argv[0]+" was not started"
 	hasLostRace := waiting.NoWait && errors.Is(err, errRunning) && j.lastRun.Outcome == job.Running
@@ -362,9 +361,9 @@ func (j *periodicJob) adviseOnUsedPeriod() string {
 	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
 }
 
-// explainSkip tells the user why the job was skipped. If the file was last used with a different
-// period, it always prints a warning, because the more frequent of two jobs that share a file would
-// silently starve the other.
+// explainSkip tells the user why the job was skipped. If the job's file was last used with a
+// different period, it always prints a warning. Two jobs may then be sharing the file, and the more
+// frequent one would silently keep the other from running.
 func (j *periodicJob) explainSkip() {
 	text := "skipped: the job was started " + j.describeLastStart()
 	switch last := j.lastRun; {
@@ -385,8 +384,8 @@ func (j *periodicJob) describeLastStart() string {
 	return "on " + j.lastRun.Host + " at " + j.lastRun.StartTime.In(j.zone).Format(time.DateTime)
 }
 
-// note prints a progress message, unless it repeats the last one. Notes appear only on a terminal
-// or with --verbose, because cron would send them by mail.
+// note prints a progress message, unless it repeats the last one. These messages appear only on a
+// terminal or with --verbose, because cron would email them to the user.
 func (j *periodicJob) note(text string) {
 	if text != j.lastNote && j.showsNotes {
 		output.Linef(os.Stderr, "lockfs: run %s: %s", j.path, text)

@@ -16,15 +16,15 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// retryThroughOutage calls a function that locks path, and retries it while the cluster has no
-// quorum or the daemon is restarting, within the limit set by -n or -w. Retrying is necessary
-// because only a queued request survives a loss of quorum; the steps around it, such as creating
-// the file, fail.
+// retryThroughOutage calls a function that locks path. It retries the function while the cluster
+// has no quorum or the daemon is restarting, within the limit set by -n or -w. Retrying is
+// necessary because only a request that is already queued survives a loss of quorum. Other steps,
+// such as creating the file, fail.
 //
 // Without a limit, it waits indefinitely for a quorum, and up to outageRetryTimeout for the daemon.
-// If the daemon is already down or draining at the first attempt, that is an error, because a
-// service's stop command could otherwise delay a system shutdown. A failed attempt must leave no
-// descriptor open.
+// It does not retry if the daemon is already down or draining at the first attempt. Otherwise, a
+// service whose stop command takes a lock could delay a system shutdown. A failed attempt must
+// leave no descriptor open.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outageRetryTimeout, ""

@@ -18,7 +18,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxOwner is the maximum length of an owner, in bytes.
+// maxOwner is the maximum length of a hold's owner (--owner), in bytes.
 const maxOwner = 64
 
 var (
@@ -73,8 +73,8 @@ func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 	return err
 }
 
-// adopt is like ioc.Lock, for a request with the Adopt flag. With an owner, it adopts only that
-// owner's hold, and fails with ENOKEY if there is none.
+// adopt is like ioc.Lock, for a request with the Adopt flag. If --owner or LOCKFS_OWNER is set, it
+// adopts only that owner's hold, and fails with ENOKEY if there is none.
 func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	if r.Flags&ioc.Persistent == 0 {
 		file, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd)) // on error, no holds are listed

@@ -41,8 +41,9 @@ func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	return h.fd, err
 }
 
-// joinOrAcquireLock is like acquireLock, but first looks for an existing lock to share among the
-// descriptors of this process and of the enclosing runs. It implements --reentrant.
+// joinOrAcquireLock implements --reentrant. It is like acquireLock, but first looks for an existing
+// lock that it can share. It searches the descriptors of this process and of the enclosing
+// `lockfs run` processes.
 func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -82,9 +83,9 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 }
 
 // findCoveringLock returns a descriptor whose lock on path is at least as strong as the requested
-// mode, or -1 if there is none. Along with -1, it returns an error if one of the descriptors has
-// lost its lock on path, or holds a lock that would block a new request. A weaker but compatible
-// lock, such as NL, is not an error; `lockfs run` then takes a lock of its own.
+// mode, or -1 if there is none. In the latter case, it also returns an error if one of the
+// descriptors has lost its lock on path, or holds a lock that would block a new request. A weaker
+// but compatible lock, such as NL, is not an error; `lockfs run` then takes a lock of its own.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {

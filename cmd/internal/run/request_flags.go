@@ -54,9 +54,9 @@ const minWait = 100 * time.Millisecond
 // under -n or -w.
 var errNoResponse = fmt.Errorf("%s: %w", control.NoResponseReason, unix.ETIMEDOUT)
 
-// openWithTimeout calls the open function with the timeout from -n or -w, because creating a file
-// needs the cluster and can block. It always allows at least tryLockTimeout. A call that times out
-// keeps running in the background.
+// openWithTimeout calls a function that opens a file, and applies the timeout from -n or -w to it,
+// because creating a file needs the cluster and can block. It always allows at least
+// tryLockTimeout. A call that times out keeps running in the background.
 func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	if !o.waitFlags.NoWait && o.waitFlags.Limit == 0 {
 		return open()

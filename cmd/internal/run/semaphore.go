@@ -31,7 +31,7 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	defer cancel()
 	if o.waitFlags.NoWait {
 		// Trying many slots may legitimately take longer than one try-lock if their last holders
-		// are unresponsive. So give up only if this host has itself lost its cluster.
+		// are unresponsive. So give up only if this host has lost contact with its cluster.
 		defer time.AfterFunc(tryLockTimeout, func() {
 			if _, err := callWithTimeout(mountQueryTimeout, func() (int, error) { return unix.Getxattr(dir, state.XattrSlots, nil) }); err != nil || describeNoContact(dir) != "" {
 				cancel()
@@ -65,8 +65,8 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	return acquiredLock{fd: l.FD(), path: l.Path(), mode: queue.EX, token: l.Token(), slot: l.Slot(), events: l}, nil
 }
 
-// currentSlots returns a directory's current number of slots, which may change while run is
-// waiting.
+// currentSlots returns a directory's current number of slots, which may change while `lockfs run`
+// is waiting.
 func (o *options) currentSlots(dir string) int {
 	var text [16]byte
 	size, _ := unix.Getxattr(dir, state.XattrSlots, text[:])

@@ -46,8 +46,9 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	return o.DeriveCredentials(secrets, c)
 }
 
-// DeriveCredentials derives a host's credentials from the secrets. The own argument is used only if
-// the secrets include the placeholder cert.OwnCertificates.
+// DeriveCredentials derives a host's credentials from the secrets. The second argument holds the
+// operator's own certificates and gossip keys, which are used only if the secrets include the
+// placeholder cert.OwnCertificates.
 func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Credentials, error) {
 	host, err := o.dialedHost()
 	if err != nil {

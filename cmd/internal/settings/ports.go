@@ -146,8 +146,8 @@ func addressErrorCode(err error) int {
 	return exit.NoInput
 }
 
-// LacksAddress reports whether value, an IP address with an optional port, is not assigned to this
-// machine. It returns false for a host name.
+// LacksAddress reports whether this machine does not have the given IP address, which may include a
+// port. It returns false for a host name.
 func LacksAddress(value string) bool {
 	if host, _, err := net.SplitHostPort(value); err == nil {
 		value = host

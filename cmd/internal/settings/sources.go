@@ -183,8 +183,9 @@ func readSettings(name string, flags *pflag.FlagSet) (settingsFile, error) {
 	return s, nil
 }
 
-// readStoredSettings reads the StoredSettingsFile that belongs to config. It returns no settings if
-// config is empty or the file does not exist.
+// readStoredSettings reads the settings that `lockfs invite` and `lockfs join` have stored next to
+// the given configuration file. It returns no settings if that path is empty or nothing has been
+// stored.
 func readStoredSettings(config string, flags *pflag.FlagSet) (settingsFile, error) {
 	name := StoredSettingsFile(config)
 	if _, err := os.Lstat(name); config == "" || errors.Is(err, os.ErrNotExist) {

@@ -139,8 +139,9 @@ func parseUnits(text string) (units []unit) {
 	return units
 }
 
-// extendTimeout keeps extending systemd's timeout for this command until stop is called. Each
-// dependent unit has its own stop timeout, and should keep its locks for that long.
+// extendTimeout keeps extending systemd's timeout for this command until the returned function is
+// called. Each dependent unit has its own stop timeout, and should be able to keep its locks until
+// that timeout expires.
 func extendTimeout() (stop func()) {
 	const step = 10 * time.Second
 	stopped := make(chan struct{})

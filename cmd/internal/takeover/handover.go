@@ -20,8 +20,8 @@ import (
 // because the old daemon keeps serving in the meantime.
 const LoadTimeout = 2 * time.Minute
 
-// failureTimeout limits how long the old daemon tries to tell the new one that it could not suspend
-// the mounts and the host.
+// failureTimeout applies when the old daemon has failed to suspend the mounts and the host. It
+// limits the time spent on reporting that failure to the new daemon.
 const failureTimeout = 5 * time.Second
 
 // A handoverAttempt holds the old daemon's state while it handles one Request to hand over.
@@ -55,7 +55,7 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 		return err
 	}
 
-	// Check everything that may take long before pausing any program.
+	// Run all potentially slow checks before any program is paused.
 	if _, err := a.Host.Barrier(nil); err != nil {
 		reason := "no majority of the cluster answers, and the new daemon would wait for one"
 		if slices.Contains(a.Node.FullDisks(), a.Node.Name()) {
@@ -82,9 +82,9 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	return a.pauseAndCommit(c, r, answer.Format, sent)
 }
 
-// pauseAndCommit suspends the mounts and the host, sends the handover, and commits to the new
-// daemon. Programs are blocked in the meantime. If it returns an error, this daemon has resumed
-// serving. The sent argument is the state that the new daemon has already received.
+// pauseAndCommit suspends the mounts and the host, sends the handover, and tells the new daemon to
+// start serving. Programs are blocked in the meantime. If it returns an error, this daemon has
+// resumed serving. The last argument is the state that the new daemon has already received.
 func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
 	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -135,8 +135,8 @@ func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint
 // pauseTimeout returns the longest time for which a reload may block programs.
 func (a *handoverAttempt) pauseTimeout() time.Duration { return a.Host.SessionTTL() / 4 }
 
-// awaitFreshLease waits until enough of the lease remains to cover a pause. Programs keep running
-// in the meantime.
+// awaitFreshLease waits until enough of the lease remains to outlast the pause that a reload
+// causes. Programs keep running in the meantime.
 func (a *handoverAttempt) awaitFreshLease() error {
 	ctx, cancel := context.WithTimeout(context.Background(), min(a.Host.SessionTTL()/2, LoadTimeout/2))
 	defer cancel()
@@ -189,8 +189,8 @@ func awaitReport(c *socket.Conn) error {
 }
 
 // sendHandover exports the suspended host and mounts, and sends them to the new daemon. It includes
-// the log entries that were applied after the state was sent. The since argument is the
-// CLOCK_BOOTTIME time at which the pause started.
+// the log entries that were applied after the state was sent. The last argument is the time at
+// which programs were paused, measured by CLOCK_BOOTTIME.
 func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}

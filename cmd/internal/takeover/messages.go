@@ -132,9 +132,9 @@ func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	return s, nil
 }
 
-// CheckMemory returns an error if the new settings lower a client memory limit to less than is
-// currently in use. Programs would keep the memory that they have, which could leave no memory for
-// other users or for root.
+// CheckMemory returns an error if the new settings lower a client memory limit below the amount
+// that is currently in use. Programs keep their memory across a reload, so the lower limit could
+// leave none for other users or for root.
 func (h *Handover) CheckMemory(limit quota.Limit) error {
 	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
 		return nil

@@ -60,6 +60,6 @@ func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	return "", ""
 }
 
-// firstLevelWithSecrets identifies the versions that support --secret-file: they all support at
-// least this format level.
+// firstLevelWithSecrets is used to tell whether a daemon supports --secret-file. Versions that
+// cannot read this format level do not support it.
 const firstLevelWithSecrets = 4

@@ -85,15 +85,17 @@ func (g *Source) Successor() int { return g.successor }
 // one started. It must be called before the daemon accepts requests on its socket.
 func (g *Source) SetPreviousInstances(instances []string) { g.previousInstances = instances }
 
-// IsPreviousInstance reports whether the daemon with this --instance ID has already handed over.
+// IsPreviousInstance reports whether the daemon with this --instance ID has already handed over to
+// a successor.
 func (g *Source) IsPreviousInstance(instance string) bool {
 	return slices.Contains(g.previousInstances, instance)
 }
 
-// AllowHandBack allows a previous instance to take over again, which is normally refused.
+// AllowHandBack lets a daemon take over even if its --instance ID is that of a daemon that has
+// already been replaced. Such a reload is normally refused.
 func (g *Source) AllowHandBack() { g.allowsHandBack.Store(true) }
 
-// maxPreviousInstances is how many previous instances a daemon remembers.
+// maxPreviousInstances is how many of its predecessors' --instance IDs a daemon remembers.
 const maxPreviousInstances = 16
 
 // previousInstancesWith returns the list of previous instances to pass to the next daemon. It

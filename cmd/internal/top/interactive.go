@@ -8,13 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A readResult is the outcome of reading a sample in the background.
+// A readResult is the outcome of reading the cluster's hosts and locks in the background.
 type readResult struct {
 	sample
 	err error
 }
 
-// runInteractive shows samples on a terminal until the user quits.
+// runInteractive shows the locks on a terminal, and keeps refreshing them until the user quits.
 func (w *monitor) runInteractive(t *terminal) error {
 	s := &screen{selection: w.selection}
 	first, err := w.readSample()

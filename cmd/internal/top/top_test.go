@@ -13,7 +13,7 @@ import (
 
 var now = time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 
-// some returns a sample with three locks and two requests.
+// some returns test data with three held locks and two waiting requests.
 func some() sample {
 	lock := func(path string, mode queue.Mode, place, pid int, age time.Duration, waiters int, by string) row {
 		l := control.Lock{Path: path, Mode: mode, QueuePosition: place, Host: "h", PID: pid, UID: "4000000", Since: now.Add(-age)}

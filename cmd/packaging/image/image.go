@@ -100,8 +100,8 @@ func (i Image) rootFiles() ([]byte, error) {
 	return b.Bytes(), a.tar.Close()
 }
 
-// archive writes files to a tar archive. After the first error, which it keeps in err, it does
-// nothing.
+// archive writes files to a tar archive. It stores the first error in its err field, and ignores
+// all later writes.
 type archive struct {
 	tar  *tar.Writer
 	time time.Time

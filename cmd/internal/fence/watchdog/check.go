@@ -80,8 +80,8 @@ func parentDevice(dir string) string {
 	return parent
 }
 
-// checkSysfs returns an error if the device is unsafe to open, because it could not be stopped
-// again or is already in use.
+// checkSysfs returns an error if the device is unsafe to open: either it is already in use, or it
+// could not be stopped once opening had started it.
 func checkSysfs(dir string) error {
 	switch nowayout := readAttribute(dir, "nowayout"); {
 	case nowayout == "":

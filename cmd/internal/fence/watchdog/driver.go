@@ -2,8 +2,8 @@ package watchdog
 
 import "time"
 
-// A Driver describes a type of watchdog, in terms of how much later than its nominal timeout it may
-// reset the machine. The zero value describes a device that resets exactly at its timeout.
+// A Driver describes how late a type of watchdog may reset the machine, compared with its nominal
+// timeout. The zero value describes a device that resets exactly at its timeout.
 type Driver struct {
 	countsTwice bool          // the first expiry only restarts the timer
 	tick        time.Duration // the timer's granularity, by which it may be late
@@ -27,8 +27,8 @@ func FindDriver(path string) Driver {
 	return lateDrivers[readAttribute(dir, "identity")]
 }
 
-// TimeoutFor returns the timeout to request so that the machine resets after roughly the given
-// time.
+// TimeoutFor returns the timeout to request from the device so that the machine resets roughly the
+// given duration after the device was last fed.
 func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	if d.countsTwice {
 		reset /= 2

@@ -139,8 +139,9 @@ func (p Period) Between(from, to time.Time) int64 {
 }
 
 // Since is like Between, but compares a job's recorded start time with the time of the current
-// invocation. It also returns 0 if both fall in the same period once the start time is converted to
-// the invocation's time zone, because the host that recorded the start may have ignored CRON_TZ.
+// invocation. The host that recorded the start may have ignored CRON_TZ, so Since also converts the
+// start time to the invocation's time zone. If both times then fall in the same period, it returns
+// 0.
 func (p Period) Since(start, call time.Time) int64 {
 	if p.Between(start.In(call.Location()), call) == 0 {
 		return 0

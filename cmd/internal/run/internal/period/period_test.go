@@ -28,8 +28,8 @@ type host struct {
 	diesOn int           // the day on which it fails; 0 for never
 }
 
-// simulate returns how often a job runs in two weeks. Each host invokes the job at every minute
-// that the fires callback selects.
+// simulate returns how often a job runs in two weeks. Each host invokes the job in every minute for
+// which the callback returns true.
 func simulate(t *testing.T, p Period, begin string, hosts []host, fires func(time.Time) bool) (runs int) {
 	first, err := time.Parse(time.RFC3339, begin)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 )
 
 // relayName is the name of the relay, a process that keeps forwarding the output of the command's
-// background children after run has exited. Without it, their next write would kill them with
-// SIGPIPE.
+// background children after `lockfs run` has exited. Without it, their next write would kill them
+// with SIGPIPE.
 const relayName = "run-relay"
 
 // A Capture forwards the command's standard output and standard error, and keeps the last Limit
@@ -31,7 +31,8 @@ type Capture struct {
 	err  error
 }
 
-// An outputPipe carries the command's output to run's own standard output or standard error.
+// An outputPipe carries the command's output to the standard output or standard error of
+// `lockfs run`.
 type outputPipe struct {
 	reader      *os.File
 	destination *os.File
@@ -47,9 +48,9 @@ func (c *Capture) Result() (tail []byte, err error) {
 	return slices.Clone(c.tail), c.err
 }
 
-// start creates the pipes and returns their write ends, for the command's standard output and
-// standard error. The caller must close them. If run's own two streams are the same file, there is
-// only one pipe, which preserves the order of writes.
+// start creates the pipes for the command's standard output and standard error, and returns their
+// write ends. The caller must close them. If both streams of `lockfs run` go to the same file,
+// there is only one pipe, which preserves the order of writes.
 func (c *Capture) start() (writers []int, err error) {
 	destinations := []*os.File{os.Stdout, os.Stderr}
 	var out, errs unix.Stat_t
@@ -117,7 +118,8 @@ func (c *Capture) finish(limit <-chan struct{}) {
 	}
 }
 
-// relay is the main function of the relay process.
+// relay is the main function of the process that forwards the output of the command's background
+// children after `lockfs run` has exited.
 func relay() {
 	setProcessName(relayName)
 	closeInheritedFiles()
@@ -125,8 +127,8 @@ func relay() {
 }
 
 // A captureWriter forwards output to its destination, and also adds it to the bytes that the
-// Capture keeps. Like tee(1), it fails only if the reader has exited, so that a full log disk does
-// not kill the command halfway through its work.
+// Capture keeps. Like tee(1), it fails only if the process reading the output has exited. This
+// keeps a full log disk from killing the command halfway through its work.
 type captureWriter struct {
 	capture     *Capture
 	destination *os.File

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExecuteFile executes a program by calling the start function. If the file is neither a binary
+// ExecuteFile executes a program by passing it to the callback. If the file is neither a binary
 // executable nor a #! script, it retries with /bin/sh, as execvp(3) and therefore flock(1) do.
 func ExecuteFile(binary string, argv []string, start func(binary string, argv []string) error) error {
 	err := start(binary, argv)

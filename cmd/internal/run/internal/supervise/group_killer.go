@@ -6,8 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A groupKiller makes the kernel kill a process group when this process dies. If the supervisor and
-// the reaper are killed together, this still kills most of the command's processes.
+// A groupKiller makes the kernel kill a process group when this process dies. It ensures that most
+// of the command's processes are killed even if both processes that monitor the command (the
+// supervisor and the reaper) are killed together.
 //
 // It is a pipe with signal-driven I/O, set up to send SIGKILL to the group. When this process dies,
 // the kernel closes one end first, which makes the other end send the signal.

@@ -32,8 +32,8 @@ type Job struct {
 	TerminatesChildrenOnFailure bool // like TerminatesChildren, but only after a nonzero exit
 
 	// Reclaimer is set if the command should survive an outage. ClosesFD and TerminatesChildren
-	// must then be set too. In this case the reaper does not inherit FD, but creates its own
-	// Reclaimer from the three fields below.
+	// must then be set too. In this case the reaper (the command's parent process) does not inherit
+	// FD, but creates its own Reclaimer from the three fields below.
 	Reclaimer    *Reclaimer
 	maxOutage    time.Duration
 	reclaimFlags ioc.Flags
@@ -61,8 +61,9 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
-// isGraceInTime reports whether the grace period is short enough to finish by the deadline. This is
-// always true for a job with a Reclaimer, whose grace period counts as part of --max-outage.
+// isGraceInTime reports whether the grace period between the --on-loss signal and SIGKILL is short
+// enough to finish by the lease's deadline. This is always true with --max-outage, because the
+// grace period then counts as part of the outage.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
@@ -76,8 +77,9 @@ func (j *Job) readLease() (lease.Reading, error) {
 	return lease.Read(j.FD, 0)
 }
 
-// leadTime returns how long before the deadline the OnLoss signal is due. A grace period that is
-// too long to finish before the deadline starts at the deadline instead.
+// leadTime returns how long before the lease's deadline the --on-loss signal is due. That is
+// normally the grace period. It is 0 if the grace period is too long to finish before the deadline,
+// so that the period starts at the deadline instead.
 func (j *Job) leadTime(r lease.Reading) time.Duration {
 	if j.isGraceInTime(r) {
 		return j.grace(r)
@@ -86,9 +88,9 @@ func (j *Job) leadTime(r lease.Reading) time.Duration {
 }
 
 // terminatesChildrenAfter reports whether the command's descendants must be terminated after it has
-// exited with the given status. If a signal killed the command, it did not leave its descendants
-// behind on purpose, and they might not have the lock open. SIGPIPE is an exception, because it is
-// the normal way for a command in a pipeline to exit.
+// exited with the given status. That includes a command that was killed by a signal: it did not
+// leave its descendants behind on purpose, and they might keep running without the lock. SIGPIPE is
+// an exception, because it is the normal way for a command in a pipeline to exit.
 func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
@@ -120,8 +122,9 @@ func (j *Job) awaitLease() (err error) {
 	return nil
 }
 
-// reaperArgs encodes the job as the reaper's command line. The command's environment is passed as
-// the reaper's own.
+// reaperArgs encodes the job as a command line for the reaper, the helper process that starts the
+// command. The command's environment is not included, because the reaper is started with that
+// environment.
 func (j *Job) reaperArgs(socket int) []string {
 	numbers := fmt.Sprintln(socket, j.FD, j.ClosesFD, j.IsJoined, j.TerminatesChildren, j.sharesGroup, int(j.OnLoss), int(j.OnBlocking),
 		int64(j.Grace), int64(j.lease.PolledAt), int64(j.lease.Deadline), int64(j.lease.SessionTTL), j.TerminatesChildrenOnFailure,
@@ -129,8 +132,9 @@ func (j *Job) reaperArgs(socket int) []string {
 	return append([]string{reaperName, numbers[:len(numbers)-1], j.Binary}, j.Argv...)
 }
 
-// keyVariable is the environment variable that passes the lock's key to the reaper. On the command
-// line, the key would be visible in process listings.
+// keyVariable is the environment variable that passes a keyed lock's key to the reaper, the helper
+// process that starts the command. On the command line, the key would be visible in process
+// listings.
 const keyVariable = "LOCKFS_REAPER_KEY"
 
 // parseReaperArgs decodes the command line that reaperArgs produces.
@@ -145,8 +149,8 @@ func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	return j, socket, err
 }
 
-// A message is sent between the supervisor and the reaper or listener. The meaning of its number
-// field depends on its kind.
+// A message is sent between the main `lockfs run` process (the supervisor) and one of its helper
+// processes (the reaper or the listener). The meaning of its number field depends on its kind.
 type message struct {
 	kind   messageKind
 	number int

@@ -9,9 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listenerName is the name of the listener, a process that stays in the caller's process group and
-// reports every signal it receives to the supervisor. Nobody signals the listener individually, so
-// such a signal must have been sent to the whole group.
+// listenerName is the name of the listener, a helper process that stays in the caller's process
+// group and reports every signal it receives to the main `lockfs run` process. Nobody signals the
+// listener individually, so such a signal must have been sent to the whole group.
 const listenerName = "run-listener"
 
 // hasTerminal reports whether this process has a controlling terminal.
@@ -23,8 +23,8 @@ func hasTerminal() bool {
 	return err == nil
 }
 
-// A listener is the supervisor's handle to the listener process. The zero value means that there is
-// none.
+// A listener is a handle to the helper process that reports the signals sent to the caller's
+// process group (see listenerName). The zero value means that there is no such process.
 type listener struct {
 	pid      int
 	messages <-chan message
@@ -52,7 +52,8 @@ func (l listener) stop() {
 	}
 }
 
-// listen is the main function of the listener process.
+// listen is the main function of the helper process that reports the signals sent to the caller's
+// process group (see listenerName).
 func listen() {
 	const supervisor peer = 0
 	signals := make(chan os.Signal, 16)

@@ -87,8 +87,8 @@ func checkDaemon(dir int) error {
 }
 
 // findInode searches for an inode at or below path, and returns its path, or "" if it is not found.
-// It visits only locked files, which it takes from the listing argument: the directory under
-// .lockfs/held that corresponds to path.
+// It visits only locked files, which it finds by reading the directory under .lockfs/held that
+// corresponds to path. That directory is the first argument.
 func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {

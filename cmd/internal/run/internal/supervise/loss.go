@@ -46,7 +46,8 @@ type loss struct {
 }
 
 // announceGrace tells the daemon that the command will be terminated if the lock is lost, and how
-// long that takes, so that the next holder waits for it. It returns a new lease reading.
+// long that takes, so that the next holder waits until the command is dead. It returns the updated
+// state of the lease.
 func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 	if j.OnLoss == 0 || j.Reclaimer != nil { // a keyed lock outlives a loss anyway
 		return j.readLease()
@@ -107,7 +108,8 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	return result, func(cause lossCause) { cancel(cause) }
 }
 
-// maxGrace caps the grace period, so that adding it to a time cannot overflow.
+// maxGrace caps the grace period between the --on-loss signal and SIGKILL, so that adding it to a
+// time cannot overflow.
 const maxGrace = boottime.Never / 2
 
 // isLost waits for the lock on fd to be lost, and reports whether it was. timeout is in

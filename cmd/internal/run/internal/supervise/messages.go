@@ -14,9 +14,9 @@ import (
 // signal.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) }
 
-// Stderr writes to standard error without blocking indefinitely, for a process that still has a
-// lock to release. If the reader has stalled, a write returns after a few seconds and continues in
-// the background.
+// Stderr writes to standard error without blocking indefinitely. Use it while the process still has
+// a lock to release. If the reader has stalled, a write returns after a few seconds and continues
+// in the background.
 var Stderr timeoutWriter
 
 type timeoutWriter struct{}

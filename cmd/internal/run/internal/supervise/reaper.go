@@ -23,12 +23,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// reaperName is the reaper's process name. It does not contain "lockfs", so that the reaper
-// survives `pkill -KILL lockfs` and can kill the command.
+// reaperName is the process name of the reaper, the helper process that starts the command. It does
+// not contain "lockfs", so that the reaper survives `pkill -KILL lockfs` and can kill the command.
 const reaperName = "run-reaper"
 
-// init runs the reaper, the listener or the relay instead of main, if this process was started as
-// one of them.
+// init checks whether this process was started as one of the helper processes of `lockfs run` (the
+// reaper, the listener or the relay). If so, it runs that helper instead of main.
 func init() {
 	if os.Args[0] == listenerName {
 		listen()
@@ -150,14 +150,14 @@ func (r *reaper) handleMessage(m message, lose func(lossCause)) {
 // cleanUpInterval is the polling interval of awaitCleanUp.
 const cleanUpInterval = 50 * time.Millisecond
 
-// signalReportTimeout is how long a busy supervisor may take to report a signal that it has
-// received.
+// signalReportTimeout is how long the main `lockfs run` process may take, on a busy machine, to
+// report a signal that it has received.
 const signalReportTimeout = time.Second
 
 // awaitCleanUp gives the command's descendants time to clean up after a signal has killed the
 // command. If the signal was sent to `lockfs run`, the command's whole process group received it
-// too. Processes that handle it then get as much time as they need, as under flock(1). Another
-// termination signal or the loss of the lock cuts the wait short.
+// too. Processes that handle the signal then get as much time as they need, as under flock(1). The
+// wait stops early if another termination signal arrives or the lock is lost.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
 	if sig <= 0 { // the command exited normally
 		return l, false
@@ -229,7 +229,8 @@ func (r *reaper) start() (err error) {
 	return <-result
 }
 
-// startReclaimer creates the reaper's own Reclaimer for the supervisor's keyed lock.
+// startReclaimer creates this process's own Reclaimer, to monitor the keyed lock that the main
+// `lockfs run` process holds.
 func (r *reaper) startReclaimer() (err error) {
 	j := r.job
 	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.reclaimFlags, Inode: j.reclaimInode, IsQuiet: true}
@@ -275,8 +276,8 @@ func (r *reaper) forkCommand() (pid int, err error) {
 
 	r.groups = []int{cmp.Or(sys.Pgid, unix.Getpgrp()), pid}
 	if r.job.sharesGroup {
-		// Start a new session. With only a new group, Ctrl-Z could stop a run that is the session
-		// leader.
+		// Start a new session. With only a new process group, Ctrl-Z could stop a `lockfs run` that
+		// is the session leader.
 		_, _ = unix.Setsid() // cannot fail, because this process is not a group leader
 	}
 	r.supervisor.send(msgStarted, pid)
@@ -291,9 +292,9 @@ func (j *Job) declareSoleReleaser() {
 	}
 }
 
-// checkExit checks whether the command exited because the lock was lost. If so, it calls the lose
-// callback. Otherwise it sends the exit status to the results channel. It accesses the mount, so it
-// must not run on the main loop.
+// checkExit checks whether the command exited because the lock was lost. If so, it reports the loss
+// through the callback. Otherwise it sends the exit status to the channel. It accesses the mount,
+// which can block, so it must not run on the main loop.
 func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
@@ -318,7 +319,8 @@ func (r *reaper) handleLoss(l loss) {
 }
 
 // terminateChildren terminates the processes that the command has left behind. It need not watch
-// for a loss in the meantime, because a loss would not kill them any earlier.
+// for the loss of the lock in the meantime, because they would not be killed any earlier in that
+// case.
 func (r *reaper) terminateChildren() {
 	tree := r.signalAllAndWait(closedAfter(r.job.grace(r.job.lease)))
 	if survivors := killTree(tree, r.job.lease.SessionTTL); survivors != nil {
@@ -338,7 +340,8 @@ func (r *reaper) signalAllAndWait(limit <-chan struct{}) *kill.Tree {
 	return tree
 }
 
-// awaitAll waits until all descendants have exited, the supervisor has exited, or limit is closed.
+// awaitAll waits until all descendants have exited, the main `lockfs run` process has exited, or
+// the given channel is closed.
 func (r *reaper) awaitAll(limit <-chan struct{}) {
 	for reapReparented(); hasChildren(); reapReparented() {
 		select {
@@ -360,7 +363,8 @@ func (r *reaper) awaitAll(limit <-chan struct{}) {
 // lock descriptors, which blocks if the daemon is stopped.
 const exitTimeout = time.Second
 
-// killAll kills the processes in tree, and reports the number of survivors to the supervisor.
+// killAll kills the processes in tree, and reports the number of survivors to the main `lockfs run`
+// process.
 func (r *reaper) killAll(tree *kill.Tree, patience time.Duration) {
 	survivors := killTree(tree, patience)
 	r.supervisor.send(msgKilled, len(survivors))
@@ -400,8 +404,8 @@ func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsReparented reports whether a process's parent is a reaper that adopted it because its original
-// parent exited.
+// IsReparented reports whether a process has lost its original parent and was adopted by a reaper,
+// the helper process with which `lockfs run` starts a command.
 func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {

@@ -23,8 +23,8 @@ import (
 // ioc.Terms.
 type KeyedLock struct {
 	Path string
-	// FD is the lock's descriptor. The Reclaimer replaces it with dup3(2) after each loss, so the
-	// number stays valid.
+	// FD is the lock's descriptor. Whenever an outage invalidates it, the Reclaimer replaces it
+	// with dup3(2), so the descriptor number stays the same.
 	FD        int
 	Inode     uint64 // for finding the file after a rename; set by StartReclaimer
 	Key       uint64
@@ -35,10 +35,10 @@ type KeyedLock struct {
 	IsQuiet         bool // do not report outages on standard error
 }
 
-// A Reclaimer monitors a keyed lock, and reclaims it after an outage has orphaned it. The
-// supervisor and the reaper each have one, so that monitoring continues if either process is
-// stopped. The supervisor normally holds the lock. The reaper polls the lock by its key, and
-// reclaims it only if the supervisor fails to.
+// A Reclaimer monitors a keyed lock, and reclaims it after an outage has orphaned it. The main
+// `lockfs run` process (the supervisor) and the command's parent process (the reaper) each have
+// one, so that monitoring continues if either is stopped. The supervisor normally holds the lock.
+// The reaper polls the lock by its key, and reclaims it only if the supervisor fails to.
 //
 // The command's deadline is extended only when the daemon confirms that this host has both the lock
 // and a lease. After any other response, or none, the countdown continues.
@@ -106,8 +106,8 @@ func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 	return k, nil
 }
 
-// followKey creates and starts the reaper's Reclaimer, which does not inherit the lock's
-// descriptor.
+// followKey creates and starts a Reclaimer that monitors a lock by its key alone. It is used by the
+// command's parent process (the reaper), which does not inherit the lock's descriptor.
 func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 	l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -133,8 +133,8 @@ func newReclaimer(l KeyedLock, first lease.Reading) *Reclaimer {
 // Blocked implements Lock.
 func (k *Reclaimer) Blocked() <-chan struct{} { return k.blocked }
 
-// LossReason implements Lock. It blocks until this Reclaimer has seen the loss, because the other
-// process may have noticed it first.
+// LossReason implements Lock. It blocks until this Reclaimer has seen the loss, because the
+// Reclaimer in the other monitoring process may have noticed it first.
 func (k *Reclaimer) LossReason() string {
 	<-k.lostCh
 	return k.reason
@@ -149,8 +149,8 @@ func (k *Reclaimer) isLost() bool {
 	}
 }
 
-// read returns the lease reading with the latest deadline so far. It does not access the mount, so
-// it never blocks.
+// read returns the cached lease.Reading that has the latest deadline so far. It does not access the
+// mount, so it never blocks.
 func (k *Reclaimer) read() (lease.Reading, error) {
 	r := *k.lastReading.Load()
 	if k.isLost() || boottime.Now() >= r.Deadline {
@@ -275,8 +275,9 @@ func callHoldOp(fd int, t ioc.Terms) (ioc.Terms, error) {
 // dropDescriptor closes the lock file by pointing FD at /dev/null. While the file is open, a
 // restarted daemon cannot close the previous daemon's session early.
 func (k *Reclaimer) dropDescriptor() {
-	// Restart the supervisor's head start. A daemon that is shutting down also reports an orphan,
-	// and the supervisor should still go first with the next daemon.
+	// Restart the delay that lets the supervisor reclaim the lock before the reaper does. A daemon
+	// that is shutting down also reports an orphan, and the supervisor should still get the first
+	// attempt once the next daemon is running.
 	k.orphanedAt = 0
 	if null, err := unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0); err == nil {
 		k.isOpen = k.replaceDescriptor(null) != nil
@@ -350,8 +351,8 @@ func (k *Reclaimer) Release() {
 func isNilOr(err, target error) bool { return err == nil || errors.Is(err, target) }
 
 // retry calls the given function until it succeeds, and reports whether it did. It gives up at the
-// deadline, or shortly after a termination signal, even if the function is blocked. It does not
-// give up immediately on a signal, because a healthy cluster would respond a moment later.
+// deadline, or shortly after a termination signal, even if the function is blocked. The short delay
+// after a signal gives a healthy cluster time to respond.
 func (k *Reclaimer) retry(try func() bool) bool {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, TerminationSignals...)

@@ -9,25 +9,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A signal sent to run must reach the command exactly once. The command may already have received
-// it directly, because a service manager signals every process and a terminal signals the whole
-// process group. The signal itself does not reveal this. The supervisor therefore waits briefly,
-// and then checks whether the reaper or the listener received it too.
+// A signal sent to `lockfs run` must reach the command exactly once. The command may already have
+// received it directly, because a service manager signals every process and a terminal signals the
+// whole process group. The signal itself does not reveal this. The supervisor therefore waits
+// briefly, and then checks whether the reaper or the listener received it too.
 
-// probeSignal is sent by the supervisor to flush out pending signal reports. The recipient reports
-// it like any other signal, so the reply proves that the recipient has been scheduled, however busy
-// the machine is.
+// probeSignal is sent by `lockfs run` to its helper processes, to make sure that they have reported
+// all earlier signals. A helper reports it like any other signal, so the reply proves that the
+// helper has been scheduled, however busy the machine is.
 const probeSignal unix.Signal = 60
 
-// threadLag is how long after the reply to a probe another thread may still report an earlier
-// signal.
+// threadLag is how long to keep waiting after a helper process has replied to probeSignal, because
+// another of its threads may still be about to report an earlier signal.
 const threadLag = 30 * time.Millisecond
 
-// probeTimeout limits the wait for a reply to a probe, in case the recipient is stopped.
+// probeTimeout limits the wait for a reply to probeSignal, in case the recipient is stopped.
 const probeTimeout = 2 * time.Second
 
-// forwardedSignals lists the signals that run forwards to the command. The value is true if the
-// signal goes to the command's whole process group, as it would from a terminal.
+// forwardedSignals lists the signals that `lockfs run` forwards to the command. The value is true
+// if the signal goes to the command's whole process group, as it would from a terminal.
 var forwardedSignals = map[unix.Signal]bool{
 	unix.SIGHUP: true, unix.SIGINT: true, unix.SIGQUIT: true, unix.SIGTERM: true, unix.SIGCONT: true,
 	unix.SIGUSR1: false, unix.SIGUSR2: false, unix.SIGALRM: false, unix.SIGWINCH: false,
@@ -43,7 +43,7 @@ func notifyForwarded(signals chan<- os.Signal) {
 	}
 }
 
-// A receiver identifies which of run's processes received a signal.
+// A receiver identifies which of the processes of `lockfs run` received a signal.
 type receiver int
 
 const (
@@ -52,19 +52,19 @@ const (
 	byListener
 )
 
-// receiverDelays specifies, for each of the processes that can receive a signal, how long that
-// signal is held back in case another of them reports it too.
+// receiverDelays specifies how long to wait before acting on a signal, depending on which process
+// of `lockfs run` received it. The delay gives the other processes time to report the same signal.
 var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byReaper: 500 * time.Millisecond, byListener: 500 * time.Millisecond}
 
-// A receipt records that one of run's processes received a signal.
+// A receipt records that one of the processes of `lockfs run` received a signal.
 type receipt struct {
 	receiver receiver
 	sig      unix.Signal
 }
 
 // A signalFilter decides which signals must be forwarded to the command, so that it receives each
-// one only once. It does so by comparing the signals that the supervisor, the reaper and the
-// listener have received.
+// one only once. It does so by comparing the signals received by the main `lockfs run` process with
+// those received by its helper processes, the reaper and the listener.
 type signalFilter struct {
 	pending []*receipt
 	due     chan *receipt // delivers each receipt after its delay
@@ -73,10 +73,10 @@ type signalFilter struct {
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe sends probeSignal to the reaper and the listener, to flush out their signal reports. It
-// does so only for a signal that the supervisor received, the first time that its delay runs out. A
-// PID of 0 means that there is no such process. probe returns true if it sent the probes, in which
-// case the decision about the signal is postponed.
+// probe sends probeSignal to the two helper processes, to make sure that they have reported all
+// earlier signals. A PID of 0 means that there is no such process. It sends the probes only if r is
+// a pending signal that the main `lockfs run` process received, and only once for each such signal.
+// It returns true if it sent them, in which case the decision whether to forward r is postponed.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
@@ -97,7 +97,7 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	return true
 }
 
-// add records that a process has received a signal, or has replied to a probe.
+// add records that a process has received a signal, or has replied to probeSignal.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
 		f.awaitsProbeReply[by] = false
@@ -114,8 +114,9 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
-// settle removes a receipt whose delay has run out, along with the other processes' receipts for
-// the same signal. It reports whether the signal must still be forwarded to the command.
+// settle reports whether a received signal must still be forwarded to the command. It is called
+// once the other processes of `lockfs run` have had time to report the same signal. It removes r
+// and those matching reports from the pending list.
 func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	if !f.take(func(other *receipt) bool { return other == r }) {
 		return false
@@ -130,7 +131,8 @@ func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	return !reaper && (!listener || !isInListenersGroup)
 }
 
-// take removes the oldest receipt that matches, and reports whether there was one.
+// take removes the oldest pending signal that satisfies the predicate, and reports whether there
+// was one.
 func (f *signalFilter) take(matches func(*receipt) bool) bool {
 	i := slices.IndexFunc(f.pending, matches)
 	if i >= 0 {

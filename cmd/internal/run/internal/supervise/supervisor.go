@@ -28,7 +28,8 @@ type Lock interface {
 	LossReason() string
 }
 
-// A supervisor starts the reaper, forwards signals, and kills the command if the reaper does not.
+// A supervisor is the main `lockfs run` process. It starts the reaper, a helper process that in
+// turn starts the command. It also forwards signals, and kills the command if the reaper fails to.
 type supervisor struct {
 	job  *Job
 	lock Lock
@@ -99,8 +100,8 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	return isStarted, err
 }
 
-// prepareRelease tells the Reclaimer how the command finished. Run's caller normally releases the
-// lock, but if the process is about to die of SIGINT, prepareRelease does so itself.
+// prepareRelease tells the Reclaimer how the command finished. The caller of Run normally releases
+// the lock. If this process is about to die of SIGINT, prepareRelease releases it instead.
 func (s *supervisor) prepareRelease() {
 	k := s.job.Reclaimer
 	k.hasSurvivors = killTree(s.tree, exitTimeout) != nil
@@ -134,7 +135,8 @@ func (j *Job) prepare() (err error) {
 	return nil
 }
 
-// startReaper starts the reaper, and a thread that waits for it.
+// startReaper starts the helper process that runs the command (the reaper), and a thread that waits
+// for that process.
 func (s *supervisor) startReaper() error {
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err != nil {
@@ -284,8 +286,9 @@ func (s *supervisor) forward(r *receipt) {
 	}
 }
 
-// handleLoss tells the reaper to send the --on-loss signal, and returns a channel that is closed
-// when SIGKILL is due. With --on-loss ignore, it only prints a message and returns nil.
+// handleLoss tells the command's parent process (the reaper) to send the --on-loss signal, and
+// returns a channel that is closed when SIGKILL is due. With --on-loss ignore, it only prints a
+// message and returns nil.
 func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	if s.job.OnLoss == 0 {
 		go func() {
@@ -300,7 +303,7 @@ func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	return l.awaitKillTime()
 }
 
-// describeLoss returns the message for a loss.
+// describeLoss returns the message that tells the user why the command must be terminated.
 func (s *supervisor) describeLoss(cause lossCause) string {
 	reason := cause.Error()
 	if cause == lossReported {
@@ -317,8 +320,9 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 	return "the lock was lost: " + reason
 }
 
-// reportLoss prints that the command was terminated, and returns ErrLost. It prints before waiting
-// for the reaper, whose exit hangs while the daemon is stopped.
+// reportLoss prints a message that the command was terminated, and returns ErrLost. It prints the
+// message before it waits for the reaper process, because that process cannot finish exiting while
+// the daemon is stopped.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	outcome := " was ended"
 	if survivors != nil {
@@ -335,7 +339,7 @@ func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	return ErrLost
 }
 
-// handleReaperDeath kills the command after the reaper has died unexpectedly.
+// handleReaperDeath kills the command after its parent process (the reaper) has died unexpectedly.
 func (s *supervisor) handleReaperDeath() error {
 	survivors := killTree(s.tree, s.job.lease.SessionTTL)
 	status := s.awaitReaper()
@@ -353,8 +357,8 @@ func (s *supervisor) handleReaperDeath() error {
 	return exit.Status(code)
 }
 
-// awaitReaper waits until the reaper has exited, and therefore closed its lock descriptor. It may
-// be called repeatedly.
+// awaitReaper waits until the command's parent process (the reaper) has exited, and therefore
+// closed its lock descriptor. It may be called repeatedly.
 func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	status := <-s.reaperExit
 	s.reaperExit <- status
@@ -362,9 +366,9 @@ func (s *supervisor) awaitReaper() syscall.WaitStatus {
 }
 
 // noteInterrupt decides whether this process must die of SIGINT, as flock(1) does after Ctrl-C.
-// bash aborts a script only if the command dies of the signal, and continues if it merely exits. As
-// a consequence, a script in this process group does not see the exit code of a command that fails
-// after Ctrl-C.
+// This matters because bash aborts a script only if its child dies of the signal, and continues if
+// the child merely exits. The drawback is that a script in this process group does not see the exit
+// code of a command that fails after Ctrl-C.
 func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	if !s.job.sharesGroup || exitCode(status) == 0 {
 		return
@@ -377,7 +381,8 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	s.exitsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
 }
 
-// handleCommandExit waits for the reaper, and returns the command's exit status as an error.
+// handleCommandExit waits for the command's parent process (the reaper) to exit, and returns the
+// command's exit status as an error.
 func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
