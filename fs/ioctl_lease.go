@@ -53,8 +53,8 @@ const (
 	timePerReader = 10 * time.Millisecond
 	// maxLeaseReaders limits the number of tracked readers, and so the work done in one ioctl.
 	maxLeaseReaders = 1024
-	// readersPruneInterval limits how long a holder is still counted as polling the lease after it
-	// has released its lock.
+	// readersPruneInterval is how often holders that have released their lock are removed from the
+	// set of lease readers. Until then, they still count as polling the lease.
 	readersPruneInterval = 100 * time.Millisecond
 )
 

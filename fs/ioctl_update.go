@@ -16,7 +16,7 @@ import (
 // names, so all permissions are checked here.
 
 // ioctlUpdate receives one piece of an encoded update, and commits the update after the last piece.
-// Even on error it fills in the reply, which then gives the position of the offending file.
+// It fills in the reply even on error, to tell the caller which of the update's files is at fault.
 func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()
@@ -57,9 +57,9 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 }
 
 // isBriefLockForUpdate reports whether to allow an EX lock on another user's sticky directory. Such
-// a lock is normally forbidden, but the caller needs it to update files in the directory. The
-// request must have a short TTL, and the caller must already be able to exclude all writers by
-// taking PR.
+// a lock is normally forbidden, but the caller needs it to update files in the directory. It is
+// allowed only with a short TTL, and only if the caller may take PR on the directory, which would
+// exclude all writers anyway.
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)

@@ -93,8 +93,9 @@ func (h *handle) ioctlInvalid(c *lockd.Call, payload, reply []byte) syscall.Errn
 	return 0
 }
 
-// addPiece appends a piece to the value that the calling process is sending through this handle,
-// and charges the opener for the memory. After the last piece, it returns the complete value.
+// addPiece appends a piece to the value that the calling process is sending through this handle.
+// The memory is charged to the user who opened the handle. After the last piece, addPiece returns
+// the complete value.
 func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	process := h.fs.host.ProcessOf(&h.lock, c.PID)
 	h.mu.Lock()

@@ -49,10 +49,10 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
-// mayLink reports whether the caller may create a hard link to n. It applies the rule of the
-// fs.protected_hardlinks sysctl even if that is turned off, because the new name counts against the
-// quota of the file's owner. In a sticky directory, the caller must also be allowed to remove the
-// name, because a name that belongs to another user could shadow an alias there; see
+// mayLink reports whether the caller may create a hard link to n. The new name counts against the
+// quota of the file's owner, so the rule of the fs.protected_hardlinks sysctl applies even if that
+// sysctl is turned off. In a sticky directory, the caller must also be allowed to remove the new
+// name. Otherwise they could create a name that belongs to another user and shadows an alias; see
 // isAliasOfOtherUser.
 func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP

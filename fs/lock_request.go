@@ -21,10 +21,11 @@ func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	})
 }
 
-// requestWithRetry calls a function that requests or converts a lock. A program expects a lock to
-// be free once its descriptor is closed, but that descriptor's final commit may still be in
-// progress, or another mount may not have read its RELEASE yet. If a try-lock finds the lock busy,
-// requestWithRetry therefore waits for such commits and RELEASEs, and tries again.
+// requestWithRetry runs the request callback, which requests or converts a lock. A program expects
+// a lock to be free once the descriptor that held it is closed. However, that descriptor's final
+// commit may still be in progress, or another mount may not have read its RELEASE yet. If a
+// try-lock finds the lock busy, requestWithRetry therefore waits for such commits and RELEASEs, and
+// tries again.
 func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) error {
 	for retried := false; ; {
 		// Sample the pending operations first, so that one that finishes during the request still
@@ -54,8 +55,8 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 	}
 }
 
-// requestMode handles an ioctl lock request on a handle that has no lock, and sets ownMode on
-// success. The caller must have entered h.lockTurnstile.
+// requestMode handles an ioctl lock request on a handle that has no lock, and sets h.ownMode on
+// success. The caller must hold h.lockTurnstile.
 func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) error {
 	err := h.checkRequest(r.Mode, flags)
 	r.Ino = h.ino
@@ -109,9 +110,9 @@ func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
-// isBarredReader reports whether the handle may not lock at all, because it lacks write permission
-// and an owner has disabled locking by readers. That setting also affects handles that are already
-// open. A handle that was opened while the setting was in effect stays barred until it is closed.
+// isBarredReader reports whether the handle is barred from taking any lock. This applies to handles
+// without write permission if an owner has disabled locking by readers, even after the handle was
+// opened. A handle that was opened while such locking was disabled stays barred until it is closed.
 func (h *handle) isBarredReader() bool {
 	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
@@ -137,7 +138,7 @@ func (h *handle) mayAdoptAny(uid uint32) bool {
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first
 // commits any buffered writes. If async is set, it does not wait for the grant. The caller must
-// have entered h.lockTurnstile.
+// hold h.lockTurnstile.
 func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	if err := h.checkRequest(r.Mode, toIocFlags(r.Flags)); err != nil {
 		return err
@@ -203,9 +204,9 @@ func (h *handle) releaseLock() {
 	})
 }
 
-// commitFailure is the error of a conversion or unlock that failed to commit the buffered writes
-// first. flock(2) must never return EIO, so it reports this error as ENOLCK, and the later close(2)
-// returns the real error.
+// commitFailure is the error returned when a conversion or unlock cannot commit the handle's
+// buffered writes. flock(2) must never return EIO, so it reports this error as ENOLCK, and the
+// later close(2) returns the real error.
 type commitFailure struct{ errno syscall.Errno }
 
 func (e commitFailure) Error() string {

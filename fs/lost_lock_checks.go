@@ -36,9 +36,9 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	return fuse.OK
 }
 
-// hasLostLock reports whether a process has lost byte-range locks on a file, or the lock of a
-// descriptor that it opened itself. Inherited locks do not count, because cat(1) from coreutils 9.1
-// crashes if fstat(2) fails.
+// hasLostLock reports whether a process has lost a lock on a file: either its byte-range locks, or
+// the lock of a descriptor that it opened itself. Inherited locks do not count. A true result can
+// make fstat(2) fail, which would crash cat(1) from coreutils 9.1 if it had inherited the lock.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	for _, h := range f.handles.ofResource(ino) {
 		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
@@ -54,9 +54,9 @@ func (f *FS) hasLostRanges(p byterange.Process) bool {
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// runUnlessRangesLost calls a function that requests a byte-range lock. It returns lockd.ErrLost if
-// the process or its parent has lost byte-range locks on the file, either before the request or
-// while the request waits.
+// runUnlessRangesLost runs the request callback, which requests a byte-range lock. It returns
+// lockd.ErrLost if the process or its parent has lost byte-range locks on the file, either before
+// the request or while the request waits.
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost

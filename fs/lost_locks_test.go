@@ -19,8 +19,8 @@ import (
 type leaseRig struct {
 	*rig
 	node, free uint64 // a locked file, and one whose lock is only cached
-	// Handles in the lock view. The first holds EX on the locked file, and the second has the free
-	// file open without a lock.
+	// Handles in the lock view. The first holds EX on a file. The second has an unlocked file open,
+	// and holds no lock.
 	locked, plain uint64
 	// Handles of two other files in the posix view: one with flock(2), one with a byte-range lock.
 	flocked, ranged uint64
@@ -48,7 +48,8 @@ func newLeaseRig(t *testing.T) *leaseRig {
 	return l
 }
 
-// replaceSession ends the host's session and waits until it has a new one with a valid lease.
+// replaceSession terminates the host's session, and waits until the host has a new session with a
+// valid lease.
 func (l *leaseRig) replaceSession() {
 	old := l.host.Session()
 	l.log.EndSession(old)
@@ -57,7 +58,7 @@ func (l *leaseRig) replaceSession() {
 	}
 }
 
-// ioctl sends an ioctl through the lock view. The prepare function encodes its payload.
+// ioctl sends an ioctl through the lock view. The prepare callback encodes the payload.
 func (l *leaseRig) ioctl(fh uint64, cmd uint32, prepare func(payload []byte)) fuse.Status {
 	payload, reply := make([]byte, ioc.Size(cmd)), make([]byte, ioc.Size(cmd))
 	prepare(payload)
@@ -241,8 +242,8 @@ func TestRangesLost(t *testing.T) {
 	l.wantValue(node, "UNder")
 }
 
-// A flock(2) lock is lost between a write's check and its commit. The write must not be committed
-// as if it had never needed a lock.
+// If a flock(2) lock is lost after a write has been checked but before it is committed, the write
+// must not be committed as if it had never needed a lock.
 func TestFlockLostBeforeCommit(t *testing.T) {
 	l := newLeaseRig(t)
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)

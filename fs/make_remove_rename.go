@@ -40,9 +40,9 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777}, out)
 }
 
-// checkCapacityForOpen refuses to create a file if the OPEN that follows would exceed a limit. The
-// caller would not know that the file exists, and the leftover file would block every program that
-// locks with O_EXCL.
+// checkCapacityForOpen refuses to create a file if the OPEN that follows would exceed a limit.
+// Otherwise open(2) would fail but leave the file behind, without the caller knowing. That file
+// would block every program that takes a lock by creating it with O_EXCL.
 func (f *FS) checkCapacityForOpen(h *fuse.InHeader) error {
 	locks := 1
 	if f.rules.hasDomains {
@@ -68,8 +68,8 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777, Dir: true}, out)
 }
 
-// makeName creates a file, directory or link in the request's directory. The caller sets the type
-// and mode in the op command, and makeName fills in its other fields.
+// makeName creates a file, directory or link in the request's directory. op is the command to
+// propose. The caller sets its type and mode, and makeName fills in the other fields.
 func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
 	parent, dir := h.NodeId, op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
@@ -195,7 +195,7 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 //
 //   - A descriptor on another mount has been closed, but its RELEASE has not been handled yet. The
 //     kernel does not order requests across mounts.
-//   - The file is one of this host's dlmfs names, but no program on the host is using it.
+//   - This host has claimed the file's name through the dlmfs view, but no local program uses it.
 func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() fuse.Status) fuse.Status {
 	st := operation()
 	if st != fuse.Status(syscall.EBUSY) {

@@ -31,7 +31,9 @@ func (f *FS) mayBeMapped(ino uint64) bool {
 }
 
 // writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
-// until it has done so. On the handle's own mount, it skips the node whose ID is passed as except.
+// until it has done so. The kernel caches pages per FUSE node, and a file has additional nodes for
+// its aliases. The except argument is the ID of one node to skip on the handle's own mount, or 0.
+//
 // The kernel reports any error on the next close(2) or fsync(2). The handle must not have a commit
 // in progress, because the page writes would wait for that commit.
 func (h *handle) writeBack(c *lockd.Call, except uint64) {
@@ -88,9 +90,10 @@ func (f *FS) noteLostMappedWrites(ino uint64) {
 	}
 }
 
-// pageHolder returns the handle on whose behalf the kernel's page reads and writes for h's file are
-// served. It prefers a handle with a write lock, then one with byte-range locks, and then one that
-// has lost its lock, so that the request is refused. If there is no such handle, it returns h.
+// pageHolder chooses the handle through which to serve the kernel's page reads and writes for h's
+// file. It prefers a handle with a write lock, and then one with byte-range locks. Failing that, it
+// picks a handle that has lost its lock, so that the request is refused. If there is no such handle
+// either, it returns h.
 func (h *handle) pageHolder() *handle {
 	all := append([]*handle{h}, h.fs.handles.ofResource(h.ino)...)
 	for _, matches := range []func(*handle) bool{
@@ -105,7 +108,7 @@ func (h *handle) pageHolder() *handle {
 	return h
 }
 
-// readPages handles a READ that fills the page cache, if a program might then modify those pages
+// readPages handles a READ that fills the page cache with pages that a program might then modify
 // through a mapping.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)

@@ -61,8 +61,8 @@ type mountViewRules struct {
 	// instead of failing.
 	writesPartly  bool
 	pollsBlocking bool // poll(2) reports POLLIN only while the lock blocks a request
-	// hasDomains means that the root contains only directories ("domains"), which contain only
-	// files, and that nothing can be renamed.
+	// hasDomains means that the tree has two levels, as in dlmfs: the root contains only
+	// directories ("domains"), and these contain only files. Nothing can be renamed.
 	hasDomains bool
 }
 

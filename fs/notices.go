@@ -38,9 +38,10 @@ func (n *notices) add(next notice.Notice) {
 	n.queue = append(n.queue, next)
 }
 
-// unchargedBytes is an allowance of memory that every handle gets free of charge, enough for one
-// typical notice. The newest notice cannot be refused. Without the allowance, a single revocation
-// or waiter that notifies many holders could therefore use up the memory reserved for root.
+// unchargedBytes is how much memory each handle may use for notices without its user being charged.
+// It is enough for one typical notice. A handle always keeps its newest notice, even if the user is
+// over their limit. Without this allowance, one revocation or waiter that notifies many holders
+// could therefore use up the memory reserved for root.
 const unchargedBytes = 384
 
 // chargedBytes returns the memory used by the queue in excess of unchargedBytes.
@@ -52,9 +53,9 @@ func (n *notices) chargedBytes() int {
 	return max(0, bytes-unchargedBytes)
 }
 
-// updateNoticesCharge charges the opener for the queued notices. If that would exceed their memory
-// limit, it keeps only the newest notice, and also drops that notice's path if the path is long.
-// The caller must hold noticesMu.
+// updateNoticesCharge charges the memory of the queued notices to the user who opened the handle.
+// If that would exceed their limit, it keeps only the newest notice, and also drops that notice's
+// path if the path is long. The caller must hold noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {

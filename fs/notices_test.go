@@ -15,7 +15,7 @@ import (
 )
 
 // blockRequest requests a busy lock, and returns once the request is waiting and the holder has
-// received its blocking notice. cancel withdraws the request.
+// received its blocking notice. The returned function withdraws the request.
 func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	interrupt, parked, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
 	go func() {
@@ -30,8 +30,8 @@ func (r *rig) blockRequest(ino uint64, mode queue.Mode) (cancel func()) {
 	}
 }
 
-// A request arrives between a conversion and the call to dropBlockingNotices. The holder must keep
-// that request's notice, and lose only those for the earlier mode.
+// If a request arrives between a conversion and the call to dropBlockingNotices, the holder must
+// keep the notice about that request. Only the notices for the lock's earlier mode may be dropped.
 func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")
@@ -47,7 +47,8 @@ func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 	}
 }
 
-// lateListener delays a Lost notice: it closes lost, and forwards the notice once gate is closed.
+// lateListener delays a Lost notice. When the notice arrives, it closes the lost channel, and then
+// waits for the gate channel to be closed before it forwards the notice.
 type lateListener struct {
 	notice.Listener
 	lost, gate chan struct{}

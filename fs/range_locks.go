@@ -102,8 +102,8 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 	return h.permissions.Includes(permission.Read) && h.mayLockAsReader(queue.PR)
 }
 
-// unlockRange handles F_UNLCK. Lost locks need no unlocking. Unlocking the whole file acknowledges
-// the loss, after which the owner can take new locks.
+// unlockRange handles F_UNLCK. Locks that have been lost need not be released. If their owner
+// unlocks the whole file, that acknowledges the loss, and the owner can then take new locks.
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
 	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {
@@ -184,7 +184,7 @@ func (f *FS) testRange(cancel <-chan struct{}, in *fuse.LkIn, out *fuse.LkOut) f
 
 // dropRanges handles a FLUSH by releasing the byte-range locks of the closing process, as POSIX
 // requires on every close. It waits until the release is committed, because programs on any host
-// may try the lock as soon as they learn of the close. It does not wait if the process is being
+// may request the lock as soon as they learn of the close. It does not wait if the process is being
 // killed, because without a quorum the process would appear to hang. Open file description (OFD)
 // locks are unaffected, because their owner never appears in a FLUSH.
 func (f *FS) dropRanges(c *lockd.Call, h *handle, owner uint64) {

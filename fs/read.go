@@ -11,8 +11,8 @@ import (
 
 // partialRead holds the value that a program is reading in several READs, so that all of them
 // return parts of the same generation. It is reset at the end of the value and on each grant.
-// Write-through mount views do not use it, because programs there may read one part, take their own
-// lock, and expect the rest to be current.
+// Mount views that commit each write immediately do not use it. Programs there may read one part,
+// then take a lock, and expect the rest to be current.
 type partialRead struct {
 	value []byte
 	next  uint64 // offset at which the last READ ended
@@ -141,8 +141,8 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, fuse.OK
 }
 
-// setPartialRead keeps a value for the next READ. If that would exceed the opener's memory limit,
-// it keeps nothing and returns an error. The caller must hold mu.
+// setPartialRead keeps a value for the next READ. If that would exceed the memory limit of the user
+// who opened the handle, it keeps nothing and returns an error. The caller must hold mu.
 func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	w, kept := h.ensureWork(), r.value
 	if len(kept) <= len(finishedValue) {

@@ -30,8 +30,8 @@ type dirHandle struct {
 	lastName   string // the last name listed
 
 	viewTimer *time.Timer // calls dropView; nil before the first listing
-	// listingCopy is a copy of the directory's entries. If it is not nil, it is used instead of the
-	// view. A listing that started before a reload also uses it.
+	// listingCopy is a copy of the directory's entries. If it is not nil, entries are read from it
+	// instead of from the state.View. A listing that started before a reload also uses a copy.
 	listingCopy *fixedListing
 	charge      memory.Charge // for listingCopy
 	isDropped   bool          // the copy exceeded the memory limit, so the listing cannot continue
@@ -43,9 +43,9 @@ const maxViewTime = time.Second
 // firstEntry is the offset of the first real entry in a listing. Offset 0 is "." and 1 is "..".
 const firstEntry = 2
 
-// maxCachedEntries is the size of the largest directory whose listing the kernel may cache. With a
-// cached listing, `ls -l` sends a GETATTR for each entry whose attributes have expired, whereas one
-// READDIRPLUS returns the attributes of hundreds of entries.
+// maxCachedEntries is the size of the largest directory whose listing the kernel may cache. For
+// larger ones, caching would slow down `ls -l`, which would need a GETATTR for each entry whose
+// attributes have expired. Without caching, one READDIRPLUS returns hundreds of those attributes.
 const maxCachedEntries = 200
 
 // isLargeDir reports whether a directory has more than maxCachedEntries entries.
@@ -96,9 +96,9 @@ func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList)
 // ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` one
 // request per entry. The kernel uses it as long as the program keeps accessing the entries.
 //
-// The attributes come from the current state even if the listing is older, because the kernel has
-// already received the invalidations for all changes since. An entry has no attributes if its name
-// now refers to a different node, or if the kernel must not cache it.
+// The attributes come from the current state, even if the listing is older. The kernel has already
+// received the invalidations for later changes, so nothing would correct stale attributes. An entry
+// has no attributes if its name now refers to a different node, or if the kernel must not cache it.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
 		view := f.host.View()

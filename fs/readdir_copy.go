@@ -14,8 +14,8 @@ import (
 // entire old state in memory.
 
 // listingCopies limits the work that a mount spends on copying directory listings. A program can
-// start thousands of listings of a large directory per second, although its memory limit leaves
-// room to copy only a few of them.
+// start thousands of listings of a large directory per second, even though only a few copies would
+// fit within its memory limit.
 type listingCopies struct {
 	mu           sync.Mutex     // held while a copy is made
 	refusedSizes map[uint64]int // by directory: size of a copy that exceeded the memory limit

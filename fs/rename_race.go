@@ -51,8 +51,9 @@ func (f *FS) noteMove(index, ino uint64) {
 	m.lastIndex.Store(index)
 }
 
-// needsStandIn reports whether a LOOKUP that found n must return a stand-in inode instead: the
-// caller is in rename(2), and the kernel may still cache a former name of n.
+// needsStandIn reports whether a LOOKUP that found n must return a temporary substitute inode (a
+// stand-in) instead. That is the case if the caller is in rename(2) and the kernel may still cache
+// a former name of n. If both names led to one inode, the kernel would skip the RENAME request.
 func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	m := &f.movedNodes
 	if m.observedIndex.Load() < view.Index() {
@@ -107,10 +108,10 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// refuseStandIn returns ESTALE for a request that walks through the temporary stand-in for a moved
-// node. This happens if the node is a component of one of rename(2)'s paths. The kernel retries the
-// call only once and must then get the real node, so refuseStandIn first waits for the pending
-// invalidations.
+// refuseStandIn returns ESTALE for a request on a stand-in, the temporary inode that replaces a
+// moved node during rename(2). Such a request arrives if the node is a directory in one of
+// rename(2)'s paths. The kernel retries the call only once and must then get the real node, so
+// refuseStandIn first waits for the pending invalidations.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
 	// Limit the wait, because the caller may hold the directory lock that the invalidations need.

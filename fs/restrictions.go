@@ -67,9 +67,9 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 }
 
 // restrictedFS wraps the file system of a mount that has Restrictions. The kernel checks only the
-// permissions of the real user, who may be root, so restrictedFS checks those of the squashed user
-// itself. That includes the directories above a node, which the kernel lets root traverse without a
-// request.
+// permissions of the real user, who may be root. restrictedFS therefore checks the permissions of
+// the squashed user, the identity that replaces the real one. It also checks the directories above
+// a node, which the kernel lets root traverse without a request.
 //
 // stat(2) of a known name works even if the squashed user may not search the directory, because the
 // kernel shares its cached names among all users. Everything else in such a directory is refused.
@@ -222,8 +222,8 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 }
 
 // checkOpen returns an error if the user may not open the file with these flags. As on NFS, the
-// owner always may: open(2) with O_CREAT can grant more access than the new file's permission bits,
-// and the owner could change those bits anyway.
+// owner may always open it. This is needed because open(2) with O_CREAT can grant more access than
+// the new file's permission bits do. It is safe because the owner could change those bits anyway.
 func (r restrictedFS) checkOpen(in *fuse.OpenIn) fuse.Status {
 	if nodeid.IsControl(in.NodeId) && r.control.IsAdministrative(in.NodeId) {
 		return fuse.EACCES

@@ -17,9 +17,9 @@ import (
 // This file handles requests from system calls that run into a removed node, or that the kernel
 // retries after ESTALE. See package stalecall.
 
-// removedNode returns a removed node if the request may still use it: either the node is open on
-// this mount, or the caller's system call is a retry and has just looked it up by name. Otherwise
-// it returns nil, and the caller must reply ESTALE.
+// removedNode returns a removed node if the request may still use it. That is the case if the node
+// is open on this mount, or if the kernel is retrying the system call and the retry's LOOKUP found
+// the node. Otherwise removedNode returns nil, and the caller must reply ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	// openNodes may not have been notified of the removal yet.
 	f.host.AwaitObservers(func() { f.park(h) })
@@ -56,9 +56,9 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns a removed node if the kernel is retrying the caller's system call after
-// ESTALE, and the retry's LOOKUP found that node. Otherwise it returns nil, and the caller must
-// reply ESTALE. It then records that the system call is about to be retried.
+// nodeOfStaleCall returns a removed node if the kernel is retrying a system call after ESTALE, and
+// the retry's LOOKUP found that node. Otherwise it returns nil and records that the system call is
+// about to be retried. The caller must then reply ESTALE.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -85,9 +85,9 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 }
 
 // pinUntilOpen protects a file from removal while the kernel retries the caller's open(2) after
-// ESTALE. Until the file has been opened, an attempt to remove it finds it in use. Only opens that
-// take a lock need this, because they cannot open a removed file. The made argument is true if the
-// open(2) itself created the file. It returns false if the file has already been removed.
+// ESTALE. Until the file has been opened, it counts as in use and cannot be removed. Only opens
+// that take a lock need this, because they cannot open a removed file. The made argument is true if
+// the open(2) itself created the file. pinUntilOpen returns false if the file is already gone.
 func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
@@ -117,14 +117,14 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 // present, is its new name. The remaining arguments are the nodes that these names refer to in the
 // tree.
 //
-// RMDIR and RENAME carry only names, and on success the kernel treats whichever directory it has
+// RMDIR and RENAME carry only names. On success, the kernel treats whichever directory it has
 // cached under the name as removed or moved. If that is a different directory, which still exists
-// elsewhere, it would look empty on this host forever. While any invalidations are pending, the
-// result is therefore ESTALE. The kernel then looks up the names again, and we know what it has
-// cached.
+// elsewhere, it would look empty on this host forever. checkKernelDirs therefore returns ESTALE if
+// any invalidations are pending. The kernel then looks up the names again, which tells us what it
+// has cached.
 //
-// A directory may have moved again even after those lookups. Programs do not expect ESTALE, so they
-// then get an error that was accurate at some point during the call.
+// A directory may have moved again even after those lookups. Programs do not expect ESTALE, so the
+// result is then ENOENT or ENOTEMPTY, whichever was accurate at some point during the call.
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
 	f.host.AwaitObservers(func() { f.park(h) })
 	view := f.host.View()

@@ -41,8 +41,8 @@ const fewHandles = 64
 // it opened or inherited the descriptor. It returns EINVAL if there is no such lock or more than
 // one, and EIO if the lock has been lost.
 //
-// If the resource has a crowd of handles, it tries the likely candidates first, and scans all
-// handles only if none of them matches.
+// If the resource has at least lockd.CrowdSize handles, ownLock checks the likely candidates first,
+// and scans all handles only if none of those matches.
 func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL

@@ -47,9 +47,9 @@ func newUnannouncedKeys(f *FS) *unannouncedKeys {
 	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churnedDirs: make(map[uint64]struct{})}
 }
 
-// filter returns the changes of a log entry and their origins, omitting the creation and deletion
-// of short-lived files that the kernel is not told about. The results are valid until the next
-// call.
+// filter removes from a log entry's changes the creation and deletion of short-lived files that the
+// kernel is not told about. It returns the remaining changes and the origin of each. The results
+// are valid until the next call.
 func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []any) ([]state.Change, []any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()

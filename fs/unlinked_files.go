@@ -21,10 +21,10 @@ type removalPlan struct {
 	drop  bool // with posix: no descriptor on this host can lock or write it
 }
 
-// planRemoval decides how an unlink or rename removes a node. n is nil if nothing is removed. Any
-// OPEN of the file waits until the caller calls the returned function, so that no program opens a
-// file that the plan assumes to be closed. It returns EBUSY if a lock on this host protects the
-// file's name.
+// planRemoval decides how an unlink or rename removes the node n, which is nil if nothing is
+// removed. It returns EBUSY if a lock on this host protects the file's name. Otherwise, every OPEN
+// of the file waits until the caller calls the returned function, so that no program opens a file
+// that the plan assumes to be closed.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -43,8 +43,9 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 func doNothing() {}
 
 // hasUsableDescriptor reports whether any descriptor on any mount of this host can lock or write
-// the file. If not, the descriptors need only a local copy of the removed file, which is charged to
-// the user who opened it instead of the file's owner.
+// the file. If none can, the replicated state need not keep the file after its removal, because a
+// local copy is enough for reading. The copy is charged to the user who opened the file, rather
+// than to its owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -59,7 +60,7 @@ func (f *FS) hasUsableDescriptor(ino uint64) bool {
 
 // retryWithRetention runs an operation that locks or modifies a file. The operation fails if the
 // file has been unlinked and this host has not asked the cluster to retain it. In that case,
-// retryWithRetention has the file retained and retries the operation.
+// retryWithRetention asks the cluster to do so, and retries the operation.
 func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() error) error {
 	for range maxRetries {
 		err := operation()
@@ -70,9 +71,10 @@ func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() erro
 	return state.Stale
 }
 
-// retainUnlinkedFile makes this host retain a removed file that is open on this mount, so that it
-// can be locked and written again. It returns true if the caller should retry its operation. It
-// returns false if the file has not been removed, or cannot be retained and so can only be read.
+// retainUnlinkedFile asks the cluster to keep a removed file that is open on this mount, so that
+// the file can be locked and written again. It returns true if the caller should retry its
+// operation. It returns false if the file has not been removed, or if the cluster cannot keep it,
+// in which case the file can only be read.
 func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
@@ -117,8 +119,8 @@ func (f *FS) noteClose(ino uint64, uid uint32) {
 	f.stopRetaining(ino)
 }
 
-// stopRetaining makes the host stop retaining an unlinked file, unless a descriptor on the host can
-// still lock or write it. The command is proposed in the background.
+// stopRetaining tells the cluster that this host no longer needs an unlinked file, unless a
+// descriptor on the host can still lock or write it. The command is proposed in the background.
 func (f *FS) stopRetaining(ino uint64) {
 	if !f.host.View().IsRetainedBy(ino, f.host.Session()) {
 		return

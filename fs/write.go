@@ -113,9 +113,10 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 	return uint32(len(w.data)), fuse.OK
 }
 
-// lockToWrite acquires mu for a buffered write, and returns with it held only on success. If a
-// commit is in progress, it waits and checks the permission again, because the lock may have been
-// converted. owner is the request's byte-range lock owner.
+// lockToWrite acquires mu for a buffered write, and returns with mu held only on success. If a
+// commit is in progress, it waits for the commit. It then checks again that the write is permitted,
+// because the handle's lock may have been converted in the meantime. The owner argument is the
+// request's byte-range lock owner.
 func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner uint64) fuse.Status {
 	for {
 		h.mu.Lock()

@@ -104,8 +104,8 @@ type lockSummary struct {
 	token uint64
 }
 
-// summarizeLocks returns the lock summary of a resource. For a crowd, the result is cached and may
-// be slightly stale.
+// summarizeLocks returns the lock summary of a resource. If the resource has at least
+// lockd.CrowdSize locks and requests, the result is cached and may be slightly stale.
 func (f *FS) summarizeLocks(c *lockd.Call, ino uint64) *lockSummary {
 	if f.summaries.Get(ino) == nil && f.host.IsCrowded(ino) {
 		c.ParkOnce()
@@ -149,9 +149,9 @@ func (f *FS) xattrNode(h *fuse.InHeader) *state.Node {
 	return f.removedNode(h, nodeid.Resource(node))
 }
 
-// hasXattrPermission reports whether the caller has the permissions that an extended attribute
-// request on n needs. The kernel has already checked them, unless the request goes through an
-// alias, whose permission bits only say who may open it.
+// hasXattrPermission reports whether the caller has the permissions needed to access an extended
+// attribute of n. The kernel has normally checked them already. The exception is a request through
+// an alias, because an alias's permission bits only say who may open it.
 func (f *FS) hasXattrPermission(h *fuse.InHeader, n *state.Node, need permission.Set) bool {
 	if !nodeid.IsAlias(h.NodeId) {
 		return true

@@ -43,8 +43,8 @@ func (l *HeldLock) Context(parent context.Context) (context.Context, context.Can
 	return ctx, func() { end(nil) }
 }
 
-// A deadlineKey identifies a group of alarms that are all due at the same time, because their locks
-// share a mount and a session.
+// A deadlineKey identifies a group of lease deadline callbacks (alarms) that are all due at the
+// same time, because their locks share a mount and a session.
 type deadlineKey struct {
 	device  [2]uint32
 	session uint64 // 0 if the daemon is too old to report its session
@@ -52,7 +52,7 @@ type deadlineKey struct {
 }
 
 // A deadlineWatch polls one daemon's lease on behalf of any number of locks. It exists only while
-// it has alarms.
+// at least one callback (an alarm) is waiting for the lease deadline.
 type deadlineWatch struct {
 	key    deadlineKey
 	stop   context.CancelFunc

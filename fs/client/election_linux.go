@@ -46,9 +46,9 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 // The file's directory must exist. An observer learns of a change only after it has happened, so
 // only the leader's fencing token can protect other systems from a former leader.
 //
-// A leader that exits without Unlock leaves its value behind. To detect that, Observe first makes a
-// try-lock in CR mode, which fails as long as there is a leader. If the caller lacks permission to
-// lock the file, Observe assumes that the stored value belongs to a live leader.
+// A leader that exits without Unlock leaves its value behind. To detect that, Observe first
+// attempts a try-lock in CR mode, which fails as long as there is a leader. If the caller lacks
+// permission to lock the file, Observe assumes that the stored value belongs to a live leader.
 func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		o := observer{path: path, yield: yield}
@@ -66,9 +66,9 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 // errIterationStopped means that the caller of Observe has broken out of its loop.
 var errIterationStopped = errors.New("the loop has ended")
 
-// An observer tracks the leader of an election. A value that it reads may be newer than the event
-// that triggered the read, so older events can still arrive afterwards. Those must be ignored,
-// because they say nothing about the leader that wrote the value.
+// An observer tracks the leader of an election by reading the file's value after events. The value
+// may be newer than the event that triggered the read, so events from before the value was written
+// can still arrive. They must be ignored, because they say nothing about the leader that wrote it.
 type observer struct {
 	path       string
 	yield      func([]byte, error) bool
@@ -122,7 +122,8 @@ func (o *observer) follow(ctx context.Context) error {
 }
 
 // awaitFile waits for the missing election file to be created, and meanwhile tells the caller of
-// Observe that there is no leader. It also returns if a directory has been removed or renamed.
+// Observe that there is no leader. It also returns if a directory has been removed or renamed,
+// because that may change what the path refers to.
 func (o *observer) awaitFile(ctx context.Context) error {
 	dir := filepath.Dir(o.path)
 	if err := lockfile.CheckMounted(dir); err != nil {

@@ -36,7 +36,7 @@ var (
 	}
 )
 
-// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the meanings table maps
+// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the given table maps
 // the errno to one of this package's errors, the result matches both that error and the errno. If
 // err is already a PathError, it is returned unchanged unless its errno maps to ErrDisconnected.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
@@ -52,8 +52,8 @@ func pathError(op, path string, err error, meanings map[unix.Errno]error) error 
 	return &fs.PathError{Op: op, Path: path, Err: explainErrno(err, meanings)}
 }
 
-// explainErrno looks up the errno of err in the meanings table, and returns an error that matches
-// both the errno and the error found there. If the table has no entry, it returns err.
+// explainErrno looks up the errno of err in the given table, and returns an error that matches both
+// the errno and the error found there. If the table has no entry, it returns err.
 func explainErrno(err error, meanings map[unix.Errno]error) error {
 	if errno, ok := errors.AsType[unix.Errno](err); ok && meanings[errno] != nil {
 		return fmt.Errorf("%w (%w)", meanings[errno], errno)

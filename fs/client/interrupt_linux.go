@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// callUnlessCanceled makes a call that cannot be interrupted, such as creating a file while the
-// cluster has no quorum, but returns early if ctx is done. The call then continues in the
-// background, and if it succeeds, its result is passed to discard.
+// callUnlessCanceled runs a call that cannot be interrupted, such as creating a file while the
+// cluster has no quorum. If ctx is done first, it returns early and the call continues in the
+// background. If the call then succeeds, its result is passed to the discard callback.
 func callUnlessCanceled[T any](ctx context.Context, call func() (T, error), discard func(T)) (v T, err error) {
 	if ctx.Done() == nil {
 		return call()
@@ -54,8 +54,8 @@ func openUnlessCanceled(ctx context.Context, open func() (int, error)) (int, err
 const outageRetryInterval = 200 * time.Millisecond
 
 // awaitQuorum retries a call for as long as it fails with EIO, until ctx is done. It does not retry
-// if the flags forbid waiting. A queued lock request survives a loss of quorum by itself, but the
-// calls around it, such as creating the file, fail and need this retry.
+// if the flags forbid waiting. A queued lock request survives a loss of quorum without any help,
+// but related calls, such as the one that creates the file, fail and need this retry.
 func awaitQuorum[T any](ctx context.Context, flags ioc.Flags, call func() (T, error)) (T, error) {
 	for {
 		v, err := call()

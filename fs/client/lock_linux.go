@@ -62,8 +62,8 @@ func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*Hel
 	return lockWithTTL(ctx, path, mode, 0, flags)
 }
 
-// lockWithTTL is like Lock, but the lock expires ttl after it is granted. A ttl of 0 means no
-// limit.
+// lockWithTTL is like Lock, but the lock expires once the given TTL has passed since the grant. A
+// TTL of 0 means no limit.
 func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration, flags []ioc.Flags) (*HeldLock, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, pathError("lock", path, err, requestErrors)
@@ -140,8 +140,8 @@ func (l *HeldLock) Unlock() {
 	l.close()
 }
 
-// close interrupts and waits for all calls that use the descriptor, and then releases the lock and
-// closes the descriptor.
+// close interrupts all calls that are using the descriptor, and waits for them to return. It then
+// releases the lock and closes the descriptor.
 func (l *HeldLock) close() {
 	l.mu.Lock()
 	if l.unlockedCtx.Err() != nil {
@@ -200,8 +200,8 @@ func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 // that should share the lock. It is valid until Unlock.
 //
 // Once FD has been called, Unlock no longer releases the lock by itself: the lock lasts until every
-// copy of the descriptor is closed. Note that a child process that another goroutine is just
-// starting briefly has a copy too.
+// copy of the descriptor is closed. Note that if another goroutine starts a child process, the
+// child also has a copy for a moment, until it calls exec.
 func (l *HeldLock) FD() int {
 	l.isShared.Store(true)
 	return l.fd

@@ -67,7 +67,7 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	return &KeyLock{held: held, isShared: o.Shared}, nil
 }
 
-// Do locks a key, calls the work function, unlocks the key, and returns the function's error. The
+// Do locks a key, calls the given function, unlocks the key, and returns the function's error. The
 // function receives the context from [KeyLock.Context]. If the lock was lost before the function
 // returned, the error also matches ErrLost, because another process may have held the lock at the
 // same time.
@@ -86,10 +86,10 @@ func (s *Locks) Do(ctx context.Context, key string, o LockOptions, work func(con
 // campaignPause is how long Lead waits before it campaigns again.
 const campaignPause = 200 * time.Millisecond
 
-// Lead elects one leader among all callers with the same key, and runs the work function while this
-// caller is the leader. The function must return when its context is canceled. After a lost lock or
-// a daemon restart, Lead campaigns again. Lead returns when the function returns with the lock
-// still held, or when ctx is done.
+// Lead elects one leader among all callers with the same key, and runs the given function while
+// this caller is the leader. The function must return when its context is canceled. After a lost
+// lock or a daemon restart, Lead campaigns again. Lead returns once ctx is done, or once the
+// function has returned with the lock still held.
 func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context, *KeyLock) error) error {
 	for {
 		l, err := s.Lock(ctx, key, LockOptions{})
@@ -154,7 +154,7 @@ func (l *KeyLock) Unlock() error {
 	return l.held.Err()
 }
 
-// runAndUnlock calls the work function and then releases the lock. It returns the function's error
+// runAndUnlock calls the given function and then releases the lock. It returns the function's error
 // and, if the lock was lost, the reason for the loss. If the context was canceled because the lease
 // was about to expire, that counts as a loss too, because the function may have stopped early.
 func (l *KeyLock) runAndUnlock(ctx context.Context, work func(context.Context, *KeyLock) error) (err, loss error) {

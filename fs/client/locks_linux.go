@@ -119,8 +119,8 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 	}
 }
 
-// aliasOf returns the alias whose open creates the file and requests its lock. The returned flags
-// include ioc.NoQueue if the request must not wait.
+// aliasOf returns the alias to open in order to create the file and request its lock in one call.
+// The returned flags include ioc.NoQueue if the request must not wait.
 func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	alias = file + "@ex"
 	if o.Shared {

@@ -125,8 +125,8 @@ func (l *HeldLock) handleEvents(events uint32) {
 	}
 }
 
-// watchError returns the reason for giving up a lock that cannot be watched. Such a lock counts as
-// lost, because a real loss would go unnoticed.
+// watchError returns the error to report when a lock cannot be watched for loss. Such a lock is
+// treated as lost, because a real loss would go unnoticed.
 func watchError(err error) error {
 	return fmt.Errorf("%w: cannot watch it: %w", ErrLost, err)
 }

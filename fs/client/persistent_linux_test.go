@@ -12,7 +12,7 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// tryAndUnlock makes a try-lock, releases it immediately, and returns any error.
+// tryAndUnlock attempts a try-lock, releases the lock immediately, and returns any error.
 func tryAndUnlock(path string, mode client.Mode, flags ...ioc.Flags) error {
 	l, err := client.TryLock(path, mode, flags...)
 	if err != nil {

@@ -18,14 +18,15 @@ import (
 )
 
 // A persistent slot belongs to a host, and each host has at most one per directory. A host's
-// requests take turns by locking DIR/.queue.HOST in EX. Each first looks for its host's slot, and
-// joins the common queue only if there is none.
+// requests take turns by locking DIR/.queue.HOST in EX. Each request first checks whether its host
+// already has a slot, and joins the queue that all hosts share only if it does not.
 //
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent
 
-// ownSlotPollInterval is the delay between attempts to adopt a slot that a process on this host
-// still holds. Polling is needed because a request cannot wait for a lock to become an orphan.
+// ownSlotPollInterval is the delay between attempts to adopt this host's persistent slot while
+// another local process still holds it. Polling is needed because a request cannot wait for a lock
+// to become an orphan.
 const ownSlotPollInterval = 100 * time.Millisecond
 
 // lockPersistentSlot returns this host's persistent slot. If the host has none, it waits for a free

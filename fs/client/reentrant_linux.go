@@ -12,9 +12,10 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// A ReentrantLock is one caller's share of a lock that nested calls can join. The lock's mode never
-// changes, and it is released when all shares have been unlocked. A ReentrantLock is safe for
-// concurrent use by multiple goroutines.
+// A ReentrantLock is one caller's share of a lock that nested calls can also take. Each such call
+// joins the lock and gets its own share. The lock's mode never changes, and the lock is released
+// when all shares have been unlocked. A ReentrantLock is safe for concurrent use by multiple
+// goroutines.
 type ReentrantLock struct {
 	lock    *HeldLock
 	outer   *ReentrantLock // the enclosing share in the context, for any file; may be nil
@@ -94,23 +95,25 @@ func (r *ReentrantLock) Unlock() {
 	}
 }
 
-// Mode returns the mode of the lock. After a join, it may be stronger than the mode requested.
+// Mode returns the mode of the lock. If this call joined a lock that was already held, the mode may
+// be stronger than the one requested.
 func (r *ReentrantLock) Mode() Mode { return r.lock.Mode() }
 
-// Token returns the fencing token, which is the same for all shares. See [HeldLock.Token].
+// Token returns the fencing token, which is the same for all callers that share the lock. See
+// [HeldLock.Token].
 func (r *ReentrantLock) Token() uint64 { return r.lock.Token() }
 
 // Lost returns a channel that is closed when the lock is lost. See [HeldLock.Lost].
 func (r *ReentrantLock) Lost() <-chan struct{} { return r.lock.Lost() }
 
-// Context returns a context that is canceled when the lock is lost or about to be lost, or when its
-// last share is unlocked. See [HeldLock.Context].
+// Context returns a context that is canceled when the lock is lost or about to be lost, or when the
+// last caller that shares the lock unlocks it. See [HeldLock.Context].
 func (r *ReentrantLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	return r.lock.Context(parent)
 }
 
 // Blocked returns a channel that receives a value when another process starts waiting for the lock.
-// All shares use the same channel. See [HeldLock.Blocked].
+// All callers that share the lock use the same channel. See [HeldLock.Blocked].
 func (r *ReentrantLock) Blocked() <-chan struct{} { return r.lock.Blocked() }
 
 // Err returns an error that matches ErrLost if the lock has been lost. See [HeldLock.Err].
@@ -138,8 +141,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter lets a nested call join the lock through this share, until the returned function is called.
-// If the share has been unlocked in the meantime, it returns a nil function and no error.
+// enter lets a nested call share r's lock until the returned function is called. If r has been
+// unlocked in the meantime, enter returns a nil function and no error.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -159,9 +162,9 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn makes the calls that join this share run one at a time, by waiting until the previous
-// one has left. For modes weaker than PW it does not wait, because two locks in such a mode are
-// compatible.
+// takeTurn serializes the nested calls that share r's lock: it waits until the previous one has
+// finished its turn. For modes weaker than PW it does not wait, because two locks in such a mode
+// are compatible.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

@@ -21,7 +21,7 @@ func mustEnter(ctx context.Context, t *testing.T, path string, mode client.Mode)
 	return ctx, l
 }
 
-// tryEnter makes a reentrant try-lock, releases it immediately, and returns any error.
+// tryEnter attempts a reentrant try-lock, releases the lock immediately, and returns any error.
 func tryEnter(ctx context.Context, path string, mode client.Mode) error {
 	_, l, err := client.LockReentrant(ctx, path, mode, ioc.NoQueue)
 	if err == nil {

@@ -19,7 +19,7 @@ import (
 
 // A semaphore with N slots is a directory, and slot k is an EX lock on the file DIR/k. A process
 // that wants a slot first waits for EX on DIR/.queue, so only the head of that queue requests
-// slots. It requests more and more of them, until it is waiting for all at once. It keeps the first
+// slots. It requests more and more of them, until it is waiting for every slot. It keeps the first
 // slot that is granted, withdraws the other requests and leaves the queue.
 //
 //	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted:
@@ -169,7 +169,7 @@ func slotCount(dir string) (int, error) {
 }
 
 // slotOrder returns the slots in the order in which to request them. Each host starts at a
-// different slot, so that it is likely to have the lock on its first choice cached.
+// different slot, so the first lock that it requests is likely to be one that it has cached.
 func slotOrder(dir string, n int) []int {
 	sum := fnv.New32a()
 	host, _ := os.Hostname()
@@ -191,7 +191,7 @@ func withoutSlots(order, some []int) []int {
 }
 
 // inheritedSlots returns the slots in dir that this process holds through inherited descriptors,
-// for example from an enclosing `lockfs run`. It recognizes such descriptors because they lack
+// for example from an enclosing `lockfs run`. Inherited descriptors are recognized by their lack of
 // FD_CLOEXEC, which this package sets on its own descriptors.
 func inheritedSlots(dir string) (slots []int) {
 	if real, err := filepath.EvalSymlinks(dir); err == nil {

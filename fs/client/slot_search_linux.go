@@ -16,11 +16,12 @@ import (
 
 const (
 	// queuePlaceTTL is the TTL of the lock on DIR/.queue. A granted slot has the same TTL until the
-	// process confirms the slot. A slow process that loses either lock requests it again.
+	// process notices the grant and removes the TTL. If a slow process loses either lock, it
+	// requests that lock again.
 	queuePlaceTTL = 3 * time.Second
 	// groupInterval is how long the search waits for one group of slot requests before it requests
-	// more slots. A free slot is granted within this time, so the files of the other slots need not
-	// be created, and other hosts keep their cached locks on them.
+	// more slots. It is long enough for a free slot to be granted. Waiting avoids creating files
+	// for the other slots, and recalling other hosts' cached locks on them.
 	groupInterval = 10 * time.Millisecond
 )
 
@@ -193,9 +194,9 @@ func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock,
 	return nil, s.refusalError(err)
 }
 
-// confirm finalizes a granted slot by removing its TTL. It returns ESTALE if the file was renamed
-// between the open and the grant, so that the slot is now a different file. After the grant, the
-// file can no longer be renamed.
+// confirm finalizes a granted slot by removing its TTL. It returns ESTALE if the slot's file was
+// renamed between the open and the grant, because the lock is then on the wrong file. After the
+// grant, the file can no longer be renamed.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })

@@ -24,17 +24,16 @@ type Tx struct {
 }
 
 // Update changes several values in a directory atomically. It waits for EX on the directory, or
-// joins that lock as [LockReentrant] does, and then calls the change function once. If that
-// function returns nil and ctx is not done, Update stores either all values that were set or none
-// of them. If the function returns an error, Update returns it as is. A reader that needs a
-// consistent set of values should take PR on the directory.
+// joins that lock as [LockReentrant] does, and then calls the change callback once. If the callback
+// returns nil and ctx is not done, Update stores either all values that were set or none of them.
+// If the callback returns an error, Update returns it as is. A reader that needs a consistent set
+// of values should take PR on the directory.
 //
-// The lock does not prevent writes through the posix view, or writes under locks that the change
-// function itself takes below the directory. If such a write has modified a value that was read,
-// nothing is stored and the error matches ErrChanged. After ErrLost, the values may or may not have
-// been stored. See ioc.Update for the limits and other errors; files that were only read count
-// towards those limits too. In another user's sticky directory, the lock is lost after
-// ioc.UpdateTTL.
+// The lock does not prevent writes through the posix view, or writes under locks that the callback
+// itself takes below the directory. If such a write has modified a value that was read, nothing is
+// stored and the error matches ErrChanged. After ErrLost, the values may or may not have been
+// stored. See ioc.Update for the limits and other errors; files that were only read count towards
+// those limits too. In another user's sticky directory, the lock is lost after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {

@@ -162,7 +162,7 @@ func (a Alias) NeededPermissions() permission.Set {
 
 // KernelCheckedPermissions returns the permissions that the kernel has already checked by the time
 // it sends a request for the alias. If the alias has the create option, the result is empty,
-// because the kernel may have checked an earlier file of the same name.
+// because the kernel's check may have applied to an earlier file with the same name.
 func (a Alias) KernelCheckedPermissions() permission.Set {
 	if a.Create {
 		return 0

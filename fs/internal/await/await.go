@@ -6,7 +6,7 @@ package await
 
 import "github.com/lockfs/lockfs/lockd"
 
-// Done waits until done is closed. It returns false if the caller is interrupted.
+// Done waits until the given channel is closed. It returns false if the caller is interrupted.
 func Done(c *lockd.Call, done <-chan struct{}) bool {
 	c.ParkOnce()
 	select {
@@ -17,10 +17,10 @@ func Done(c *lockd.Call, done <-chan struct{}) bool {
 	}
 }
 
-// DoneWhileIdle waits until done is closed, and returns false if the caller is interrupted. Use it
-// instead of Done when the wait depends on another program and could last indefinitely. The request
-// is marked idle while it waits, so a reload replays it instead of waiting for it. The caller must
-// therefore not have had any side effects yet.
+// DoneWhileIdle waits until the given channel is closed, and returns false if the caller is
+// interrupted. Use it instead of Done when the wait depends on another program and could last
+// indefinitely. The request is marked idle while it waits, so a reload replays it instead of
+// waiting for it. The caller must therefore not have had any side effects yet.
 func DoneWhileIdle(c *lockd.Call, done <-chan struct{}) bool {
 	if c.Idle != nil {
 		c.Idle(true)

@@ -20,7 +20,8 @@ type fileOperations struct {
 	done  chan struct{} // closed when count is 0
 }
 
-// Start registers an operation on a file. The caller must call end when the operation completes.
+// Start registers an operation on a file. The caller must call the returned function when the
+// operation completes.
 func (c *Operations) Start(ino uint64) (end func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,15 +10,15 @@ import (
 // Turnstile is a mutex for request handlers. Waiting for it is interruptible and does not block the
 // mount's request loop. The zero value is unlocked.
 type Turnstile struct {
-	// freed is nil while the turnstile is free, and noWaiters while it is busy and no request
-	// waits. Any other channel is closed when the turnstile becomes free.
+	// freed is nil while the turnstile is unlocked, and points to noWaiters while it is locked with
+	// no request waiting. Otherwise it points to a channel that is closed on unlock.
 	freed atomic.Pointer[chan struct{}]
 }
 
 var noWaiters = new(chan struct{})
 
-// TryEnter enters the turnstile and returns nil if it is free. Otherwise it returns a channel that
-// is closed when the caller should retry.
+// TryEnter locks the turnstile and returns nil, unless it is already locked. In that case, TryEnter
+// returns a channel that is closed when the caller should retry.
 func (t *Turnstile) TryEnter() <-chan struct{} {
 	for !t.freed.CompareAndSwap(nil, noWaiters) {
 		switch freed := t.freed.Load(); freed {
@@ -32,8 +32,8 @@ func (t *Turnstile) TryEnter() <-chan struct{} {
 	return nil
 }
 
-// Enter waits until the caller has entered the turnstile, and returns EINTR if the request is
-// interrupted first. If try is set, it returns EAGAIN instead of waiting.
+// Enter waits until it has locked the turnstile, and returns EINTR if the request is interrupted
+// first. If the try argument is true, it returns EAGAIN instead of waiting.
 func (t *Turnstile) Enter(c *lockd.Call, try bool) syscall.Errno {
 	for {
 		busy := t.TryEnter()
@@ -49,7 +49,7 @@ func (t *Turnstile) Enter(c *lockd.Call, try bool) syscall.Errno {
 	}
 }
 
-// Leave frees the turnstile and wakes the requests that are waiting to enter.
+// Leave unlocks the turnstile and wakes the requests that are waiting for it.
 func (t *Turnstile) Leave() {
 	if freed := t.freed.Swap(nil); freed != noWaiters {
 		close(*freed)

@@ -63,9 +63,10 @@ func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 	return previous == 0 || previous == g.Session
 }
 
-// NoteUnlock is called after an owner unlocks a range. If hasUnlockedAll reports that the owner has
-// no ranges left, its grant is cleared, so that it is not told of lost locks when the session ends.
-// hasUnlockedAll must not block, because it runs under the mutex to keep out concurrent grants.
+// NoteUnlock is called after an owner unlocks a range. If the hasUnlockedAll callback reports that
+// the owner has no ranges left, the owner's Grant is cleared. The owner is then not told of lost
+// locks when the session ends. The callback must not block, because it runs under the mutex to keep
+// out concurrent grants.
 func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -81,8 +82,9 @@ func (o *Owners) Session(k Owner) uint64 {
 	return o.grants[k].Session
 }
 
-// HasLost reports whether any owner has lost its locks, meaning that checkSession returns an error
-// for their session. If processes are given, only the lock owners in those processes are checked.
+// HasLost reports whether any owner has lost its locks. Locks count as lost if the checkSession
+// callback returns an error for their session. If processes are given, only the lock owners in
+// those processes are checked.
 func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

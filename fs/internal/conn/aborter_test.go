@@ -41,7 +41,7 @@ func isRunning(pid int) bool {
 	return err == nil && !strings.Contains(string(stat), ") Z ")
 }
 
-// until polls a condition until it holds, and fails the test after limit.
+// until polls a condition until it holds, and fails the test if that takes more than a minute.
 func until(t *testing.T, what string, is func() bool) {
 	t.Helper()
 	for end := time.Now().Add(limit); !is(); time.Sleep(5 * time.Millisecond) {

@@ -14,7 +14,8 @@ type Request struct {
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
 	// Waited is set if the request still has its position in a lock queue. Only older versions of
-	// lockfs read this field: they start no later request until this one is idle again.
+	// lockfs read this field. When they replay such a request, they wait until it is blocked on the
+	// lock again before they start the next one.
 	Waited bool
 
 	// PaidBytes is the memory that the previous daemon charged to the user for this waiting
@@ -23,9 +24,9 @@ type Request struct {
 }
 
 // mayWaitLong reports whether a request's handler may wait for a lock, or for notifications to be
-// written to the kernel. That is safe only if the kernel holds no lock for the request that a
-// notification could need. It is not safe in a READ for a memory mapping, for which the kernel
-// keeps a page locked. Such a READ is recognized by having no lock owner.
+// written to the kernel. Waiting is unsafe if the kernel holds a lock during the request and a
+// notification could need that lock. For example, the kernel keeps a page locked during a READ for
+// a memory mapping. Such a READ is recognized by having no lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -36,9 +37,9 @@ func mayWaitLong(request []byte) bool {
 	return false
 }
 
-// isUrgent reports whether a request is served even during a suspension, up until the reader stops.
-// RELEASE is urgent because it may unblock another request. It can safely overtake the backlog,
-// which cannot contain another request for the same handle. The remaining urgent requests do not
+// isUrgent reports whether a request is served even during a suspension, until the reader stops.
+// RELEASE is urgent because it may unblock another request. It can safely overtake the deferred
+// requests, because none of them can be for the same handle. The other urgent requests do not
 // modify the file system.
 func isUrgent(request []byte) bool {
 	switch header(request).Opcode {
@@ -50,15 +51,15 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// maxBacklogBytes limits the total size of the requests that are deferred during one suspension. A
-// separate limit is needed because they are not charged to any user. If it is exceeded, the
-// suspension fails, since a request must never fail because of a suspension.
+// maxBacklogBytes limits the total size of the requests that are deferred during one suspension.
+// They need their own limit because they are not charged to any user. If the limit is exceeded, the
+// suspension fails rather than the requests, because programs must not notice a suspension.
 const maxBacklogBytes = 64 << 20
 
 var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
 
-// limitBacklog resets the backlog's byte count for a new suspension, and registers giveUp to be
-// called if the count exceeds maxBacklogBytes.
+// limitBacklog resets the byte count of the deferred requests for a new suspension. The giveUp
+// callback will be called if that count exceeds maxBacklogBytes.
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -122,7 +123,8 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 }
 
 // serveSuspended serves or defers a request that was read during a suspension, or while older
-// requests are still deferred. It returns false if a handler parked and gave up the reading role.
+// requests are still deferred. It returns false if the handler parked, in which case another
+// goroutine has taken over reading requests.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
 	if !s.addToBacklog(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
@@ -153,9 +155,9 @@ func (l *Loop) pauseReader() {
 }
 
 // serveBacklog serves the deferred requests, unless the loop is suspended. It returns false if a
-// handler parked, in which case the next holder of the reading role continues with the backlog. No
-// handler can therefore stall the backlog. Lock requests keep their order, provided that each
-// handler joins the lock queue before it parks.
+// handler parked. The goroutine that takes over reading then serves the remaining requests, so no
+// handler can stall them. Lock requests keep their order, provided that each handler joins the lock
+// queue before it parks.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isActive.Load() {
 		r, ok := l.suspension.takeRequest()

@@ -233,7 +233,8 @@ func benchCall(op, path string) (func() unix.Errno, error) {
 
 var empty [1]byte
 
-// piped is a child process that is driven by lines on its standard input and output.
+// piped is a child process that reads commands from its standard input and writes results to its
+// standard output, one per line.
 type piped struct {
 	cmd *exec.Cmd
 	in  io.WriteCloser

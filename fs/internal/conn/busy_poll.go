@@ -18,7 +18,7 @@ import (
 // almost nothing when requests are rare, or when the client needs this CPU to send its next
 // request.
 //
-// Only the holder of the reading role may use a busyPoll. The zero value is ready to use.
+// Only the goroutine that is reading requests may use a busyPoll. The zero value is ready to use.
 type busyPoll struct {
 	isForbidden func() bool // see Options.IsCPUNeeded
 
@@ -53,8 +53,8 @@ func (p *busyPoll) noteRequest(thread uint32) {
 	}
 }
 
-// notePark records that the last request has parked. Its thread is blocked until the reply, so
-// there is no point in polling for it.
+// notePark records that the last request is going to block (see Loop.Park). The thread that sent it
+// cannot send another until it gets the reply, so there is no point in polling.
 func (p *busyPoll) notePark() { p.thread = 0 }
 
 // read reads the next request, polling first if that is likely to pay off. It returns the results
@@ -99,8 +99,8 @@ func (p *busyPoll) notePollFailed() {
 	p.skip = p.penalty
 }
 
-// poll spins until a request arrives, or returns EAGAIN once limit has elapsed. Its reads never
-// block, so it uses raw system calls, which bypass Go's scheduler.
+// poll spins until a request arrives, or returns EAGAIN once the time limit has elapsed. Its reads
+// never block, so it uses raw system calls, which bypass Go's scheduler.
 func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	if err := p.setNonBlocking(fd, true); err != nil {
 		return 0, err

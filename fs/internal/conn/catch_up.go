@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// catchUpMarks tracks the marks that CatchUp calls are waiting for. A mark is a request that the
-// loop makes the kernel send as a barrier: when it arrives, the loop has read every earlier
-// request.
+// catchUpMarks tracks the barrier requests, called marks, that CatchUp calls are waiting for. The
+// loop makes the kernel send such a request. When it arrives, the loop knows that it has read every
+// earlier request.
 type catchUpMarks struct {
 	last    atomic.Uint64
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
@@ -22,8 +22,8 @@ const firstMark = 1 << 63
 // That includes RELEASE requests, which close(2) does not wait for. file must be the inode of a
 // regular file.
 //
-// CatchUp returns false on timeout, when cancel is closed, when the connection has ended, or if the
-// kernel has not cached the inode. A request handler must park before calling it.
+// CatchUp returns false on timeout, if the cancel channel is closed, if the connection has ended,
+// or if the kernel has not cached the inode. A request handler must call Park first.
 //
 // It works by sending a NOTIFY_RETRIEVE for 0 bytes of the file's cached data. The kernel responds
 // with a request, which it queues behind all earlier ones.
@@ -53,7 +53,8 @@ func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duratio
 	return false
 }
 
-// noteArrival wakes the CatchUp call that is waiting for the given mark. Marks need no reply.
+// noteArrival wakes the CatchUp call that is waiting for the barrier request with the given ID.
+// Such requests need no reply.
 func (m *catchUpMarks) noteArrival(unique uint64) {
 	if arrived, ok := m.pending.LoadAndDelete(unique); ok {
 		close(arrived.(chan struct{}))

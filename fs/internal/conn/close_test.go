@@ -91,7 +91,7 @@ func TestUnmountWhileParked(t *testing.T) {
 	m.awaitEnd() // the connection ends without Close, because no files are open
 }
 
-// TestAbort checks that aborting the connection fails the waiting opens and ends Serve.
+// TestAbort checks that aborting the connection makes the waiting opens fail and Serve return.
 func TestAbort(t *testing.T) { abort(t) }
 
 // unmountFusectl unmounts fusectl. The test must be running in its own mount namespace.

@@ -48,7 +48,8 @@ func (d *device) reply(message []byte) error {
 	return nil
 }
 
-// acquire keeps the descriptor open until release. It returns false if the device is closed.
+// acquire keeps the descriptor open until release is called. It returns false if the device is
+// closed.
 func (d *device) acquire() bool {
 	for {
 		n := d.users.Load()
@@ -67,7 +68,7 @@ func (d *device) release() {
 	}
 }
 
-// close closes the device as soon as no notification is being written. That ends the connection,
-// and operations on open files then fail with ECONNABORTED or ENOTCONN. It must be called exactly
-// once, after all goroutines have stopped reading and replying.
+// close closes the device as soon as no notification is being written. That terminates the
+// connection, and operations on open files then fail with ECONNABORTED or ENOTCONN. close must be
+// called exactly once, after all goroutines have stopped reading and replying.
 func (d *device) close() { d.release() }

@@ -13,11 +13,11 @@ import (
 // directoryNotifier writes the notifications that can block on a directory lock in the kernel. It
 // uses a dedicated thread and a separate device descriptor.
 //
-// This matters if the daemon is killed while such a notification is blocked. The descriptor that
-// requests are read from is still closed, which fails the pending requests (fuse_dev_release). The
-// kernel then unlocks the directory and the notification returns. That is sufficient if the clients
-// are killed too, as in a container. Clients that survive and queue up for the directory need the
-// aborter in package fusemount.
+// This matters if the daemon is killed while such a notification is blocked. The main descriptor,
+// from which requests are read, gets closed regardless, and that makes the pending requests fail
+// (fuse_dev_release). The kernel then unlocks the directory and the notification returns. That is
+// sufficient if the clients are killed too, as in a container. Clients that survive and queue up
+// for the directory need the aborter in package fusemount.
 type directoryNotifier struct {
 	mu     sync.Mutex
 	thread *thread.Thread // nil once closed

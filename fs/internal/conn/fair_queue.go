@@ -16,7 +16,7 @@ import (
 // other user's request would wait behind a thousand others. The reader therefore drains the
 // kernel's queue into this one, where a request waits for only one request per other user.
 //
-// Only the holder of the reading role may use a fairQueue.
+// Only the goroutine that is reading requests may use a fairQueue.
 type fairQueue struct {
 	memory         *memory.Ledger
 	byUser         map[uint32][]*queuedRequest

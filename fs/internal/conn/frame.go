@@ -4,9 +4,9 @@ import "sync"
 
 // frame holds the buffers and state of one in-flight request.
 //
-// A request keeps its frame when it parks. The large buffers belong to the reading role, and a
-// parking request takes over only those that it uses. Most requests use neither, so parked requests
-// need little memory.
+// A request keeps its frame when it parks (see Loop.Park). The large request and reply buffers
+// normally belong to the goroutine that is reading requests, but a request that parks takes over
+// those that it uses. Most requests use neither buffer, so parked requests need little memory.
 type frame struct {
 	unique, node      uint64
 	opcode            uint32
@@ -31,7 +31,7 @@ const parkedBytes = 12 << 10
 
 // framePool recycles request frames, and the large buffers used for big requests and replies.
 type framePool struct {
-	// in and out are the reading role's large buffers, for the next request and its reply.
+	// in and out are the large buffers that the reader uses for the next request and its reply.
 	in, out *[]byte
 	frames  sync.Pool // *frame
 	buffers sync.Pool // *[]byte, each large enough for any request and reply

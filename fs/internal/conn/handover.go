@@ -38,8 +38,8 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is the number of IDs for CatchUp's barrier requests (marks) that a Loop skips after
-// a reload. This avoids collisions with any marks that the previous Loop sends after Export.
+// maxLateMarks is how many request IDs CatchUp skips after a reload. The previous Loop may still
+// send barrier requests after Export, and their IDs must not collide with the new Loop's.
 const maxLateMarks = 1 << 32
 
 // ImportLoop returns a Loop that takes over a mount from a previous Loop. It writes nothing to the

@@ -16,10 +16,10 @@ import (
 // [Loop.Resume], regardless of what their handlers do. If it fails, all loops are resumed, and the
 // error names the request that did not complete before ctx expired.
 //
-// Suspend calls endNotifications once no request can be waiting for a notification to the kernel.
-// That function must stop the rest of this process from using the mounts until the loops resume.
-// Suspend then pauses the invalidations. A notification can block on a directory that the kernel
-// has locked for a request, so name operations are served until this point.
+// Suspend calls the endNotifications callback once no request can be waiting for a notification to
+// the kernel. The callback must stop the rest of this process from using the mounts until the loops
+// resume. Suspend then pauses the invalidations. Until this point, name operations such as MKNOD
+// are still served, because a notification can block on a directory that is locked for one of them.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
@@ -69,11 +69,11 @@ const (
 	serveUrgent              // serve only requests for which isUrgent is true
 )
 
-// suspension is the state of a Loop that is being suspended, or that still has a backlog from a
-// suspension.
+// suspension is the state of a Loop that is being suspended, or that has resumed but has not yet
+// served all the requests that it deferred.
 type suspension struct {
-	// isActive is true while the stage is not serveAll or a backlog remains. In normal operation,
-	// it is the only field that a request checks.
+	// isActive is true during a suspension, and afterwards for as long as deferred requests remain.
+	// In normal operation, it is the only field that a request checks.
 	isActive atomic.Bool
 
 	mu         sync.Mutex
@@ -131,7 +131,8 @@ func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 }
 
 // sendMarker makes the kernel send a STATFS and waits for the reply, by which time all earlier
-// requests have completed or parked. It first calls announce with the ID of the sending thread.
+// requests have completed or parked. It first passes the ID of the sending thread to the announce
+// callback.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
@@ -160,8 +161,8 @@ func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) err
 	}
 }
 
-// Resume ends a suspension in this process. Idle handlers continue, and the deferred requests are
-// served in order. It does nothing if the loop is not suspended.
+// Resume lifts a suspension in this process. Waiting handlers may continue, and the deferred
+// requests are served in order. Resume does nothing if the loop is not suspended.
 func (l *Loop) Resume() {
 	if l.finishSuspension(false) {
 		l.invalidations.Resume()
@@ -171,9 +172,10 @@ func (l *Loop) Resume() {
 	}
 }
 
-// Abandon gives up the mount in favor of another process. The Loop must be suspended, or must have
-// come from ImportLoop without Serve being called. Waiting handlers exit through runtime.Goexit, so
-// only their deferred functions run. Serve then returns nil without calling OnUnmount.
+// Abandon gives up the mount in favor of another process. The Loop must either be suspended, or be
+// one from ImportLoop on which Serve was never called. Waiting handlers exit through
+// runtime.Goexit, so only their deferred functions run. Serve then returns nil without calling
+// OnUnmount.
 func (l *Loop) Abandon() {
 	l.closeDevice()
 	if !l.serving.Load() && l.directories != nil {
@@ -183,8 +185,9 @@ func (l *Loop) Abandon() {
 	l.parked.cancelAll()
 }
 
-// finishSuspension ends the suspension and releases the idle handlers, which exit if abandon is
-// set. It returns false if the loop is not suspended.
+// finishSuspension lifts the suspension and unblocks the handlers that woke up during it. If the
+// abandon argument is true, they exit instead of continuing. It returns false if the loop is not
+// suspended.
 func (l *Loop) finishSuspension(abandon bool) bool {
 	s := &l.suspension
 	s.mu.Lock()

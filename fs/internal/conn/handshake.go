@@ -34,9 +34,9 @@ const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MM
 const unwantedCapabilities = fuse.CAP_PASSTHROUGH | fuse.CAP_NO_OPEN_SUPPORT | fuse.CAP_NO_OPENDIR_SUPPORT
 
 // maxBackground is how many background requests the kernel may have in flight. It is set to the
-// maximum because RELEASE is a background request, and requests over the limit wait in a separate
-// queue, where later lock requests overtake them. A process that closed 100 descriptors and then
-// tried to take one of their locks would find it still held.
+// maximum because RELEASE is a background request. Requests over the limit wait in a separate
+// queue, where later lock requests overtake them. With a low limit, a process that closed 100
+// descriptors and then tried to take one of their locks would find it still held.
 const maxBackground = 1<<16 - 1
 
 // protocolOptions returns the options of go-fuse's ProtocolServer.

@@ -106,8 +106,8 @@ func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	return m
 }
 
-// within runs an action with a timeout. If the action takes too long, the test fails, and rescue is
-// called to unblock the action.
+// within runs an action with a timeout. If the action takes too long, the test fails, and the
+// rescue callback is called to unblock the action.
 func within(t testing.TB, what string, do, rescue func()) {
 	t.Helper()
 	done := make(chan struct{})
@@ -137,7 +137,7 @@ type child struct {
 	err    error
 }
 
-// start runs one of the programs in children as a child process.
+// start runs a program from the children map as a child process.
 func (m *mounted) start(name string, args ...string) *child {
 	m.Helper()
 	return m.run(selfCommand(name, args...), name+" "+strings.Join(args, " "))
@@ -207,7 +207,7 @@ func (c *child) must() string {
 	return out
 }
 
-// says waits until the child has printed text.
+// says waits until the child has printed the given text.
 func (c *child) says(text string) {
 	c.m.Helper()
 	if !c.stdout.await(text, limit) {

@@ -43,8 +43,8 @@ func (l *Loop) SetIdle(unique uint64, idle bool) {
 	}
 }
 
-// setIdle updates a request's idle state, and reports whether the request is parked and over its
-// user's memory limit.
+// setIdle records whether a request is idle (see Loop.SetIdle). It reports whether the request is
+// parked and exceeds its user's memory limit.
 func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,8 +66,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume keeps a handler that has just woken from an idle wait from continuing while the loop
-// is suspended. After Abandon, it exits the goroutine.
+// awaitResume is called by a handler that was idle (see SetIdle) and has just woken up. It blocks
+// while the loop is suspended. After Abandon, it exits the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
@@ -112,8 +112,8 @@ func (p *parkedRequests) nextChange() <-chan struct{} {
 	return p.changed
 }
 
-// awaitHandlers waits until every parked request that matches isKind has completed or is idle. It
-// then installs the gate, which keeps idle handlers from continuing.
+// awaitHandlers waits until every parked request that the isKind callback selects has completed or
+// is idle (see SetIdle). From then on, idle handlers that wake up block until the suspension ends.
 func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bool) error {
 	p := &l.parked
 	for {
@@ -138,9 +138,9 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 	}
 }
 
-// findBusy returns a parked request that matches isKind and is not idle, or nil if there is none. A
-// request for which the kernel may be holding a directory lock counts as busy until it completes.
-// The caller holds mu.
+// findBusy returns a parked request that the isKind callback selects and that is not idle (see
+// Loop.SetIdle), or nil if there is none. If the kernel may be holding a directory lock for a
+// request, that request counts as busy until it completes. The caller holds mu.
 func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	for unique, f := range p.byUnique {
 		if _, isIdle := p.idle[unique]; isKind(f.in[0]) && (!isIdle || !mayWaitLong(f.in[0])) {
@@ -150,8 +150,8 @@ func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	return nil
 }
 
-// release opens the gate at the end of a suspension. Woken handlers then continue, or exit if
-// abandon is set.
+// release is called at the end of a suspension, and unblocks the handlers that woke up during it.
+// If the abandon argument is true, they exit instead of continuing.
 func (p *parkedRequests) release(abandon bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

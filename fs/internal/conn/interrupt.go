@@ -17,10 +17,10 @@ func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 
 // handleInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
-// The target is usually parked or queued, because no INTERRUPT is read while an unparked handler is
-// running. Otherwise its handler has just returned and the reply is being written. In that case the
-// kernel gets a delayed EAGAIN, and resends the INTERRUPT. During a suspension there is no delay,
-// and the target may also be in the backlog.
+// The target is usually parked or queued, because an INTERRUPT cannot be read while the reader is
+// running a handler. If it is neither, its handler has just returned and the reply is being
+// written. The kernel then gets EAGAIN after a delay, and resends the INTERRUPT. During a
+// suspension there is no delay, and the target may also be one of the deferred requests.
 func (l *Loop) handleInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {

@@ -179,8 +179,9 @@ func (l *Loop) Serve() error {
 	return l.role.err
 }
 
-// readRequests reads and serves requests while the caller holds the reading role. It returns true
-// if a handler parked, which passes the role to another goroutine, and false if reading has ended.
+// readRequests reads and serves requests until this goroutine stops being the mount's reader. It
+// returns true if a handler parked, which makes another goroutine the reader, and false if reading
+// has ended.
 func (l *Loop) readRequests() (parked bool) {
 	if !l.serveBacklog() {
 		return true
@@ -222,7 +223,7 @@ func (l *Loop) readRequests() (parked bool) {
 }
 
 // serveRequest handles one request and writes its reply. It returns false if the handler parked, in
-// which case this goroutine no longer holds the reading role.
+// which case another goroutine has taken over reading requests.
 func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	if r.Interrupted {
 		l.parked.noteInterrupted(header(r.Bytes).Unique)
@@ -263,10 +264,10 @@ func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.remove(f)
 }
 
-// mayWake marks the opcodes that can unblock a parked handler. After such a request, the reader
-// yields before it blocks in read(2), so that the woken handler runs immediately on the same
-// thread. Otherwise the handler would sit in the run queue of a thread that is in a system call
-// until another thread woke up and stole it.
+// mayWake says which opcodes can unblock a parked handler. After such a request, the reader yields
+// before it blocks in read(2), so that the woken handler runs immediately on the same thread.
+// Otherwise the handler would stay in the blocked thread's run queue until another thread woke up
+// and stole it.
 //
 // This saves 60 of the 105 µs between one process's unlock and the next process's lock. It costs
 // 0.2 to 0.4 µs when no handler was woken.

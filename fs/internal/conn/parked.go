@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// parkedRequests tracks the requests whose handlers have given up the reading role in order to
-// block.
+// parkedRequests tracks the requests whose handlers have called Loop.Park, so that they can block
+// while another goroutine reads requests.
 type parkedRequests struct {
 	server *fuse.ProtocolServer // owns the cancel channels of the requests that it handles
 	memory *memory.Ledger
@@ -23,10 +23,10 @@ type parkedRequests struct {
 	idleRequests
 }
 
-// Park gives up the reading role so that the calling request handler may block. unique is the ID of
-// the handler's request. A handler must call Park before it blocks, and must not hold any lock that
-// another handler might need. From then on it must honor its cancel channel, which is closed on
-// INTERRUPT and when the connection ends.
+// Park makes another goroutine take over reading requests, so that the calling request handler may
+// block. The argument is the ID of the handler's request. A handler must call Park before it
+// blocks, and must not hold any lock that another handler might need. From then on it must honor
+// its cancel channel, which is closed on INTERRUPT and when the connection ends.
 //
 // A handler that was idle (see SetIdle) must call Park again as soon as it wakes up, with no locks
 // held. During a suspension, that call blocks until [Loop.Resume], and after [Loop.Abandon] it
@@ -58,9 +58,9 @@ func (l *Loop) Park(unique uint64) {
 	}
 }
 
-// refusesForMemory reports whether a request must be rejected before it starts, because its user
-// lacks the memory for the large buffers that it would keep if it parked. Small requests are never
-// rejected, since they include all those with which a program releases resources.
+// refusesForMemory reports whether a request must be rejected before it starts. If the request
+// parked, it would keep its large buffers, so it is rejected if its user lacks the memory for them.
+// Small requests are never rejected, because programs need them to release resources.
 func (l *Loop) refusesForMemory(f *frame) bool {
 	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false

@@ -8,12 +8,12 @@ type readingRole struct {
 	spareReaders atomic.Int32  // readers that wait for the role
 	done         chan struct{} // closed when the reading has ended
 
-	// current is the ID of the request that the role's holder is handling, or 0 while it is reading
-	// or replying. Only the holder clears it, either in Park or after the handler returns.
+	// current is the ID of the request that the reading goroutine is handling, or 0 while it is
+	// reading or replying. Only that goroutine clears it, in Park or after the handler returns.
 	current     atomic.Uint64
 	lastCurrent atomic.Uint64 // value of current at the last call to IsAlive
 
-	// Only the holder of the role may access these fields.
+	// Only the goroutine that is currently reading requests may access these fields.
 	busyPoll busyPoll
 	queue    fairQueue
 	frame    *frame // frame of the current request
@@ -21,11 +21,12 @@ type readingRole struct {
 }
 
 // maxSpareReaders is how many idle goroutines are kept ready to take over reading when a request
-// parks. A new goroutine would have to grow its stack, which is a twelfth of the cost of parking.
+// parks. A new goroutine would have to grow its stack, which accounts for about a twelfth of the
+// cost of parking.
 const maxSpareReaders = 64
 
-// await blocks a spare goroutine until it is handed the reading role. It returns false if there are
-// already enough spare readers, or if reading has ended.
+// await blocks a spare goroutine until it must take over reading requests. It returns false if
+// there are already enough spare goroutines, or if reading has ended.
 func (r *readingRole) await() bool {
 	defer r.spareReaders.Add(-1)
 	if r.spareReaders.Add(1) > maxSpareReaders {
@@ -50,8 +51,8 @@ func (l *Loop) handOverRole() {
 	}
 }
 
-// runReader is the main function of a reader goroutine, which holds the reading role when it
-// starts. The caller must already have added the goroutine to l.goroutines.
+// runReader is the main function of a goroutine that is started to take over reading requests. The
+// caller must already have added the goroutine to l.goroutines.
 func (l *Loop) runReader() {
 	defer l.goroutines.Done()
 	for l.readRequests() && l.role.await() {
@@ -59,9 +60,9 @@ func (l *Loop) runReader() {
 }
 
 // IsAlive reports whether the loop is making progress: it is between requests, or has started a new
-// one since the last call. False means that a single handler has held the reading role the whole
-// time, blocking all other requests. A loop that has ended counts as alive. Only one goroutine may
-// call IsAlive.
+// one since the last call. False means that a single handler has been running the whole time
+// without parking, which blocks all other requests. A loop that has ended counts as alive. Only one
+// goroutine may call IsAlive.
 func (l *Loop) IsAlive() bool {
 	current := l.role.current.Load()
 	return l.role.lastCurrent.Swap(current) != current || current == 0

@@ -19,8 +19,8 @@ const defaultSettingsDir = "/proc/sys/fs/fuse"
 // 0 means none. The kernel aborts a connection if a request gets no reply within the timeout. That
 // includes requests waiting for a lock, and the abort releases all of the mount's locks.
 //
-// standard is the default for daemons that request no timeout in INIT, so lockfs requests the
-// longest one possible. maximum limits what a daemon may request.
+// The standard field applies to daemons that request no timeout in INIT, so lockfs requests the
+// longest one possible. The maximum field limits what a daemon may request.
 type requestTimeouts struct{ standard, maximum uint64 }
 
 func readRequestTimeouts(dir string) requestTimeouts {

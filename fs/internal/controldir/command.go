@@ -112,15 +112,15 @@ func isPrintable(line []byte) bool {
 }
 
 // commandCounts limits the number of concurrent commands. History queries have a separate limit,
-// and no single user may use up all of it.
+// and each user may use only part of that limit.
 type commandCounts struct {
 	mu             sync.Mutex
 	control        int
 	historyQueries quota.Counter
 }
 
-// add counts a new command, or returns false if a limit has been reached. reader is the user making
-// a history query, or nil for a control command.
+// add counts a new command, or returns false if a limit has been reached. The argument is the user
+// who is making a history query, or nil for a control command.
 func (c *commandCounts) add(reader *permission.User) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,8 +17,8 @@ const maxEntriesScanned = 1024
 // typicalEntrySize is a generous estimate of the size of one lock's description, in bytes.
 const typicalEntrySize = 1 << 10
 
-// DescribeEntries handles the ioc.CmdEntries ioctl, which describes many locks in one call. entries
-// is what List returned for the open directory.
+// DescribeEntries handles the ioc.CmdEntries ioctl, which describes many locks in one call. The
+// entries argument is the listing that List produced for the open directory.
 func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
 	node, _ := f.nodes.Get(id)
 	dir, isLockDir := node.(locksDir)
@@ -58,9 +58,9 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 }
 
 // locksOfName returns the locks that one directory entry stands for: a single lock or, if the entry
-// represents a file, all locks on that file. prefix is the relative path of the directory that
-// lists those locks. locksOfName checks visibility itself, because the kernel has not checked that
-// the user may search this directory.
+// represents a file, all locks on that file. It also returns the relative path of the directory
+// that lists those locks. The kernel has not checked that the user may search that directory, so
+// locksOfName checks the permission itself.
 func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)

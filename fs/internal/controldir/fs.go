@@ -54,7 +54,7 @@ type Kernel interface {
 // zero value is ready to use.
 type Shared struct {
 	listingTurns await.UserTurns // see List
-	// crowdMu is held while listing a crowd of locks, because that uses a lot of memory.
+	// crowdMu is held while listing a very large set of locks, because that uses a lot of memory.
 	crowdMu sync.Mutex
 
 	digestMu    sync.Mutex // held while computing, so that concurrent readers share the result
@@ -158,7 +158,8 @@ func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, sys
 
 // List handles OPENDIR. It passes all of a directory's entries to the reply callback, and returns
 // the callback's result. A listing gets more expensive as the number of locks grows, so the request
-// parks, and each user may run only one listing at a time. The callback counts as part of it.
+// parks, and each user may run only one listing at a time. That user's next listing does not start
+// until the callback has returned.
 func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Status) fuse.Status {
 	node, ok := f.nodes.Get(id)
 	if !ok {

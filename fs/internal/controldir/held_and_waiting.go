@@ -30,8 +30,9 @@ type locksDir struct {
 	isDirLock    bool   // this is a directory's `.lock` entry
 }
 
-// hiddenDir returns the real directory named `.lock` whose name is taken by this `.lock` entry. It
-// returns nil if there is no such directory, or if d is not a `.lock` entry.
+// hiddenDir returns the real directory named `.lock` that d hides. Under held/ and waiting/, that
+// name always shows the locks on the parent directory instead. hiddenDir returns nil if there is no
+// such directory, or if d is not a `.lock` entry.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
@@ -39,8 +40,9 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// hiddenFile returns the real file named `.lock` whose name is taken by this `.lock` entry. It
-// returns nil if there is no such file, or if d is not a `.lock` entry.
+// hiddenFile returns the real file named `.lock` that d hides. Under held/ and waiting/, that name
+// also shows the locks on the parent directory. hiddenFile returns nil if there is no such file, or
+// if d is not a `.lock` entry.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	if !d.isDirLock {
 		return nil
@@ -51,13 +53,13 @@ func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	return nil
 }
 
-// isCrowded reports whether d contains a crowd of locks, which is expensive to list.
+// isCrowded reports whether d contains so many locks that it is expensive to list.
 func (d locksDir) isCrowded(f *FS) bool {
 	file := d.hiddenFile(f.host.View())
 	return f.host.IsCrowded(d.ino) || file != nil && f.host.IsCrowded(file.Ino)
 }
 
-// attr copies a tree directory's read and search permissions to its locksDir, so that users see
+// attr gives d the read and search permissions of the directory that it mirrors, so that users see
 // only resources that they could stat(2) in the tree.
 func (d locksDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
@@ -210,7 +212,7 @@ func processID(l *lockd.LockInfo) uint32 {
 	return l.PID
 }
 
-// lockInfoFile is a file in a locksDir that describes one lock or waiting request.
+// lockInfoFile is a file under held/ or waiting/ that describes one lock or waiting request.
 type lockInfoFile struct {
 	publicFile
 	dir  locksDir
@@ -242,8 +244,8 @@ func (l lockInfoFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, sy
 	return &virtualfile.Text{Bytes: t}, 0
 }
 
-// describeLock appends the contents of a lockInfoFile to t. Only the lock's owner and root see the
-// process's command line.
+// describeLock appends to t the contents of a lock's file under held/ or waiting/. Only the lock's
+// owner and root see the process's command line.
 func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister, lock *lockd.LockInfo) {
 	t.add("path", f.host.View().Path(lock.Ino))
 	t.add("host", lock.Host)
@@ -297,8 +299,8 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	t.add("inherits", formatProcesses(inherits, false))
 }
 
-// describeHoldOptions appends the lines that describe a hold or keyed lock. It reveals only enough
-// of the key to recognize the lock after another process has adopted it.
+// describeHoldOptions appends the lines that describe a hold or keyed lock. It shows only part of
+// the key, just enough to recognize the lock after another process has adopted it.
 func (f *FS) describeHoldOptions(t *keyValueLines, lock *lockd.LockInfo) {
 	terms, end := f.host.HoldOptionsOf(lock)
 	if terms == nil {

@@ -51,8 +51,8 @@ func (f *FS) newHistoryStream(block bool, reader permission.User) *CommandStream
 	}}
 }
 
-// queryHistory runs a query against the history of all hosts, and returns the notices that reader
-// may see.
+// queryHistory runs a query against the history of all hosts, and returns the notices that the
+// querying user may see.
 func (f *FS) queryHistory(line string, reader permission.Visibility) (string, error) {
 	since, resource, _ := strings.Cut(line, " ")
 	q := history.Query{Path: strings.TrimSuffix(resource, "/")}
@@ -109,10 +109,11 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	return ""
 }
 
-// canSeeNotice reports whether a user may see a history line. parent is the inode of the directory
-// that contained the resource when the event happened. That directory must still be at the same
-// path, and the user must have search permission on it and all its ancestors. If it has been
-// deleted, its permissions are unknown, and a newer directory with the same name does not count.
+// canSeeNotice reports whether a user may see a history line. The parent argument is the inode of
+// the directory that contained the resource when the event happened. That directory must still be
+// at the same path, and the user must have search permission on it and all its ancestors. If the
+// directory has been deleted, its permissions are unknown, so the line is hidden even if a newer
+// directory has the same name.
 func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	if v.User.UID == 0 {
 		return true

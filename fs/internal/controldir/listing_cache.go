@@ -25,7 +25,7 @@ type listingCache struct {
 // minLockListing is the number of locks at which a listing becomes worth caching.
 const minLockListing = 64
 
-// lockListing is a cached listing of the locks in one locksDir.
+// lockListing is a cached listing of the locks in one directory under held/ or waiting/.
 type lockListing struct {
 	dir   locksDir
 	locks map[string]namedLock // by file name
@@ -34,8 +34,8 @@ type lockListing struct {
 }
 
 // newLockListing builds a listing for the cache, or returns nil if it is not worth caching. A
-// listing is cached if it is long, or if it numbers duplicate names of held locks ("#2" and so on).
-// Without the cache, those numbers would shift when another lock is released.
+// listing is cached if it is long, or if held locks with identical names were given suffixes such
+// as "#2". Without the cache, those suffixes would shift when one of the locks is released.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
 	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.showsWaiters }
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
@@ -67,8 +67,9 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether the cached listing already shows this lock under a different name,
-// one with a "#2"-style suffix, and that entry is still valid. The receiver may be nil.
+// hasOtherName reports whether this lock already appears in the cached listing under a different
+// name, with a suffix such as "#2". An entry that is out of date does not count. The receiver may
+// be nil.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
@@ -89,8 +90,8 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 }
 
 // find returns the lock that the file describes. A lock in the cached listing keeps its listed name
-// for as long as it exists, even if its queue position changes. It never takes over the name of an
-// identical lock that has been released.
+// for as long as it exists, even if its queue position changes. In particular, such a lock never
+// takes over the name of an identical lock that has been released.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
 	listed := f.listings.lastListing.Load()
@@ -139,7 +140,8 @@ const (
 	lockedBelow
 )
 
-// lockedTree caches a lockedNodes map for the duration of one recursive directory walk.
+// lockedTree caches the set of nodes that have locks, for the duration of one recursive walk of
+// held/ or waiting/.
 type lockedTree struct {
 	nodes      lockedNodes
 	listedDirs sync.Map // inode numbers of the directories already listed from this map

@@ -22,8 +22,8 @@ const (
 )
 
 // HiddenDirName is the name under which the locks of a real directory called DIR/.lock are listed.
-// Its own name is taken by the entry for DIR's locks, so it appears inside that entry, as
-// held/DIR/.lock/dir and waiting/DIR/.lock/dir.
+// The name `.lock` is already taken by the entry for the locks on DIR, so the real directory
+// appears inside that entry, as held/DIR/.lock/dir and waiting/DIR/.lock/dir.
 const HiddenDirName = "dir"
 
 // rootEntry is an entry of .lockfs.

@@ -58,8 +58,8 @@ type nameEntry struct {
 }
 
 // acquireNameTimeout limits the wait for the NL lock that claims a name, because the kernel keeps
-// the directory locked in the meantime. Giving up is harmless if the cluster has no quorum, since
-// no host can remove the name then.
+// the directory locked in the meantime. The NL lock only keeps other hosts from removing the name.
+// Giving up is therefore harmless if the cluster has no quorum, since no host can remove it then.
 const acquireNameTimeout = time.Second
 
 // NewNames returns an empty set of names. It must be called before the host is started.
@@ -80,8 +80,9 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges updates the names after changes to the tree. It releases the names of resources that
-// were moved out of a domain, and forgets deleted resources, whose inode numbers are never reused.
+// applyChanges updates the claimed names after changes to the tree. It drops the claims on
+// resources that were moved out of a dlmfs domain (a top-level directory). It also forgets deleted
+// resources, whose inode numbers are never reused.
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -100,8 +101,9 @@ func (d *Names) applyChanges(changes []state.Change) {
 	}
 }
 
-// releaseMoved releases a moved node's name if the node is no longer in a domain. If the node was
-// itself a domain, it also releases the names of its lock files.
+// releaseMoved drops this host's claim on a moved node's name if the node is no longer in a dlmfs
+// domain (a top-level directory). If the node was itself a domain, it does the same for the lock
+// files inside it.
 func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	d.releaseIfOutside(ino)
 	if wasDomain {
@@ -111,7 +113,8 @@ func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	}
 }
 
-// releaseIfOutside releases a node's name unless the node is a domain or a lock file in one.
+// releaseIfOutside drops this host's claim on a node's name, unless the node is a dlmfs domain (a
+// top-level directory) or a lock file in one.
 func (d *Names) releaseIfOutside(ino uint64) {
 	view := d.host.View()
 	if n := view.Node(ino); n != nil && !IsInDomain(view, n) {
@@ -173,7 +176,7 @@ func (d *Names) Generation(ino uint64) uint64 {
 }
 
 // ensureEntry returns a name's entry, creating it if necessary. It returns nil if the name has been
-// removed on this host, unless a program is recreating the name (made is true).
+// removed on this host, unless the made argument says that a program is recreating the name.
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -190,10 +193,10 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire claims a name in the tree for this host. made must be true if a program is creating the
-// name. Acquire returns false if the resource has been deleted, or if the name has been removed on
-// this host and is not being recreated. If the NL lock cannot be taken for any other reason, the
-// claim still succeeds.
+// Acquire claims a name in the tree for this host, by taking an NL lock on it. The made argument
+// must be true if a program is creating the name. Acquire returns false if the resource has been
+// deleted, or if the name has been removed on this host and is not being recreated. If the NL lock
+// cannot be taken for any other reason, the claim still succeeds.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -242,10 +245,10 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// RetryUnlocked retries a removal or rename that was made through another mount view and may have
-// been blocked by this host's own NL locks. It first releases the NL locks on the given inodes,
-// except those that a local program is using, and reacquires them if the operation fails. If there
-// is no lock to release, it does not retry.
+// RetryUnlocked retries a removal or rename that was made through another mount view. The operation
+// may have been blocked by the NL locks with which this host claims its dlmfs names. RetryUnlocked
+// first releases those locks on the given inodes, except on inodes that a local program is using.
+// It reacquires them if the operation fails. If there is no lock to release, it does not retry.
 func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
 	users := map[uint64]uint32{}
 	for _, ino := range inos {

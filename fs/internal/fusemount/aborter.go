@@ -82,9 +82,9 @@ func (g *aborter) arm() {
 	g.lifeline.Do(func() { _, _ = unix.Write(g.pipe, []byte("\n")) })
 }
 
-// ArmAborter makes the aborter abort the connection if this process is killed. An imported mount
-// starts out unarmed, because the previous daemon is still serving it and must not be affected if
-// this process dies.
+// ArmAborter makes the aborter abort the connection if this process is killed. For a mount from
+// Import, the aborter does nothing until this call, because the previous daemon is still serving
+// the mount and must not be affected if this process dies.
 func (m *Mount) ArmAborter() {
 	if m.aborter != nil {
 		m.aborter.arm()

@@ -10,7 +10,8 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// maxDeadMounts is how many dead mounts may be stacked at one mount point.
+// maxDeadMounts is how many dead mounts, left behind by killed daemons, may be stacked at one mount
+// point.
 const maxDeadMounts = 16
 
 // clearMountPoint unmounts any dead mounts of the same subtype from the mount point, and fails if a

@@ -129,8 +129,8 @@ func permitsAllowOther(path string) bool {
 	return false
 }
 
-// unmountLazily unmounts the topmost mount at a path, like umount -l. If helper is "", it tries
-// umount2(2) first, and falls back to fusermount3 on EPERM.
+// unmountLazily unmounts the topmost mount at a path, like umount -l. If the helper argument is
+// empty, it tries umount2(2) first, and falls back to fusermount3 on EPERM.
 func unmountLazily(path, helper string) error {
 	if helper == "" {
 		err := unix.Unmount(path, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW)

@@ -47,8 +47,8 @@ func ownNamespaces() (pid, mount string, err error) {
 	return pid, mount, err
 }
 
-// Import takes over a mount that another process is still serving. It takes ownership of device,
-// and closes it on error. Call ArmAborter when this process starts serving the mount.
+// Import takes over a mount that another process is still serving. It takes ownership of the device
+// descriptor, and closes it on error. Call ArmAborter when this process starts serving the mount.
 //
 // The two processes may be in different mount namespaces, such as two containers, provided that
 // both see the mount at the same mount point.

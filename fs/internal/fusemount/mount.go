@@ -173,10 +173,11 @@ func (m *Mount) ConnectionNumber() uint32 { return m.connection }
 // Options.AllowOther and the system's permission.
 func (m *Mount) AllowOther() bool { return m.allowOther }
 
-// OpenRoot opens the mount's root directory with O_PATH, which sends no request to the daemon. ok
-// is false if the mount point no longer leads to that directory, because the mount has been
-// unmounted or is covered by something other than a bind mount of itself. While the descriptor is
-// open, umount(8) reports the mount as busy, and a lazy unmount does not end the connection.
+// OpenRoot opens the mount's root directory with O_PATH, which sends no request to the daemon. It
+// returns false if the mount point no longer leads to that directory. That happens if the mount has
+// been unmounted, or is covered by something other than a bind mount of itself. While the
+// descriptor is open, umount(8) reports the mount as busy, and the connection survives a lazy
+// unmount.
 func (m *Mount) OpenRoot() (fd int, ok bool) {
 	fd, err := unix.Open(m.point, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -34,8 +34,9 @@ func (m *Mount) Unmount() error {
 	return nil
 }
 
-// Abort forcibly ends the connection. All pending requests fail with ECONNABORTED, and reads from
-// the device fail with ENODEV. Root can always abort; other users can only if fusectl is mounted.
+// Abort forcibly terminates the connection. All pending requests fail with ECONNABORTED, and reads
+// from the device fail with ENODEV. Root can always abort; other users can do so only if fusectl is
+// mounted.
 func (m *Mount) Abort() error {
 	if m.abortSwitch == nil {
 		return fmt.Errorf("abort %s: only root can do this unless fusectl is mounted: %w", m.point, unix.EPERM)
@@ -79,10 +80,10 @@ func (m *Mount) awaitUnlisted() bool {
 	return true
 }
 
-// isReplaced reports whether the mount that mountinfo lists under our IDs is really a different
-// one, which is possible because the kernel reuses mount IDs and device numbers. Our own mount
-// would be dead, so a live one must be a replacement. The probe accesses the mount, which would
-// make a concurrent umount -f fail, so call it only after awaitUnlisted.
+// isReplaced reports whether a different mount now has our mount ID and device number, which the
+// kernel reuses. Our own connection has ended by this point, so a mount that responds must be a
+// different one. The probe accesses the mount, which would make a concurrent umount -f fail, so
+// call isReplaced only after awaitUnlisted.
 func (m *Mount) isReplaced() bool {
 	point := m.listedPoint()
 	if point == "" {

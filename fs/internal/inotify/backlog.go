@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// maxUnmergedSteps is the length at which a Backlog counts as long and starts merging changes
-	// to the same name. Emitting that many steps takes about a second.
+	// maxUnmergedSteps is the number of pending changes (steps) at which a Backlog starts merging
+	// changes to the same name. Emitting the events of that many steps takes about a second.
 	maxUnmergedSteps = 1024
 	// maxPending is the length at which a Backlog starts dropping changes. It matches the number of
 	// events that the kernel queues per watcher (fs.inotify.max_queued_events).
@@ -18,8 +18,8 @@ const (
 	maxOverflow = 1 << 20
 )
 
-// A Backlog holds the steps whose inotify events have not been emitted yet, in log order. It is a
-// pure data structure, and the zero value is empty.
+// A Backlog holds the changes whose inotify events have not been emitted yet, in log order. Each is
+// stored as a [Step]. A Backlog is a pure data structure, and the zero value is empty.
 //
 // A short backlog has one step per name change. In a long backlog, creating and then removing a
 // name cancel out, and the directory gets IN_ATTRIB instead. Even then, a name that a program has
@@ -30,8 +30,8 @@ type Backlog struct {
 	byName       map[Name][]*pendingStep
 	touches      map[uint64]*pendingStep // the last Touch of each node
 	deletedNodes map[uint64]Entry        // nodes with a pending DeleteSelf
-	// overflow holds, by node, the events that arrived while the touches map was full. They become
-	// steps once there is space.
+	// overflow holds each node's events that arrived while the touches map was full. They are moved
+	// to the queue of steps once there is space.
 	overflow map[uint64]Events
 
 	current        *Step // the step being emitted
@@ -61,7 +61,7 @@ func (b *Backlog) RemoveName(n Name, e Entry) {
 	}
 }
 
-// MoveName records a rename. replaces is set if it overwrote an existing node at the new name.
+// MoveName records a rename. The last argument is true if the rename overwrote an existing node.
 func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	events, isMerged := b.cancelArrival(from, e)
 	if isMerged {
@@ -117,7 +117,8 @@ func (b *Backlog) AddLinkEvents(n Name, events Events) {
 	}
 }
 
-// takeOverflow converts overflowed events into steps until the backlog is full again.
+// takeOverflow queues the events that were set aside while the backlog was full, stopping if it
+// fills up again.
 func (b *Backlog) takeOverflow() {
 	if len(b.overflow) == 0 {
 		b.overflow = nil // free the map, which never shrinks by itself
@@ -190,9 +191,9 @@ func (b *Backlog) FinishStep() { b.current = nil }
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
 // cancelArrival is called when a name is removed. It tries to drop the pending step that added the
-// name, so that the two changes cancel out. This is allowed only if the backlog is long and no
-// watcher needs to see either change. On success, it also removes and returns the node's pending
-// events under that name.
+// name, so that the two changes cancel out. This is allowed only if the backlog is long (see
+// maxUnmergedSteps) and no watcher needs to see either change. On success, it also removes and
+// returns the node's pending events under that name.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {

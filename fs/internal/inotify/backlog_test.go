@@ -13,9 +13,10 @@ import (
 // tree is a test model of a file tree. It maps each name to the node that it refers to.
 type tree map[Name]Entry
 
-// TestStepsLeadToTheActualTree changes a tree at random while emitting steps. Each step must be
-// valid in the tree that watchers have seen so far, and in the end that tree must match the real
-// one. Every name that a program has seen must get an event when it is removed.
+// TestStepsLeadToTheActualTree changes a tree at random while taking changes (steps) from the
+// backlog. Each step must be valid in the tree that watchers have seen so far, and in the end that
+// tree must match the real one. Every name that a program has seen must get an event when it is
+// removed.
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
@@ -174,7 +175,7 @@ func (t tree) isEmpty(dir uint64) bool {
 	return true
 }
 
-// isBelow reports whether the directory dir is the same as the directory top, or lies below it.
+// isBelow reports whether the first directory is the same as the second, or lies below it.
 func (t tree) isBelow(dir, top uint64) bool {
 	if dir == top {
 		return true

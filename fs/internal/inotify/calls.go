@@ -44,8 +44,8 @@ func (r *Emitter) pathOfName(n Name) namePath {
 	return namePath{r.pathTo(n.Parent), n.Name}
 }
 
-// callAt runs a function on the Emitter's thread. It passes the function descriptors for the
-// mount's root and for the directory part of the path p.
+// callAt runs a callback on the Emitter's thread. The callback receives two descriptors: one for
+// the mount's root, and one for the directory part of the path p.
 func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error) {
 	r.thread.Do(func() {
 		root, ok := r.mount.OpenRoot()
@@ -119,8 +119,9 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 	return err
 }
 
-// isBehind reports whether the backlog has more than maxAheadOfMove steps. If so, a directory that
-// has been moved again is looked up right away, without waiting for the step of that later move.
+// isBehind reports whether the backlog has more than maxAheadOfMove steps. If so, and a directory
+// has been moved twice, the Emitter makes the kernel look up the latest name right away, instead of
+// first emitting the events of the second move.
 func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -128,8 +129,9 @@ func (r *Emitter) isBehind() bool {
 }
 
 // movesActualDir reports whether a step's system call should rename the real directory rather than
-// a placeholder (a staged node). Only renaming the real one emits IN_MOVE_SELF. A file can be
-// renamed through its inode number instead, but the kernel allows a directory only one name.
+// a placeholder. Only renaming the real one emits IN_MOVE_SELF. A file does not need this, because
+// it can be renamed through a second path based on its inode number. That does not work for a
+// directory, because the kernel allows a directory only one name.
 //
 // The call must not move the directory back into a parent that it has since left, because ".."
 // would then point there again. For a move between two directories, the kernel itself prevents that
@@ -151,9 +153,10 @@ func (r *Emitter) lookUp(n Name) {
 	})
 }
 
-// maxAheadOfMove limits how long the kernel is left unaware of a moved directory's new name, in
-// pending steps. The Emitter normally looks up the new name only after emitting the move's events,
-// because an earlier lookup can suppress IN_MOVE_SELF. With a longer backlog, it does not wait.
+// maxAheadOfMove is how many steps may be pending before the Emitter tells the kernel a moved
+// directory's new name without delay. It normally looks up the new name only after emitting the
+// move's events, because an earlier lookup can suppress IN_MOVE_SELF. With a longer backlog, that
+// would leave the kernel with the old name for too long.
 const maxAheadOfMove = 32
 
 // lookUpMovedDirs makes the kernel look up moved directories under their new names right away. It
@@ -203,7 +206,8 @@ func removeFlags(dir bool) int {
 	return 0
 }
 
-// openDir opens a directory below root with O_PATH. names is its path, as returned by pathTo.
+// openDir opens a directory with O_PATH. The names argument is its path relative to the root
+// descriptor, as returned by pathTo.
 func openDir(root int, names []string) (fd int, err error) {
 	how := unix.OpenHow{
 		Flags:   unix.O_PATH | unix.O_DIRECTORY | unix.O_CLOEXEC,

@@ -26,8 +26,8 @@ type Mount interface {
 	HasNode(node uint64) bool
 	// DropName drops a name from the kernel's cache.
 	DropName(parent uint64, name string)
-	// AwaitInvalidations waits until the kernel's cache reflects the log up to an index, or stop is
-	// closed.
+	// AwaitInvalidations waits until the kernel's cache reflects the log up to an index, or until
+	// the stop channel is closed.
 	AwaitInvalidations(index uint64, stop <-chan struct{})
 }
 
@@ -77,11 +77,13 @@ type Emitter struct {
 	// lookedUp records whether the kernel has looked up the current step's Name and To during the
 	// current system call.
 	lookedUp [2]bool
-	// stagedEntry is set while a call targets a staged node: see emitAtStagedName.
+	// stagedEntry is set while a system call targets a placeholder node instead of the real one:
+	// see emitAtStagedName.
 	stagedEntry *Entry
-	// isRenaming is set once the current Move call has opened both directories.
+	// isRenaming is set once the Emitter has opened both directories for its current rename.
 	isRenaming bool
-	// movesActual is set if the current Move call renames the real directory: see movesActualDir.
+	// movesActual is set if the current rename moves the real directory rather than a placeholder:
+	// see movesActualDir.
 	movesActual bool
 	started     bool
 	closed      bool
@@ -141,9 +143,9 @@ func (r *Emitter) Close() {
 	}
 }
 
-// EmitIfStillBlocking emits IN_ATTRIB for a node if, after a short delay, isBlocking reports that a
-// lock on it is still blocking a request. The delay avoids needless events, since most locks are
-// released soon after they start blocking one.
+// EmitIfStillBlocking emits IN_ATTRIB for a node after a short delay, provided that the isBlocking
+// callback then reports that a lock on the node is still blocking a request. The delay avoids
+// needless events, since most locks are released soon after they start blocking a request.
 func (r *Emitter) EmitIfStillBlocking(node uint64, isBlocking func() bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -217,12 +219,13 @@ func (r *Emitter) emitPending() {
 	r.wakeIfPending()
 }
 
-// runAfterInvalidations runs a function once the kernel's cache reflects the log up to index and
-// the Emitter is not paused. If the Emitter has been stopped, it returns false without running it.
+// runAfterInvalidations runs a callback once the kernel's cache reflects the log up to the given
+// index and the Emitter is not paused. If the Emitter has been stopped, it returns false without
+// running the callback.
 //
 // A program that receives an event must be able to see the change, so the invalidations have to
-// come first. They can lag by seconds, so Pause does not wait for them. Instead, Export includes a
-// step that has been started but not emitted.
+// come first. They can lag by seconds, so Pause does not wait for them. If a step is still waiting
+// here during a reload, Export hands it over to the next daemon.
 func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	r.mount.AwaitInvalidations(index, r.stop)
 	if !r.gate.Enter(r.stop) {

@@ -6,8 +6,8 @@ import "time"
 // entry: see [Emitter.AddChanges].
 type EntryChanges struct{ r *Emitter }
 
-// AddChanges records the changes of the log entry at index, which the callback supplies. None of
-// them are emitted until the callback returns. AddChanges does not block.
+// AddChanges calls the add callback to record the changes of the log entry at the given index. None
+// of their events are emitted until the callback returns. AddChanges does not block.
 func (r *Emitter) AddChanges(index uint64, add func(c *EntryChanges)) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -22,7 +22,7 @@ func (c *EntryChanges) AddName(n Name, e Entry) { c.r.backlog.AddName(n, e) }
 // RemoveName records that a name was removed.
 func (c *EntryChanges) RemoveName(n Name, e Entry) { c.r.backlog.RemoveName(n, e) }
 
-// MoveName records a rename. replaces is set if it overwrote an existing node at the new name.
+// MoveName records a rename. The last argument is true if the rename overwrote an existing node.
 func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	if e.Dir && c.r.backlog.Len() > maxAheadOfMove && len(c.r.movedDirs) < maxPending {
 		c.r.movedDirs = append(c.r.movedDirs, e.Ino)
@@ -44,9 +44,9 @@ func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, no
 // AddLinkCount records that a hard link to a file was added or removed.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// AddEventUnder records events for a node under each of the given names, which are those that it
-// had at the time of the change. All of them get the events, because FUSE does not say which name a
-// program used to open a file. If names is nil, the node's current names are used.
+// AddEventUnder records events for a node under each of the names that it had at the time of the
+// change. Every name gets the events, because FUSE does not say which one a program used to open a
+// file. If the list of names is nil, the node's current names are used.
 func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
@@ -65,8 +65,8 @@ func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Nam
 	return first, r.tree.LinksOf(node)
 }
 
-// AddValue records that a file's entire value was replaced. names are the file's names at the time,
-// or nil for its current names.
+// AddValue records that a file's entire value was replaced. The first argument lists the file's
+// names at the time of the change. If it is nil, the file's current names are used.
 func (c *EntryChanges) AddValue(names []Name, node uint64) {
 	c.FinishWrites(names, node)
 	c.AddEventUnder(names, node, Modify|CloseWrite)
