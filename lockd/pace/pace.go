@@ -14,8 +14,8 @@ import (
 const (
 	// slowdown is the ratio of total time, including pauses, to working time.
 	slowdown = 5
-	// credit is the amount of pause time that is waived after an idle period, so that short bursts
-	// run at full speed.
+	// credit is the total pause time that a Pacer skips after an idle period, so that short bursts
+	// of work run at full speed.
 	credit = 2 * time.Second
 	// maxPause caps one pause, in case a batch was slow only because it waited for something else.
 	maxPause = 500 * time.Millisecond

@@ -10,9 +10,10 @@ import (
 )
 
 // Limits on a scan of all processes' descriptors. Reading one descriptor takes a few microseconds,
-// and any user's processes can have millions. A scan therefore reads a process in full only while
-// it stays within these limits. In the remaining processes it checks only the descriptor numbers
-// that the opener uses, because an inherited descriptor keeps its number.
+// and any user's processes can have millions. A scan therefore reads all of a process's descriptors
+// only if that keeps it within these limits. In the remaining processes, it checks only the
+// descriptor numbers under which a file's opener has the file open, because an inherited descriptor
+// keeps its number.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15
@@ -45,8 +46,8 @@ func scanDescriptors() *descriptorScan {
 }
 
 // readMore reads the descriptors of processes that the scan has skipped, and reports whether it
-// read any. All calls together read at most maxReadOfScan extra descriptors. It is the last resort
-// before a lock is declared stuck.
+// read any. All calls together read at most maxReadOfScan extra descriptors. It is the last attempt
+// to find a process that could release a lock, before the lock is declared stuck.
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
@@ -79,9 +80,10 @@ func (s *descriptorScan) add(pid uint32) {
 	}
 }
 
-// heirsOf returns the processes that may share the open file d. The process that opened it may have
-// closed its copy and reopened the file, so the result includes every descendant that has the file
-// open. isKnown is false if the opener no longer has the file open.
+// heirsOf returns the processes that may share the open file d. The process that opened d may since
+// have closed it and opened the same file again, so that comparing descriptors would miss its
+// heirs. The result therefore includes each of its descendants that has the file open. isKnown is
+// false if the opener no longer has the file open.
 func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	opener := d.holderProcess()
 	if i := slices.Index(s.unread, opener); i >= 0 {

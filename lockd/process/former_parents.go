@@ -18,8 +18,8 @@ const (
 	maxOriginFiles = 1024
 )
 
-// noteOrigin caches where this process's descriptor fd was inherited from. theirs lists the
-// opener's descriptors of the same file, and noteOrigin records the one that shares an open file
+// noteOrigin caches where this process's descriptor fd was inherited from. The last argument lists
+// the opener's descriptors of the same file. noteOrigin records the one that shares an open file
 // description with fd.
 func (o *Owner) noteOrigin(file File, fd, opener uint32, theirs []uint32) {
 	i := slices.IndexFunc(theirs, func(their uint32) bool { return sameOpenFile(o.pid, fd, opener, their) })
@@ -46,10 +46,10 @@ func (t *InheritanceCache) originsOf(file File) []origin {
 	return t.origins[file]
 }
 
-// AddFormerParents adds to the result of Lineage any process from which this one inherited a
-// descriptor, but that is not one of its ancestors. It considers only openers that were found after
-// an earlier call to CompareWithAll, and verifies that the process shares that exact descriptor
-// with them.
+// AddFormerParents extends the result of Lineage with the processes that are not ancestors of this
+// one, but from which it inherited a descriptor. It considers only the openers that were found and
+// cached after an earlier call to CompareWithAll. For each one, it verifies that this process
+// shares the cached descriptor.
 func (o *Owner) AddFormerParents() {
 
 	left := fewDescriptors

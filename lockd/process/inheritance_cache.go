@@ -38,8 +38,8 @@ type processFiles struct {
 }
 
 const (
-	// If an inode has more open files than this, a process's descriptors of it are cached as
-	// possibly inherited, without being compared with each open file.
+	// maxComparedFiles limits how many open files of one inode a process's descriptors are compared
+	// with. If the inode has more, the descriptors are simply cached as possibly inherited.
 	maxComparedFiles = 32
 	// A process with at most this many descriptors is not cached, but reread every time.
 	fewDescriptors = 64
@@ -48,9 +48,9 @@ const (
 )
 
 // inheritedFiles returns the descriptors that a process may have inherited. If the process has few
-// descriptors, it returns all of them. Otherwise the result many is true, and the descriptors come
-// from the cache. They may then be stale, so the caller must verify each one before relying on it.
-// The caller must not modify the map.
+// descriptors, it returns all of them. Otherwise it returns descriptors from the cache, and its
+// second result is true. Cached descriptors may be stale, so the caller must verify each one before
+// relying on it. The caller must not modify the map.
 func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[File][]uint32, many bool) {
 	if t.OpenFiles == nil {
 		return t.readFiles(pid), false
@@ -76,9 +76,10 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 	return p.files, p.isPartial
 }
 
-// isOtherOpenFile reports whether a process's descriptors fds, which refer to the same inode as d,
-// are certain not to be the open file d. This check keeps the cache empty for a process that has
-// independently opened the same files as another one.
+// isOtherOpenFile reports whether it is certain that none of a process's descriptors fds is the
+// open file d, although they refer to the same inode. Without this check, two processes that have
+// independently opened the same files would fill the cache with descriptors that were never
+// inherited.
 func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
 	opener := d.holderProcess()
 	if len(fds) != 1 || opener == 0 {

@@ -14,8 +14,8 @@ import (
 // of an idle thread. This method needs no descriptor, so it works before the first request, and
 // also after the daemon is replaced.
 
-// WatcherThread is a thread name. A `lockfs run` process gives it to an idle thread to tell the
-// daemon that the process is only watching its command.
+// WatcherThread is the name that a `lockfs run` process gives to an idle thread, to tell the daemon
+// that the process is only watching its command.
 const WatcherThread = "lockfs-watcher"
 
 const (

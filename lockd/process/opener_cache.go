@@ -8,7 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openerFiles is a cached snapshot of the descriptors of a process that opened a lock, by inode.
+// openerFiles is a cached snapshot of a process's descriptors, grouped by inode. It is kept for a
+// process that opened a lock file.
 type openerFiles struct {
 	// held while reading, so that concurrent queries share one read
 	mu      sync.Mutex
@@ -23,7 +24,8 @@ const openerCacheTTL = 2 * time.Second
 
 // openerDescriptors returns the opener's descriptors of the given file, for comparison with those
 // of a possible heir. heirStart is when the heir started, in clock ticks. The heir can have
-// inherited only what was open by then, so any snapshot taken after that time is recent enough.
+// inherited only descriptors that were open at that time, so any cached list that was read later is
+// recent enough.
 func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart uint64) []uint32 {
 	if t.OpenFiles == nil {
 		return t.readFiles(opener)[file]

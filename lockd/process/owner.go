@@ -50,20 +50,20 @@ type Owner struct {
 	lineage   []uint32             // nil: not read yet
 	// files came from the cache, and contains only descriptors that may be inherited
 	isPartial bool
-	// the cached files were stale and have been reread; this happens at most once, however many
-	// descriptors the process closes later
+	// isReadAgain is set once the cached descriptors have turned out to be stale and have been
+	// reread. They are reread at most once, however many of them the process closes later.
 	isReadAgain bool
 	// when the process started, in clock ticks since boot; 0: not read yet
 	startTick uint64
-	// Has compares descriptors with every opener until cache.lookups reaches this value; see
-	// CompareWithAll
+	// fullScanLimit is the value of cache.lookups at which Has stops comparing descriptors with
+	// every opener. See CompareWithAll.
 	fullScanLimit uint64
 }
 
 // Owner returns an Owner for the process that a thread belongs to. requestFile is the file on which
-// the thread is making its request, or zero if it has no descriptor for it yet. If the process has
-// no other descriptor of that file, then all other open files of the same inode belong to other
-// processes, and need not be compared.
+// the thread is making its request, or zero if the thread has no descriptor for that file yet. It
+// saves work: if the request's descriptor is the process's only one for the file, then the file's
+// other descriptors belong to other processes and need not be compared.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
@@ -148,8 +148,9 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	return len(matched) > 0, sure
 }
 
-// fewOpeners limits how many other processes Owner.Has inspects unconditionally. Beyond that, it
-// reads a process's descriptors only if there is a hint that one of them was inherited.
+// fewOpeners limits how many other processes Owner.Has inspects unconditionally. After that many,
+// it reads another process's descriptors only if a quick test (isLikelyHeir) suggests that one of
+// them was inherited.
 const fewOpeners = 8
 
 // maxFullScanLookups limits how many descriptors Owner.Has may read in its exhaustive search after
@@ -162,8 +163,8 @@ const maxFullScanLookups = 1 << 15
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
 // isLikelyHeir is a quick test, taking a few microseconds, of whether the process may have
-// inherited d. It returns true if d's opener is an ancestor of the process, or if the two share one
-// of the descriptors in fds under the same number.
+// inherited d. It returns true if d's opener is an ancestor of the process. It also returns true if
+// one of the descriptor numbers in fds refers to the same open file in both processes.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
 		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
@@ -193,8 +194,8 @@ func (o *Owner) holderOf(d Descriptor) uint32 {
 }
 
 // startedBefore reports whether the process started before d was opened, in which case it cannot
-// have inherited d. For most processes that compete for a lock, this avoids checking each of their
-// descriptors. (A descriptor received over a socket does not count as inherited.)
+// have inherited d. This test rules out most processes that compete for a lock, without checking
+// each of their descriptors. (A descriptor received over a socket does not count as inherited.)
 func (o *Owner) startedBefore(d Descriptor) bool {
 	return d.Opened != 0 && o.findStart() && startedBefore(o.startTick, d.Opened)
 }
@@ -268,8 +269,8 @@ func (o *Owner) readFiles() {
 }
 
 // keepUnmatched records which of the process's descriptors of a file have not been matched to an
-// opener yet. If the file is the one on which the request is made and only one descriptor remains,
-// that is the request's own descriptor, so it is dropped.
+// opener yet. If only one descriptor of o.requestFile remains, it must be the one on which the
+// process is making its request, so it is not recorded.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	if len(fds) == 1 && file == o.requestFile {
 		fds = nil

@@ -355,8 +355,9 @@ func startTime(t *testing.T, pid uint32) time.Duration {
 	return info.Started
 }
 
-// TestOwnerIgnoresRequestFile checks that when a process's only descriptor of a file is the one on
-// which it makes its request, Owner does not compare it with those of the file's other holders.
+// TestOwnerIgnoresRequestFile covers a process whose only descriptor of a file is the one on which
+// it makes its request. Owner must not compare that descriptor with those of the file's other
+// holders.
 func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)

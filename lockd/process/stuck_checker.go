@@ -26,11 +26,11 @@ import (
 type StuckRule uint8
 
 const (
-	// Certain applies the rules at the top of this file. In addition, the process that opened a
-	// descriptor is not stuck if it has a handler for SIGUSR1 or SIGUSR2.
+	// Certain applies the rules at the top of this file. In addition, it assumes that the process
+	// that opened a descriptor can make progress if it has a handler for SIGUSR1 or SIGUSR2.
 	Certain StuckRule = iota
-	// Likely is like Certain, but ignores those signal handlers, and treats waiting for a signal as
-	// waiting for children, which is how dash waits.
+	// Likely is like Certain, but ignores handlers for SIGUSR1 and SIGUSR2. It also treats a thread
+	// that waits for a signal as waiting for its children, because that is how dash waits for them.
 	Likely
 	// OpenerOnly is like Likely, but ignores timers and heirs, and considers a waiting parent stuck
 	// if any of its children is.
@@ -66,10 +66,13 @@ type StuckQuery struct {
 type StuckChecker struct{ scan *descriptorScan }
 
 // IsStuck reports whether the locks of all of q's descriptors are stuck, meaning that nothing that
-// could release them can make progress. The /proc files are not read atomically, so the caller must
-// confirm the result with a second call, setting q.Since to a time after the first. If both calls
-// return the same sleeps count, none of the threads has run in between, and the result is reliable.
-// The goroutine that reads the FUSE device must not call IsStuck (see the package comment).
+// could release them can make progress. The second result is a hash of how often each inspected
+// thread has gone to sleep.
+//
+// The /proc files are not read atomically, so the caller must confirm the result with a second
+// call, setting q.Since to a time after the first. If both calls return the same hash, none of the
+// threads has run in between, and the result is reliable. The goroutine that reads the FUSE device
+// must not call IsStuck (see the package comment).
 func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	for s := (stuckCheck{StuckQuery: q, machine: m, releasable: map[any]bool{}}); ; {
 		s.seen, s.sleeps = map[any]bool{}, 0
@@ -89,16 +92,16 @@ func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	}
 }
 
-// stuckCheck is the state of one IsStuck call. To handle cycles, it assumes that everything is
-// stuck until it finds otherwise. Its maps are keyed by PIDs and Descriptors.
+// stuckCheck is the state of one IsStuck call. To handle cycles, it assumes that every process and
+// descriptor is stuck until shown otherwise. Its maps are keyed by PIDs and Descriptors.
 type stuckCheck struct {
 	StuckQuery
 	machine          *StuckChecker
 	seen, releasable map[any]bool
 	sleeps           uint64 // a hash of how often each thread has gone to sleep
 
-	// whether the result depends on the descriptors of other processes, and whether it depends on
-	// their pipes
+	// usesScan is set if the result depends on the descriptors of other processes, and usesPipes if
+	// it depends on their pipes.
 	usesScan, usesPipes bool
 }
 
@@ -220,8 +223,8 @@ func hasTimer(pid uint32) bool {
 }
 
 // expectsUserSignal reports whether a process might react to SIGUSR1 or SIGUSR2 from another
-// process. bash runs its traps only while it waits for background jobs, which can be recognized
-// because they ignore SIGINT.
+// process. A waiting bash runs its traps only if it is waiting for background jobs. Such jobs are
+// recognized by the fact that they ignore SIGINT.
 func expectsUserSignal(pid uint32) bool {
 	var st stat
 	isInBackground := func(child uint32) bool {

@@ -7,8 +7,8 @@ import (
 )
 
 // TestBusyShellWithAWaitingChildIsNotStuck checks that a shell that keeps running commands never
-// looks stuck, even though between two commands its only child is one that is waiting for the
-// daemon.
+// looks stuck. The shell also has a child that is waiting for the daemon, and between two commands
+// that is its only child.
 func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)

@@ -66,9 +66,9 @@ func (q *Queue[H]) checkIndex() error {
 	return nil
 }
 
-// checkGranted verifies that the granted locks are mutually compatible. Locks of one owner may
-// conflict, but the queue does not know about owners, so the check skips the locks that are marked
-// overlapsOwn.
+// checkGranted verifies that the granted locks are mutually compatible. Locks of the same owner are
+// allowed to conflict. The queue does not know who owns a lock, so the check skips every lock whose
+// overlapsOwn field is set.
 func (q *Queue[H]) checkGranted() error {
 	var count [modeCount]int
 	for k, n := range q.intents {

@@ -55,9 +55,9 @@ const (
 	TryFlags = NoQueue | Try
 )
 
-// A request travels from its host's table to the replicated state. At each stage, a mask drops the
-// flags that do not apply there, so a new flag has no effect until it is added to the right masks.
-// TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
+// A request travels from its host's table to the replicated state. At each stage, one of these
+// masks drops the flags that do not apply there, so a new flag has no effect until it is added to
+// the right masks. TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
 const (
 	// TableRequestMask selects the flags that the host's lock table passes to the queue of the
 	// requested resource.

@@ -29,7 +29,8 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 }
 
 // canOvertake reports whether w may be granted before the given waiters, which are ahead of it.
-// Each of them must either have the same owner as w, or be paused and compatible with w.
+// Each of them must either have the same owner as w, or be compatible with w and held back by
+// [Queue.SetPaused].
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
 		return false
@@ -51,7 +52,8 @@ func (q *Queue[H]) heldMode(w *waiter[H]) Mode {
 	return q.GrantedMode(w.holder)
 }
 
-// resultingMode returns the mode that the holder has after w is granted in mode m.
+// resultingMode returns the mode that w's holder will have after w is granted in mode m. The first
+// argument is the mode that it holds now.
 func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	if w.replacesMode {
 		return m
@@ -59,9 +61,9 @@ func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	return Join(had, m)
 }
 
-// firstPermittedMode tries w's requested mode and then its alternates, and returns the first one
-// that the ceiling and the granted locks allow. It returns None if no mode is allowed, or if w is
-// paused.
+// firstPermittedMode tries w's requested mode and then its fallback modes (AltPR and AltCW), and
+// returns the first one that isPermitted allows. It returns None if no mode is allowed, or if w is
+// held back by [Queue.SetPaused].
 func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	if w.isPaused {
 		return None
@@ -98,8 +100,9 @@ func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	return alt
 }
 
-// isPermitted reports whether the ceiling covers m and m is compatible with all granted locks
-// except w's own entries. It uses counts, so its cost does not depend on the number of holders.
+// isPermitted reports whether w may have mode m. The mode must be within the queue's limit (see
+// [Queue.Ceiling]), and compatible with all granted locks except those of w's holder or owner. The
+// check uses counts, so its cost does not depend on the number of holders.
 func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	if !q.ceilingFor(w).Covers(m) {
 		return false
@@ -118,8 +121,8 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt counts the granted locks and intents that have a conflicting mode (one in the set
-// bad) but do not block w, because they belong to w's holder or owner.
+// countExempt counts the granted locks and intents that would conflict with w, but do not block it
+// because they belong to w's holder or owner. The last argument is the set of conflicting modes.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
@@ -203,7 +206,7 @@ func (q *Queue[H]) grantableModeAt(i int) Mode {
 	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
-// grantWaiter grants mode m to the waiter at index i. The argument had is the mode that the
+// grantWaiter grants mode m to the waiter at index i. The second argument is the mode that the
 // waiter's holder had before the grant, or None.
 func (q *Queue[H]) grantWaiter(i int, had, m Mode) Grant[H] {
 	w := q.waiters()[i]

@@ -79,8 +79,8 @@ func (q *Queue[H]) IsConverting(h H) bool {
 }
 
 // HasHoldingConversion reports whether any waiting conversion may itself be blocking other
-// requests. That is possible if its holder has CR or stronger, or if its owner has other entries or
-// intents in this queue.
+// requests. That is possible if its holder has CR or stronger, or if its owner has other locks,
+// requests or intents in this queue.
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
@@ -127,8 +127,8 @@ func (q *Queue[H]) WaiterCount() int {
 }
 
 // Overtakers yields, in queue order, the waiters that may be able to overtake other requests of the
-// same owner (see [Request.OwnEntries]). A waiter that is queued behind another owner's request may
-// be omitted, unless it requests NL.
+// same owner (see [Request.OwnEntries]). It may omit a waiter that is queued behind another owner's
+// request, unless that waiter requests NL.
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
@@ -236,7 +236,7 @@ func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	}
 }
 
-// IsAhead reports whether both holders are waiting and first is ahead of second.
+// IsAhead reports whether both holders are waiting, with the first one ahead of the second.
 func (q *Queue[H]) IsAhead(first, second H) bool {
 	i := q.waiterIndex(first)
 	return i >= 0 && i < q.waiterIndex(second)
@@ -248,9 +248,10 @@ func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 }
 
 // Blockers yields everything that keeps the holder's waiting request from being granted in its
-// requested mode: the ceiling, incompatible locks and intents, and all waiters ahead of it. The
-// request's own entries are excluded. A paused request counts as blocked by the ceiling. Blockers
-// yields nothing if the holder is not waiting.
+// requested mode: the queue's limit on modes ([Queue.Ceiling]), incompatible locks and intents, and
+// all waiters ahead of it. It omits the locks and requests listed in [Request.OwnEntries]. A
+// request that is held back by [Queue.SetPaused] is reported as blocked by the limit on modes.
+// Blockers yields nothing if the holder is not waiting.
 func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
@@ -387,8 +388,7 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 }
 
 // FirstBlockedByIntents returns, for each requested mode, the first waiter that is blocked by the
-// granted intents in mode m (CR or CW). A waiter is skipped if all of those intents belong to its
-// own owner.
+// granted intents in mode m (CR or CW). It skips a waiter whose owner holds all of those intents.
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
 	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
@@ -441,7 +441,7 @@ func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []
 }
 
 // isBlockedInAllModes reports whether the granted mode m conflicts with the mode that w requests
-// and with each of its alternates.
+// and with each of its fallback modes (AltPR and AltCW).
 func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	if !w.isBlockedBy(had, m) {
 		return false

@@ -193,8 +193,9 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// noteOwner recomputes w.hasOwner, which says whether w's owner has other entries or intents in the
-// queue. The ownerCounts depend on that field, so w must not be included in them during the call.
+// noteOwner recomputes w.hasOwner, which says whether w's owner has other locks, requests or
+// intents in the queue. The queue's ownerCounts depend on that field, so a caller must first remove
+// w from them (uncountOwner) if it has been counted.
 func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
 // isHolding reports whether w is a conversion whose holder or owner already has something stronger
@@ -230,9 +231,9 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 }
 
-// canBeOvertaken reports whether any waiter might be allowed to overtake the given number of
-// unpaused waiters. Such a waiter must either request NL or list all of them in its
-// [Request.OwnEntries].
+// canBeOvertaken reports whether any waiter might be allowed to overtake the given number of other
+// waiters. To do so, it must either request NL or list all of them in its [Request.OwnEntries]. The
+// count must not include waiters that are held back by [Queue.SetPaused].
 func (l *waitList[H]) canBeOvertaken(count int) bool {
 	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }

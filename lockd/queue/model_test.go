@@ -64,8 +64,8 @@ func (m *model) isAboveCeiling(a modelRequest, mode Mode) bool {
 	return mustYield || !naiveCovers(m.ceiling, mode)
 }
 
-// isPermitted reports whether the ceiling and all granted locks allow the request to be granted in
-// the given mode.
+// isPermitted reports whether the queue's limit on modes (see [Queue.Ceiling]) and all granted
+// locks allow the request to be granted in the given mode.
 func (m *model) isPermitted(a modelRequest, mode Mode) bool {
 	if m.isAboveCeiling(a, mode) {
 		return false
@@ -173,7 +173,7 @@ func (m *model) enqueue(a modelRequest, conv bool) {
 }
 
 // promote models Queue.Promote. It moves h's conversion to the head of the queue if h's lock blocks
-// an earlier conversion, and h is waiting for that one only because of their order.
+// an earlier conversion, and that conversion blocks h only by being ahead of it.
 func (m *model) promote(h int) bool {
 	i := slices.IndexFunc(m.conv, func(a modelRequest) bool { return a.Holder == h })
 	j := slices.IndexFunc(m.conv, func(a modelRequest) bool { return !naiveCompatible(a.Mode, m.granted[h]) })

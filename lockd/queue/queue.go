@@ -44,7 +44,8 @@ type Request[H comparable] struct {
 	// check, so many waiting requests can share one counter. Call Recheck after the counts
 	// increase.
 	MoreOwnIntents func() [2]uint32
-	// CountsAsConversion queues the request as a conversion, as if its owner held a lock here.
+	// CountsAsConversion queues the request as a conversion, as if its owner already held a lock on
+	// the resource.
 	CountsAsConversion bool
 	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
 	Paused bool
@@ -53,16 +54,17 @@ type Request[H comparable] struct {
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
 	Holder H
-	// Mode is the mode that the holder now has. For a conversion, it is the requested mode or an
-	// alternate. For any other request, it is the join of that mode and the previously held one.
+	// Mode is the mode that the holder now has. For a conversion, it is the requested mode or a
+	// fallback (AltPR or AltCW). For any other request, it is the weakest mode that covers both the
+	// newly granted mode and the previously held one.
 	Mode      Mode
 	Intent    bool // the grant is for an intent
 	Converted bool // the holder already had a lock here
 }
 
-// Queue holds the granted locks and waiting requests of one resource. The zero value has the
-// ceiling None and grants nothing; see [New]. Methods that can unblock waiters return the resulting
-// grants, in order.
+// Queue holds the granted locks and waiting requests of one resource. The zero value grants
+// nothing, because its limit on modes ([Queue.Ceiling]) is None; see [New]. Methods that can
+// unblock waiters return the resulting grants, in order.
 type Queue[H comparable] struct {
 	granted      []grantedLock[H]  // excludes intents; unordered
 	index        *longListIndex[H] // indexes granted; nil while that list is short
@@ -70,7 +72,8 @@ type Queue[H comparable] struct {
 	modeCounts   [modeCount]uint32 // granted locks and intents by mode
 	intents      [2]uint32         // granted intents only: CR, CW
 	grantedModes modeSet           // modes with a count above 0
-	// modes of intents that may overlap locks of their own owner (for Check)
+	// overlappingIntents holds the modes of the intents that may conflict with a lock of the same
+	// owner. Check uses it to tolerate those conflicts.
 	overlappingIntents modeSet
 	ceiling            Mode
 	maxGrants          uint8 // see SetMaxGrants; 0: no limit
@@ -93,8 +96,8 @@ type waitList[H comparable] struct {
 	firstWaiter   waiter[H] // storage for the initial waiter, to save an allocation
 }
 
-// ownerCounts summarizes the waiters whose owners have other entries or intents in the queue. It
-// bounds how far a scan for such waiters must go.
+// ownerCounts summarizes the waiters whose owners have other locks, requests or intents in the
+// queue. The counts let a scan for such waiters stop early.
 type ownerCounts struct {
 	withEntries        uint32 // waiters with own entries
 	mostEntries        uint32 // upper bound on any waiter's number of own entries
@@ -116,8 +119,8 @@ type waiter[H comparable] struct {
 	flags        Flags
 	intent       bool
 	isConversion bool // in the conversion queue
-	// replacesMode is set if a grant replaces the held mode (Convert) instead of being joined with
-	// it (Request).
+	// replacesMode is set if the granted mode replaces the one already held, as with Convert.
+	// Otherwise the two modes are combined, as with Request.
 	replacesMode bool
 	isPaused     bool // see SetPaused
 	// keepsLock is set if the holder had CR or stronger when its conversion was queued, or if the
@@ -134,7 +137,7 @@ type waiter[H comparable] struct {
 // index instead of searching linearly.
 const indexThreshold = 16
 
-// New returns an empty queue with the given ceiling.
+// New returns an empty queue. The ceiling argument is the strongest mode that it may grant.
 func New[H comparable](ceiling Mode) Queue[H] { return Queue[H]{ceiling: ceiling} }
 
 // Ceiling returns the strongest mode that the queue may grant.
@@ -173,10 +176,10 @@ func (q *Queue[H]) ceilingFor(w *waiter[H]) Mode {
 	return q.ceiling
 }
 
-// SetMaxGrants limits the number of grants that one call returns; 0 means no limit. After a call
-// that reaches the limit, grantable requests may still be waiting. The caller must then lower the
-// ceiling to None before making any other call, and raise it again when it is ready for the next
-// batch.
+// SetMaxGrants limits the number of grants that any one method call returns; 0 means no limit.
+// After a call that reaches the limit, grantable requests may still be waiting. The caller must
+// then suspend grants with SetCeiling(None) before making any other call, and restore the previous
+// setting when it is ready for the next batch.
 func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
 // Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was
@@ -238,12 +241,13 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 }
 
 // Promote moves the holder's waiting conversion to the head of the queue if the holder's lock
-// blocks a conversion ahead of it, and reports whether it did. Otherwise neither could ever be
-// granted. Only the first blocked conversion is considered. If the two block each other, the order
-// is left alone, because no reordering can resolve that deadlock.
+// blocks a conversion ahead of it, and reports whether it did. Without the move, neither conversion
+// could ever be granted. Only the first blocked conversion is considered. If the two block each
+// other, the order is left alone, because no reordering can resolve that deadlock.
 //
 // Linux has no such rule. lockfs needs it because a conversion may have to wait where Linux would
-// grant it immediately: for the ceiling, or for a lock that another host has only cached.
+// grant it immediately: for the host lock to be raised, or for a lock that another host has only
+// cached.
 //
 // Between two hosts, promotion can fail if they hold additional locks on the file, or use QUECVT or
 // HEADQUE. One of the two conversions then gets EDEADLK, as on Linux.
@@ -298,7 +302,7 @@ func (w *waiter[H]) ownIntents() [2]uint32 {
 	return [2]uint32{w.fixedIntents[0] + more[0], w.fixedIntents[1] + more[1]}
 }
 
-// ownerHoldsLock reports whether w's owner holds CR or stronger here.
+// ownerHoldsLock reports whether w's owner holds CR or stronger on this resource.
 func (q *Queue[H]) ownerHoldsLock(w *waiter[H]) bool {
 	if w.ownIntents() != [2]uint32{} {
 		return true
@@ -443,8 +447,8 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
-// paused request keeps its place and is not granted. Compatible requests overtake it, since they
-// would be granted together with it.
+// paused request keeps its position in the queue but is not granted. Compatible requests may
+// overtake it, because they would otherwise have been granted together with it.
 func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
 	for _, w := range q.waiters() {
 		w.isPaused = isPaused(w.holder)

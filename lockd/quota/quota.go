@@ -22,7 +22,7 @@ import (
 // Root is the user ID that may use the reserve and has no per-user limit.
 const Root uint32 = 0
 
-// reserveDivisor makes root's reserve 5% of the total, as on ext4.
+// reserveDivisor sets the part of the total that only root may use to 5%, as on ext4.
 const reserveDivisor = 20
 
 // Errors returned by Check.

@@ -46,7 +46,7 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ [
 			"restore this host from a snapshot, or reset it and join again", index, s.cur.index)
 	}
 
-	// The state retains byte slices of the decoded entry, so it must not be reused.
+	// The state retains byte slices of the decoded entry, so the decoded entry must not be reused.
 	decoded, err := decodeEntry(entry, s.cur.level)
 	switch {
 	case errors.Is(err, ErrCorrupt):

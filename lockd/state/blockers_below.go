@@ -8,10 +8,10 @@ import (
 
 // This file finds the locks below a directory that block a request for that directory.
 
-// maxScannedBelow bounds the number of locks and names that one search for blockers visits, because
-// a listing runs a search for every waiting request. If the cluster has at most this many locks,
-// the search checks them all. Otherwise it follows the host locks down from the directory, and
-// misses any blockers beyond the bound.
+// maxScannedBelow bounds the number of locks and names that one search for blockers below a
+// directory visits. The search must be cheap, because a listing runs one for every waiting request.
+// If the cluster has at most this many locks, the search checks them all. Otherwise it follows the
+// host locks down from the directory, and misses any blockers beyond the bound.
 const maxScannedBelow = 1024
 
 // BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request to

@@ -22,10 +22,10 @@ const (
 	// For a RangeLock that waits, Code is Waiting and ID is set. For Make, Ino is the new node, or
 	// the existing one if Code is Exists.
 	CommandDone
-	// SeqGap rejects a command because earlier commands are missing, or have used up the entry's
-	// step budget. It sets Session, Seq (the number received) and NextSeq (the number expected).
-	// The command had no effect, and the host must resend all commands from NextSeq onward, in
-	// order.
+	// SeqGap rejects a command, either because earlier commands are missing or because the entry's
+	// step budget is used up. It sets Session, Seq (the number received) and NextSeq (the number
+	// expected). The command had no effect, and the host must resend all commands from NextSeq
+	// onward, in order.
 	SeqGap
 
 	// NodeCreated reports a new name in a directory. It sets Parent, Name, Ino and Session. For a
@@ -58,20 +58,20 @@ const (
 	// node was removed.
 	HostLowered
 	// HostRefused reports that Session's waiting try-lock for mode Wanted on Ino was refused,
-	// because OtherSession replied to the recall with InUse. The same reply also produces this
-	// change for a session whose Remove or Rename returned Recalling, and for a session that sent
-	// AskInUse. In the latter case, the request keeps waiting.
+	// because OtherSession replied to the recall that its lock is in use. The change is also
+	// emitted if the recall was caused by a Remove, Rename or AskInUse command from Session. In the
+	// case of AskInUse, the request keeps waiting.
 	HostRefused
 	// Recall asks Session to lower its host lock on Ino, which blocks OtherSession's request for
-	// Wanted. PID and Name identify the requesting thread, if known. If IsTryLock is set, the
-	// holder must reply with a release or with InUse. A recall supersedes the previous one with the
-	// same IsTryLock, except that a recall for a Remove or Rename supersedes nothing and is never
-	// cancelled. If Unlinked is set, the file will survive without its name, and the holder may
-	// also reply with SetRemovable.
+	// mode Wanted. PID and Name identify the requesting thread, if known. If IsTryLock is set, the
+	// holder must reply with a release or an InUse command. If Unlinked is set, the file will
+	// survive without its name, and the holder may also reply with a SetRemovable command.
+	//
+	// A recall supersedes the previous one that has the same value of IsTryLock. The exception is a
+	// recall for a Remove or Rename, which supersedes nothing and is never cancelled.
 	Recall
-	// RecallCancelled withdraws a Recall, because Session's lock on Ino no longer blocks any
-	// request of that kind. IsTryLock says whether the recall was for a try-lock or an ordinary
-	// request.
+	// RecallCancelled withdraws a Recall. If IsTryLock is set, Session's lock on Ino no longer
+	// blocks any try-lock. Otherwise it no longer blocks any ordinary request.
 	RecallCancelled
 
 	// SessionOpened is the result of OpenSession. It sets Session, Host, Nonce and TTL. If the
@@ -101,8 +101,8 @@ const (
 	// the current round of confirmation.
 	CycleSuspected
 	// DeadlockFound reports that a suspected deadlock was confirmed. ID identifies the deadlock
-	// (see [View.Deadlocks]). The victim is a wait for mode Wanted, and is identified by Session,
-	// Ino and Owner, which holds its report ID.
+	// (see [View.Deadlocks]). Session, Ino and Owner identify the waiting request that is to be
+	// refused; Owner holds the ID of its report. Wanted is the mode that it requested.
 	DeadlockFound
 	// WaitReported announces that a host has reported a waiting request. It sets Session, Ino
 	// (where the request is queued), Wanted, PID and Name (the requesting thread), and ID (the

@@ -41,7 +41,8 @@ func (v *View) checkPersistentLocks() error {
 }
 
 // checkHoldOptions validates a lock's hold options. In particular, while a session holds a keyed
-// lock, its countdown must not be running, and its sessionTTL must be at least that session's TTL.
+// lock, the lock's expiry countdown must not be running, and the TTL recorded in its options must
+// be at least that session's TTL.
 func (v *View) checkHoldOptions(p *PersistentLock) error {
 	t := p.Options
 	if t == nil {

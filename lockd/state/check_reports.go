@@ -79,7 +79,7 @@ func (v *View) checkSuspicions() error {
 
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
-		// With BoundsEntryWork, a wait that has ended may remain in the list.
+		// With BoundsEntryWork, a wait that no longer exists may remain in the list.
 		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] {
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
@@ -109,8 +109,8 @@ func (s *State) checkReportIndex() error {
 // a search from every wait.
 const maxCheckedWaits = 16
 
-// checkSearchFilter verifies that dropNeedlessSearches would never drop a search that finds a
-// cycle.
+// checkSearchFilter verifies that dropNeedlessSearches would never drop a deadlock search that
+// would have found a cycle.
 func (s *State) checkSearchFilter() (err error) {
 	if n := s.reportIndex.allWaits.Len(); n == 0 || n > maxCheckedWaits {
 		return nil

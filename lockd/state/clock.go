@@ -60,9 +60,9 @@ func (p *PersistentLock) isTimed() bool {
 }
 
 // orphanLifetime returns how long a lock lasts once it is an orphan. For a keyed lock this is
-// longer than Duration, because the holder may keep running until Duration after the end of its
-// lease. Almost a full session TTL of that lease may remain when the lock is orphaned, since a
-// daemon that shuts down closes its session early.
+// longer than t.Duration, because the holder may keep running for t.Duration after its lease
+// expires. A daemon that shuts down closes its session early, so the lease may still have almost a
+// full session TTL to run when the lock becomes an orphan.
 func (t *HoldOptions) orphanLifetime() time.Duration {
 	if t.Key == 0 {
 		return t.Duration
@@ -71,9 +71,9 @@ func (t *HoldOptions) orphanLifetime() time.Duration {
 	return span + span/clockDriftDivisor
 }
 
-// advanceClock advances the clock, starts the countdown of new orphan locks, and removes the
-// expired ones. Locks that do not fit in the entry's step budget are left for the next
-// AdvanceClock.
+// advanceClock advances the state's clock, starts the countdown of new orphan locks, and removes
+// the expired ones. If the entry runs out of steps, the remaining locks are left for the next
+// AdvanceClock command.
 func (s *State) advanceClock(op *statepb.AdvanceClock) {
 	v := &s.cur
 	if time.Duration(op.From) != v.clock || op.By <= 0 {

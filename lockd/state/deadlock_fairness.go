@@ -13,8 +13,8 @@ import (
 // suspicions.
 
 const (
-	// Once there are maxSharedSuspicions suspicions, the remaining capacity is reserved for users
-	// with fewer than fewUserSuspicions.
+	// maxSharedSuspicions is how many suspicions may exist before a per-user limit applies. The
+	// remaining capacity is reserved for users who have fewer than fewUserSuspicions.
 	maxSharedSuspicions = maxSuspicions * 3 / 4
 	fewUserSuspicions   = 32
 )
@@ -31,15 +31,16 @@ func (v *View) HasManySuspicions(uid uint32) bool {
 	})
 }
 
-// usersOf returns the users of the first and last waits in a suspicion's cycle. The suspicion
-// counts against only these two users, because a cycle can be long.
+// usersOf returns the users of the first and last waits in a suspicion's cycle. These are the users
+// whose limit on suspicions (fewUserSuspicions) it counts toward. The other users are ignored,
+// because looking up every wait in a long cycle would be slow.
 func (v *View) usersOf(x *Suspicion) (first, last uint32) {
 	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
 }
 
-// isSweeping reports whether a sweep (a search from every wait) is pending and the list of
-// suspicions can hold the results of another batch. A sweep also catches up on the searches that
-// were skipped while the list was full.
+// isSweeping reports whether a sweep, which is a deadlock search from every wait, is pending and
+// can continue. It can continue only if the list of suspicions has capacity for the results of
+// another batch. A sweep also makes up for the searches that were skipped while that list was full.
 func (v *View) isSweeping() bool {
 	return v.sweep.passes > 0 && len(v.suspicions)+sweepBatchSize <= maxSharedSuspicions
 }
@@ -51,7 +52,7 @@ type userSuspicions struct {
 	byUser  map[uint32]int
 }
 
-// hasCapacity reports whether a user may have another suspicion.
+// hasCapacity reports whether the limits on suspicions allow another one to be added for a user.
 func (u *userSuspicions) hasCapacity(v *View, uid uint32) bool {
 	if !v.BoundsEntryWork() || len(v.suspicions) < maxSharedSuspicions {
 		return true

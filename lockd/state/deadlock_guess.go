@@ -32,10 +32,13 @@ type cycleGuess struct {
 	releasable map[ReportKey]bool
 }
 
-// guessCycle returns a cycle through w, or nil if the guesses fail. If w is not in any suspicion
-// yet, the cycle may include dependencies that a host has rejected. Without this exception, a
-// single rejection would stop every wait in a crowd from forming a cycle with the crowd's oldest
-// wait. If the guessed cycle is rejected too, w is searched again.
+// guessCycle tries to find a cycle through w by checking a few likely candidates, and returns nil
+// if none of them works.
+//
+// The cycle avoids dependencies that a host has declined to confirm, but only if w is already in a
+// suspicion. Many waits may each form a cycle with the oldest wait in their queue, and one negative
+// reply must not rule out all those cycles. If a host declines to confirm the guessed cycle too,
+// the search from w is repeated.
 func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []CycleLink {
 	if w.Kind == ReportRange || !s.cur.BoundsEntryWork() {
 		return nil
@@ -63,8 +66,8 @@ func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	return links
 }
 
-// followQueues uses a known cycle (model) as a pattern. It returns a cycle through g.wait that
-// visits the same queues in the same order, or nil if it finds none.
+// followQueues uses the given cycle as a pattern. It returns a cycle through g.wait that visits the
+// same queues in the same order, or nil if it finds none.
 func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	from := g.wait
 	for i := 0; i < len(model)+len(links); i++ {
@@ -83,9 +86,10 @@ func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	return nil
 }
 
-// findPartner looks in the same queue as k for a wait on which the given wait depends, and returns
-// nil if it finds none. So that each cycle gets a different victim, it prefers the queue's oldest
-// wait, unless that wait would become the victim. In that case it prefers the wait after k.
+// findPartner returns a wait on which the given wait depends, or nil if it finds none. It tries two
+// candidates from the same queue as k: the oldest wait, and the one after k. Breaking a cycle
+// refuses its youngest wait, and each cycle should refuse a different one. The oldest wait is
+// therefore tried first, unless it is younger than g.wait.
 func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink) {
 	oldest := g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session})
 	partners := [...]*Report{oldest, g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session, ID: k.ID + 1})}
@@ -104,8 +108,8 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 	return nil, CycleLink{}
 }
 
-// link returns a link from one wait to another, if it finds a dependency between them that no host
-// has rejected.
+// link returns a link from the first wait to the second, if the first depends on the second and no
+// host has declined to confirm that dependency.
 func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	h := g.state.findBlocker(from, to)
 	if h == nil || g.releasable[h.ReportKey] || g.rejected[waitEdge{h.ReportKey, to.ReportKey}] {
@@ -123,9 +127,9 @@ func (s *State) firstWaitFrom(k ReportKey) (first *Report) {
 	return first
 }
 
-// canGuessNext reports whether a cycle can be guessed for the next pending search. If so, that wait
-// is probably part of a crowd, and guessing is cheaper than running dropNeedlessSearches over all
-// waits.
+// canGuessNext reports whether guessCycle finds a cycle for the next pending search. If so, many
+// other waits are probably in similar cycles, and guessing those is cheaper than running
+// dropNeedlessSearches over all waits.
 func (s *State) canGuessNext() bool {
 	next := s.cur.sweep.next
 	if len(s.searchQueue) > 0 {
@@ -137,8 +141,8 @@ func (s *State) canGuessNext() bool {
 
 // findBlocker returns a lock that blocks w and belongs to the process of the other wait, or nil. It
 // checks at most maxInspectedLocks locks, starting with the one that the other wait is converting.
-// It ignores the locks of ancestors that are waiting for w's process to exit, because such a lock
-// forms a cycle with w alone.
+// It ignores a lock held by an ancestor that is waiting for w's process to exit, because that lock
+// and w already form a cycle without the other wait.
 func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if w == other || w.Kind == ReportRange || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil

@@ -43,13 +43,14 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// visitByLocksBelow visits another wait (to) if that wait delays the release of a lock whose intent
-// on the directory p.ino blocks w. It reports whether it skipped such a lock because the lock
-// belongs to w's process.
+// visitByLocksBelow visits the second wait if it delays the release of a lock that blocks w through
+// an intent on the directory p.ino. Locks of w's own process are skipped, and the result says
+// whether there were any.
 //
-// A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], only
-// its first blocking lock is followed, unless that dependency is rejected. Locks that w inherited
-// are left to visitLocks, so that their heirs do not each rescan all waits.
+// A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], the
+// search therefore follows only the process's first blocking lock, unless a host has declined to
+// confirm that dependency. Locks that w's process inherited are left to visitLocks, so that the
+// search does not rescan all waits for each heir.
 func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipped bool) {
 	v := &f.state.cur
 	visit := func(h *Report) bool {
@@ -96,7 +97,7 @@ type processAt struct {
 	resourceMode
 }
 
-// firstBlockingLock looks at the locks acquired by the given wait's process, and returns the first
+// firstBlockingLock checks the locks acquired by the given wait's process, and returns the first
 // one whose intent on the directory p.ino conflicts with p.mode, or nil. It caches the result.
 func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	key := processAt{hostProcess{of.Session, of.Tgid}, p}
@@ -128,9 +129,10 @@ func (r *Report) blocksByIntent(v *View, p resourceMode) bool {
 	return r.Ino != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(intent, p.mode) && v.isWithin(r.Ino, p.ino)
 }
 
-// keepsIntent reports whether a wait that is queued below dir (to) keeps its intent on dir while w
-// waits for dir. It always does if both waits are on the same host. Otherwise it backs off and
-// releases the intent (see table/retreat.go), unless its owner holds a lock on or below dir.
+// keepsIntent reports whether the second wait, which is queued below dir, keeps its intent on dir
+// while w waits for dir. It always does if both waits are on the same host. Otherwise the second
+// wait backs off and releases the intent (see table/retreat.go), unless its owner holds a lock on
+// or below dir.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {

@@ -5,9 +5,10 @@ package state
 
 import "slices"
 
-// longCycles records the waits that are part of a long cycle that a batch of searches already knows
-// about, so that a ring of a thousand processes is not found a thousand times. A wait maps to true
-// if no host has rejected any dependency in its cycle.
+// longCycles records the waits that are already known to be in a long cycle during one batch of
+// deadlock searches. Without it, a ring of a thousand processes would be found a thousand times. A
+// wait maps to false if a host has declined to confirm a dependency in its cycle, and to true
+// otherwise.
 type longCycles map[ReportKey]bool
 
 func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
@@ -19,8 +20,8 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 }
 
 // addDenied records the long cycles that a host has declined to confirm because a lock can still be
-// released. It records a cycle only if every wait in it is blocked by a lock, because such a cycle
-// cannot be out of date.
+// released. It records a cycle only if every wait in it is blocked by a lock. Other cycles depend
+// on queue positions or byte ranges, and may be out of date.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
 		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&

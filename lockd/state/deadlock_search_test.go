@@ -242,8 +242,8 @@ func reread(t *testing.T, s *State) *State {
 
 // TestParentWaitsForManyChildren has a parent hold a lock and wait for its children to exit, while
 // all the children wait for that lock. As long as the parent can still release the lock, hosts must
-// be asked to confirm only a few cycles, however many children there are. Once it cannot, each
-// child's request must be refused in turn.
+// be asked to confirm only a few cycles, however many children there are. Once the parent can no
+// longer release it, each child's request must be refused in turn.
 func TestParentWaitsForManyChildren(t *testing.T) {
 	const rounds = 8
 	for _, stuck := range []bool{false, true} {
@@ -290,8 +290,9 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 	}
 }
 
-// TestLongSearchIsLeftToTheLeader checks that entries from hosts find a short cycle, but leave the
-// search for a long one to the leader's Barrier.
+// TestLongSearchIsLeftToTheLeader checks that a short cycle is found while a host's entry is
+// applied, but that the search for a long one is deferred until the leader proposes a Barrier
+// command.
 func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	const n = 1000
 	x := newWaitingState(t, n+10)

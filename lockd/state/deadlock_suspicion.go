@@ -199,8 +199,8 @@ func (s *State) searchOtherCycles(x *Suspicion) {
 }
 
 // rejectedEdges returns the dependencies that hosts have declined to confirm, or nil if there are
-// none. A host rejects a dependency if it is on a lock or byte range that can still be released, or
-// on a wait that is not actually ahead in the queue.
+// none. A host declines if the blocking lock or byte range can still be released, or if the
+// blocking wait is not actually ahead in the queue.
 func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	for _, x := range s.cur.suspicions {
 		for _, a := range x.Replies {
@@ -230,10 +230,11 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
 
-// releasableLocks returns the locks that block a single-wait cycle (see selfWaitLock) but,
-// according to their host, can still be released. As long as such a lock can be released, no other
-// cycle through it is a deadlock either, so the search ignores it. This can save thousands of
-// suspicions, for example when a shell holds a lock that all its children are waiting for.
+// releasableLocks returns the locks that are in a cycle with a single wait (see selfWaitLock), but
+// whose host has replied that they can still be released. As long as such a lock can be released,
+// no other cycle through it is a deadlock either, so the search ignores the lock. This can save
+// thousands of suspicions, for example when a shell holds a lock that all its children are waiting
+// for.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
 		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) {
@@ -246,8 +247,9 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks schedules the searches that were skipped while the lock in the suspicion's
-// single-wait cycle was considered releasable; see releasableLocks.
+// searchReleasedLocks schedules searches for the other cycles through a suspicion's lock, if the
+// suspicion consists of a single wait. Those searches were skipped while the lock's host said that
+// it could still be released; see releasableLocks.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -341,9 +343,9 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 }
 
 // restartRounds is called when a session gains a lock on ino. It starts a new round of confirmation
-// for each suspicion in which a wait of that session is queued on ino behind another host's wait.
-// The session's host may have confirmed the cycle before it learned of the grant, and its wait may
-// now be over.
+// for each suspicion in which that session is waiting for ino behind another host. The session's
+// host may have confirmed the cycle before it learned of the grant, and its process may no longer
+// be waiting.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {

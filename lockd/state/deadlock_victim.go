@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// chooseVictim breaks a confirmed deadlock by making its youngest wait the victim. If the queues
-// have changed so that the cycle no longer exists, it drops the suspicion instead.
+// chooseVictim breaks a confirmed deadlock by choosing its youngest wait to be refused. If the
+// queues have changed so that the cycle no longer exists, it drops the suspicion instead.
 func (s *State) chooseVictim(x *Suspicion) {
 	victim := 0
 	for i := range x.Links {
@@ -38,7 +38,8 @@ func (s *State) chooseVictim(x *Suspicion) {
 	s.dropReport(k)
 }
 
-// isYounger reports whether a started waiting after b, according to their hosts' clocks.
+// isYounger reports whether the first request started waiting after the second, according to their
+// hosts' clocks.
 func isYounger(a, b *Report) bool {
 	return cmp.Or(cmp.Compare(a.Since, b.Since), cmp.Compare(a.FirstIndex, b.FirstIndex), cmp.Compare(a.ID, b.ID),
 		cmp.Compare(a.Session, b.Session)) > 0

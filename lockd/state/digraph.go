@@ -35,8 +35,9 @@ func (g *digraph) findCycles() (isInCycle []bool) {
 	const finished = math.MaxInt32
 	isInCycle = make([]bool, len(g.lastEdge))
 	var open []vertex // visited vertices whose component is not complete
-	// lowest holds each vertex's low-link, which is the lowest 1-based position on the stack (open)
-	// that the vertex is known to reach. It is 0 for a vertex that has not been visited.
+	// lowest holds each vertex's low-link: the lowest position on the algorithm's stack that the
+	// vertex is known to reach. Positions start at 1, and 0 means that the vertex has not been
+	// visited.
 	lowest := make([]int32, len(g.lastEdge))
 
 	var visit func(v vertex)

@@ -34,10 +34,10 @@ func EncodeEntry(cmds []*statepb.Command) []byte {
 }
 
 // CheckEntry validates an entry that another host forwarded to the leader, before it is appended to
-// the log. An entry that cannot be applied would stop every host, so CheckEntry returns an error
-// that wraps ErrCorrupt or ErrNewerVersion if a state at the given format level could not apply it.
-// It also rejects an entry that raises the level, because only the leader knows whether all hosts
-// support the next one.
+// the log. This is needed because an entry that cannot be applied would stop every host. If a state
+// at the given format level could not apply the entry, the error wraps ErrCorrupt or
+// ErrNewerVersion. CheckEntry also rejects an entry that raises the level, because only the leader
+// knows whether all hosts support the next one.
 func CheckEntry(entry []byte, level uint32) error {
 	decoded, err := decodeEntry(entry, level)
 	if err != nil {

@@ -27,7 +27,8 @@ func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 func (v *View) HasDeferredWork() bool { return v.closingSessions.Len() > 0 || v.HasDeferredDelays() }
 
 // HasDeferredDelays reports whether an entry ran out of steps before it had checked all lock delays
-// for expiry. Only a Renew command can finish that work, because it carries the leader's clock.
+// for expiry. Only a Renew command can finish that work, because delays are timed by the leader's
+// clock reading in that command.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
 
 // SetStepsPerEntry overrides the step budget (maxWorkSteps), so that a simulation can exercise

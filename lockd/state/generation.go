@@ -10,13 +10,13 @@ package state
 // highest generation in the cluster, and no node is modified. [View.Generation] then reports each
 // value's generation as higher than the subtree floors of its ancestors.
 
-// stepsPerMovedNode is the cost of updating one node below a moved directory. A directory counts as
-// small if one entry's budget covers all nodes below it, which allows up to 1,024 nodes.
+// stepsPerMovedNode is the cost of updating one node below a moved directory. The nodes are updated
+// individually only if one entry's budget covers all of them, which allows up to 1,024 nodes.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor is the key for looking up a path's generation floor, which is the highest generation
-// that may have been used at that path before. It holds the path's hash, and the lower bound that
-// the path inherits from its ancestors.
+// A pathFloor identifies a path for looking up its generation floor, which is the highest
+// generation that an earlier value at that path may have had. It holds the path's hash, and the
+// floor that the path inherits from its ancestors.
 type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // highest subtree floor among the path's ancestors
@@ -28,9 +28,10 @@ func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift converts a stored generation to the one that programs see at this path, by raising it above
-// the floor that the path inherits from its ancestors. Generation 0 means that no value was ever
-// committed, and is returned unchanged.
+// lift converts a stored generation to the one that programs see at this path. The result is always
+// higher than p.subtreeFloor, the bound that is set when a large directory above the path is moved.
+// The exception is generation 0, which means that no value was ever committed, and is returned
+// unchanged.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -89,8 +90,8 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// raiseFloorOfOldPath records n's generation as the floor of the path that n is leaving, so that
-// later values there get higher generations.
+// raiseFloorOfOldPath records n's generation for the path that n is leaving, so that later values
+// at that path get higher generations.
 func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spendSteps(stepChange)
@@ -100,8 +101,8 @@ func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 }
 
 // raiseGenerationForNewPath raises the generation of a node that has moved to a new path. The new
-// generation exceeds that path's floor, and is no lower than the one that programs saw before the
-// move. It reports whether the node changed.
+// generation is higher than that of any earlier value at that path, and no lower than the one that
+// programs saw before the move. The result says whether the node changed.
 func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
@@ -120,8 +121,8 @@ type movedNode struct {
 	from, to pathFloor
 }
 
-// changePaths updates the floors and generations for a node that has moved, and for the nodes below
-// it.
+// changePaths ensures that no generation repeats at the old or new path of a node that has moved,
+// or at the paths below them.
 func (s *State) changePaths(top movedNode) {
 	v := &s.cur
 	if !v.HasGenerationFloors() {

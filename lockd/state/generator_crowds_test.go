@@ -177,7 +177,7 @@ func (c crowd) addRanges() {
 	}
 }
 
-// addAnswers makes all hosts send the same reply to the oldest suspicions.
+// addAnswers makes all hosts send the same reply when asked to confirm the oldest suspicions.
 func (c crowd) addAnswers() {
 	isStuck, isWrong, list := c.oneIn(2), c.chance(), c.state.cur.suspicions
 	for _, x := range list[:min(c.size, len(list))] {

@@ -80,8 +80,8 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 	return g.commands
 }
 
-// noteEnded remembers the recently deleted files, which the state forgets when the next view is
-// taken.
+// noteEnded remembers the recently deleted files, because the state forgets them when the next view
+// is taken.
 func (g *commandGenerator) noteEnded() {
 	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
 		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {

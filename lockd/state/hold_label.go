@@ -6,7 +6,7 @@ import (
 )
 
 // A HoldLabel is the parsed form of a hold's note. The note is the only free text in the replicated
-// record, so the other fields are stored as tags in front of it, which older hosts display
+// record, so the other fields are stored as tags in front of it. Older hosts display the tags
 // verbatim:
 //
 //	[lockfs owner="pipeline-17"] [lockfs sudo="alice"] release freeze

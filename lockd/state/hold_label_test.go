@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The stored form must stay stable: all versions share it, and older ones display it verbatim.
+// TestStoredFormOfHoldLabel checks that the encoding of a HoldLabel does not change. Hosts of all
+// versions read it, and older ones display it verbatim.
 func TestStoredFormOfHoldLabel(t *testing.T) {
 	for text, want := range map[string]state.HoldLabel{
 		``:                                     {},

@@ -66,7 +66,8 @@ func (s *State) acquireLocks(op *statepb.Acquire, done *Change) {
 	}
 }
 
-// acquireLock executes one step of an Acquire: it raises one host lock or queues the request.
+// acquireLock executes the part of an Acquire command that concerns one resource. It either raises
+// the host lock or queues the request.
 func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint64) Code {
 	if op.GetWant() > uint32(queue.EX) || op.GetKeep() > uint32(queue.EX) {
 		return Invalid
@@ -109,7 +110,7 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 	})
 }
 
-// lockRequest holds the validated parameters of one step of an Acquire.
+// lockRequest holds the validated parameters for one resource in an Acquire command.
 type lockRequest struct {
 	keep, want, have queue.Mode
 	flags            queue.Flags
@@ -117,8 +118,8 @@ type lockRequest struct {
 	comm             string
 }
 
-// requestContended executes one step of an Acquire on a resource that other sessions hold or are
-// waiting for.
+// requestContended executes the part of an Acquire command for one resource that other sessions
+// hold or are waiting for.
 func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest) Code {
 	c := s.writableLock(op.Ino)
 	had := c.involves(session)
@@ -214,7 +215,7 @@ func (c *contendedLock) requestCode(session uint64) Code {
 }
 
 // storeRequest stores the lock c after a session has changed its host lock or request, and updates
-// that session's lock count. The argument had says whether the session held or was waiting for the
+// that session's lock count. The last argument says whether the session held or was waiting for the
 // lock before the change.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {

@@ -32,7 +32,7 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 }
 
 // lowerLock lowers a session's host lock on a contended resource, and records the resulting grants.
-// The argument have is the current mode, and keep is the new one.
+// The last two arguments are the current mode and the new one.
 func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, keep queue.Mode) {
 	if have == keep {
 		return
@@ -63,9 +63,9 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 }
 
 // promoteBlockedBy retries [queue.Queue.Promote] for the conversions that a host's lock in the
-// given mode used to block. It is called after that host has lowered its lock while converting, or
-// has withdrawn its conversion, because those conversions could not be promoted until then.
-// Conversions with QueCvt are retried too, because snapshots do not preserve that flag.
+// given mode used to block. It is called when that host withdraws its own conversion, or lowers its
+// lock while converting. Until then, the other conversions could not be promoted. Conversions with
+// the QueCvt flag are retried too, because snapshots do not preserve that flag.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -110,8 +110,8 @@ func (s *State) cancelWaiter(ino uint64, c *contendedLock, session uint64) {
 	}
 }
 
-// dropSessionLock releases an ended session's host lock on a resource and cancels its waiting
-// request, if it has either.
+// dropSessionLock is called for a session that has ended. It releases the session's host lock on a
+// resource and cancels its waiting request, if it has either.
 func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 	l, _ := s.cur.locks.Get(ino)
 	if !l.involves(session) {

@@ -80,12 +80,12 @@ func (v *View) HasSynchronousRevoke() bool { return v.level >= 4 }
 // block it are in use.
 func (v *View) HasAskInUse() bool { return v.level >= 4 }
 
-// PromotesConversions reports whether the format level lets a conversion overtake one that its own
-// lock blocks. See [queue.Queue.Promote].
+// PromotesConversions reports whether the format level lets a holder's conversion overtake an
+// earlier conversion that the holder's lock is blocking. See [queue.Queue.Promote].
 func (v *View) PromotesConversions() bool { return v.level >= 4 }
 
-// SeesConversionsFromNL reports whether deadlock detection knows that a conversion from NL must
-// wait for another host that has recalled the lock from the converting host.
+// SeesConversionsFromNL reports whether, at this format level, deadlock detection knows that a
+// conversion from NL must wait if another host has recalled the lock.
 func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 
 // HasTimedLocks reports whether the format level has the state's clock, and supports [HoldOptions]

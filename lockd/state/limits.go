@@ -92,8 +92,8 @@ func (s *State) setLimits(op *statepb.SetLimits) Code {
 	return OK
 }
 
-// liftSessionLimit raises the session limit to make space for hosts behind relays, unless the limit
-// has been changed from its default.
+// liftSessionLimit raises the session limit to allow for the additional hosts that relays support.
+// It does nothing if the limit has been changed from its default.
 func (s *State) liftSessionLimit() {
 	if s.cur.limits.Sessions == DefaultLimits().Sessions {
 		s.cur.limits.Sessions = maxSessions

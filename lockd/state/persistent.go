@@ -22,8 +22,8 @@ import (
 //	            EndPersistence                       Adopt               ▼ deleted
 
 // OrphanHolder is the pseudo-session that holds all orphan locks. Its host lock on a resource
-// covers the orphan locks there and the intents of those below, so the queues treat them like any
-// other host's locks. It is never recalled.
+// covers the orphan locks on that resource, and the intents of the orphan locks below it. The
+// queues therefore treat orphan locks like any host's locks, except that they are never recalled.
 const OrphanHolder uint64 = math.MaxUint64
 
 // PersistentKey identifies a persistent lock. For orphan locks, IDs are never reused, and increase
@@ -88,8 +88,8 @@ func (v *View) OrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino, Session: OrphanHolder})
 }
 
-// FirstPersistentLocks yields the persistent locks on a resource, but at most count of them for
-// each session. It omits orphan locks.
+// FirstPersistentLocks yields the persistent locks on a resource, up to the given number for each
+// session. It omits orphan locks.
 func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		from, seen := PersistentKey{Ino: ino}, 0
@@ -255,8 +255,9 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 }
 
 // checkPersistable returns OK if p may be recorded as persistent. One process can hold a directory
-// and a file below it in conflicting modes. As orphan locks these would have no common owner, and
-// neither could be adopted, so only one of them may be persistent.
+// and a file below it in conflicting modes, but only one of those locks may be persistent. If both
+// became orphan locks, they would no longer have a common owner. Each would then block the other,
+// and neither could be adopted.
 func (s *State) checkPersistable(p *PersistentLock) Code {
 	if n := s.cur.Node(p.Ino); n == nil || n.IsUnlinked() {
 		return NotFound

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. The
-// cached recalls are not valid for a holder whose own request is the one being blocked.
+// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. A
+// holder is never recalled for its own request, so a cached recall does not apply to the session
+// whose request caused it.
 type modeRecalls [queue.EX + 1][2]recall
 
 // forMode returns the recalls for a mode. m may be nil.
@@ -62,7 +63,7 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 
 // holdersToRecheck returns the holders whose recalls may have changed, ordered by session. Usually
 // these are just the holders whose own lock or request has changed. But if the recalls for a mode
-// have changed and any other holder has that mode, it returns all holders.
+// have changed, and some other holder has that mode, the result includes all holders.
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {
@@ -134,8 +135,9 @@ func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, ste
 	return r, steps
 }
 
-// refuseTryLock handles InUse, a holder's reply that its recalled lock is in use. It refuses the
-// try-lock that caused the recall. A request that sent AskInUse is notified but keeps waiting.
+// refuseTryLock handles an InUse command, with which a holder replies that its recalled lock is in
+// use. It refuses the try-lock that caused the recall. If an AskInUse command caused the recall
+// instead, the requester is notified but keeps waiting.
 func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)
@@ -163,9 +165,9 @@ func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	}
 }
 
-// askInUse recalls the locks that block the session's waiting request, as if it were a try-lock.
-// The state does not record these recalls, so a host that skips this entry by installing a snapshot
-// never replies.
+// askInUse finds out whether the locks that block the session's waiting request are in use, by
+// recalling them as it would for a try-lock. The state does not record these recalls. A host that
+// installs a snapshot instead of applying this entry therefore never replies.
 func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)

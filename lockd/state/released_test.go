@@ -216,7 +216,7 @@ func compareWithReleased(t *testing.T, v released.Version) {
 
 var releasedSeeds = flag.Int("released-seeds", 40, "compare so many random logs with each released version")
 
-// seededTest prefixes failures with the seed of the random log.
+// seededTest prefixes failure messages with the seed of the random log.
 type seededTest struct {
 	*testing.T
 	seed uint64

@@ -60,8 +60,8 @@ type WaitDetails struct {
 	FirstIndex       uint64      // log index of the wait's first report
 
 	// HeldByParents lists the locks of processes that are blocked in wait(2) until the waiting
-	// process exits. Those locks cannot be released before this wait ends. Unlike HeldLocks, they
-	// can block this wait itself.
+	// process exits. Those locks cannot be released while this request is waiting. Unlike the locks
+	// in HeldLocks, they can block this request itself.
 	HeldByParents []ReportKey
 }
 
@@ -88,7 +88,8 @@ func (k ReportKey) compare(x ReportKey) int {
 // IsWait reports whether the report describes a wait.
 func (r *Report) IsWait() bool { return r.Kind != ReportHeld }
 
-// indexSteps returns the cost, in steps, of indexing or unindexing the locks that a wait lists.
+// indexSteps returns the cost, in steps, of adding the locks in r.HeldLocks and r.HeldByParents to
+// the index, or of removing them.
 func (r *Report) indexSteps() int { return 4 * stepLookup * (len(r.HeldLocks) + len(r.HeldByParents)) }
 
 // neededMode returns the mode that a wait needs on the resource where it is queued: the requested
@@ -106,9 +107,9 @@ const (
 	maxListedLocks = 4096
 )
 
-// parseReport converts a report that a host sent, and reports whether it is valid. To save memory,
-// the caller may pass the details of a similar report as near. The report of a held lock shares
-// those details if they are equal to its own.
+// parseReport converts a report that a host sent, and reports whether it is valid. The last
+// argument may hold the details of a similar report. To save memory, the report of a held lock
+// shares those details if they are equal to its own.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -309,9 +310,10 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports limits how many reports Blockers scans when it looks for requests that are ahead of
-// a wait on the same host. It scans the oldest reports, because those requests are among them.
-// Without the limit, each of the first waits in a crowd would scan all the others.
+// maxOwnReports limits how many reports Blockers scans to find the requests that are ahead of a
+// wait on the same host. It scans the oldest reports, because the requests at the front of a queue
+// are among them. Without the limit, listing the blockers of each request in a long queue would
+// scan the whole queue.
 const maxOwnReports = 1024
 
 // locksAndOwnWaits yields the locks on the resource where w is queued, and then the oldest waits

@@ -41,9 +41,9 @@ type rangeWaitAt struct {
 	rangeWaitKey
 }
 
-// A delayedRelease links a lock to a wait that delays its release. A wait does so if the waiting
-// process inherited the lock or is converting it, or if the lock's holder is waiting for that
-// process to exit.
+// A delayedRelease links a lock to a waiting request that delays the lock's release. A request has
+// that effect if its process inherited the lock or is converting it, or if the lock's holder is
+// waiting for that process to exit.
 type delayedRelease struct {
 	lock ReportKey
 	wait *Report
@@ -87,8 +87,9 @@ func (r *Report) comparePlace(x *Report) int {
 	return cmp.Or(cmp.Compare(r.ID, x.ID), cmp.Compare(r.Ino, x.Ino))
 }
 
-// compareProcess defines the order of reportIndex.byProcess. It returns at the first difference
-// instead of using cmp.Or, because the tree has an entry for every reported lock.
+// compareProcess defines the order of reportIndex.byProcess. It must be fast, because that tree has
+// an entry for every reported lock. It therefore returns at the first difference, whereas cmp.Or
+// would evaluate every comparison.
 func (r *Report) compareProcess(x *Report) int {
 	switch {
 	case r.Session != x.Session:
@@ -165,8 +166,8 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	return nil
 }
 
-// maxDeadEndLocks limits how many locks isDeadEnd checks. A resource with more is assumed not to be
-// a dead end.
+// maxDeadEndLocks limits how many locks isDeadEnd checks. If a resource has more, isDeadEnd assumes
+// that its waits may be part of a cycle.
 const maxDeadEndLocks = 16
 
 // isDeadEnd reports whether the waits on a file can be ruled out as part of a cycle, because none
@@ -256,8 +257,9 @@ func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Repo
 	}
 }
 
-// eachDelayedLock calls f with each lock whose release w delays, until f returns false. These are
-// the locks that its process acquired, followed by the ones that its report lists.
+// eachDelayedLock calls f with each lock that cannot be released while w is waiting, until f
+// returns false. These are the locks that w's process acquired, followed by the ones in w.HeldLocks
+// and w.HeldByParents.
 func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) {
 	if g.eachAcquiredLock(w, f) {
 		eachListedLock(v, w, f)

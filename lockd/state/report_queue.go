@@ -66,7 +66,8 @@ func (g *reportIndex) hasWaitsBehind(w *Report) bool {
 	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
 }
 
-// isFirstWait reports whether no other process has a blocking wait ahead of w in its host's queue.
+// isFirstWait reports whether no other process is waiting ahead of w in its host's queue. Waits
+// with the NoDlckBlk flag are ignored.
 func (g *reportIndex) isFirstWait(w *Report) bool {
 	head := waitAhead(g.streakHeads, w)
 	return head == nil || isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil

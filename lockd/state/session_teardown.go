@@ -29,7 +29,7 @@ const (
 	stageCount
 )
 
-// sessionTeardown tracks the progress of releasing an ended session's locks.
+// sessionTeardown tracks the progress of releasing the locks of a session that has ended.
 type sessionTeardown struct {
 	stage    teardownStage
 	reason   Reason
@@ -43,9 +43,10 @@ var endReasons = [...]Reason{
 	statepb.EndReason_RESTART: ReasonRestarted,
 }
 
-// endSession ends a session and releases its locks and waits, in stages if necessary. Unless the
-// host closed the session itself, the values that it held in PW or EX become invalid and lock
-// delays start. An expiry is ignored if the session was renewed after op.RenewedIndex.
+// endSession closes or expires a session, and releases its locks and waits, over several entries if
+// necessary. Unless the host closed the session itself, the values that it held in PW or EX become
+// invalid and lock delays start. An expiry is ignored if the session was renewed after
+// op.RenewedIndex.
 func (s *State) endSession(op *statepb.EndSession) {
 	x := s.liveSession(op.Session)
 	reason := endReasons[op.Reason]

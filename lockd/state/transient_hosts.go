@@ -2,7 +2,8 @@ package state
 
 import "slices"
 
-// maxDismissed is the number of dismissed hosts that the state remembers.
+// maxDismissed is the number of deliberately removed hosts that the state remembers; see
+// [View.IsDismissed].
 const maxDismissed = 4096
 
 // HasTransientHosts reports whether the format level supports transient hosts, which the leader may
@@ -18,8 +19,8 @@ func (v *View) dismiss(id string) {
 	v.dismissed = slices.Concat(v.dismissed[max(len(v.dismissed)+1-maxDismissed, 0):], []string{id})
 }
 
-// HasReclaimableLocks reports whether a host has a persistent slot or a keyed lock, which it may
-// come back to reclaim after its session has ended.
+// HasReclaimableLocks reports whether a host has a keyed lock, or a persistent lock on a semaphore
+// slot. The host may come back to reclaim such a lock after its session has ended.
 func (v *View) HasReclaimableLocks(host string) bool {
 	for p := range v.AllPersistentLocks() {
 		if p.Host == host && !p.IsHold() && (p.Key() != 0 || v.isSlot(v.Node(p.Ino))) {

@@ -67,7 +67,7 @@ func (s *State) findEntry(parent uint64, name []byte, ino uint64) (*Node, Code) 
 
 // KeyHint is a bit in the Perm field of a Make command. It tells the hosts that the file is being
 // created through an alias, for the sole purpose of locking it. The bit has no effect on the state,
-// and every release ignores the bits above 0o7777, so it belongs to no format level.
+// and every version of lockfs ignores the bits above 0o7777, so it needs no format level.
 const KeyHint = 1 << 31
 
 func (s *State) makeNode(op *statepb.Make, done *Change) {
@@ -191,9 +191,10 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes one name of a node. If it was the last name and some session retains the file,
-// the file survives as an unlinked file, with its locks. Otherwise the node is deleted along with
-// all its locks, including the removing session's.
+// unlinkNode removes one name of a node. If it was the last name, the node is deleted along with
+// all its locks, including those of the session that removed it. The exception is a file that some
+// session keeps alive (see findRetainingSessions), which survives as an unlinked file, with its
+// locks.
 func (s *State) unlinkNode(n *Node, name string, r removal) {
 	if len(n.Links) > 0 {
 		s.removeLink(n, name, r.session)

@@ -48,8 +48,8 @@ func (s *State) commitValue(op *statepb.Commit, done *Change) {
 	done.Generation = n.Generation
 }
 
-// storeValue sets a node's value, advances its generation, and stores the node. n must be a private
-// copy. inPlace is passed on as Change.InPlace.
+// storeValue sets a node's value, advances its generation, and stores the node. n must be a copy
+// that no view shares. inPlace is passed on as Change.InPlace.
 func (s *State) storeValue(n *Node, value []byte, session uint64, inPlace bool) {
 	n.SetContents(Contents{Generation: s.cur.nextGeneration(n), Value: value, Xattrs: n.Xattrs, Links: n.Links})
 	n.advanceCtime(s.commandTime)
