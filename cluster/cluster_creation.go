@@ -52,8 +52,8 @@ func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 //
 // Before it creates a cluster, a host sends a claim to every other host that it knows. The claim is
 // an Admit request that carries the new cluster's ID. A host that is waiting to join accepts the
-// claim, and then creates no cluster itself for deferPeriod. It refuses only if it is making its
-// own claim and has the smaller host ID.
+// claim, and then refrains from creating a cluster for deferPeriod. A waiting host refuses only if
+// it is making its own claim and has the smaller host ID.
 type creationClaim struct {
 	mu         sync.Mutex
 	isClaiming bool      // this host is about to create a cluster
@@ -66,8 +66,8 @@ type creationClaim struct {
 const deferPeriod = 10 * time.Second
 
 // deferCreation accepts another host's claim to create the cluster, so that this host does not
-// create one too. It refuses the claim, and returns false, if this host already has a cluster, or
-// is making its own claim and has the smaller host ID.
+// create one too (see creationClaim). It refuses the claim and returns false in two cases: if this
+// host already has a cluster, or if it is making its own claim and has the smaller host ID.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -139,8 +139,8 @@ func (cr *creator) createCluster() error {
 	return cr.bootstrapLog()
 }
 
-// claimCreation sends this host's claim to all other live hosts, and returns an error if any of
-// them objects. Unreachable hosts are ignored.
+// claimCreation tells all other live hosts that this host intends to create the cluster, and
+// returns an error if any of them objects. Unreachable hosts are ignored.
 func (cr *creator) claimCreation(cluster string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/3)
 	defer cancel()
@@ -217,8 +217,8 @@ func (cr *creator) handleInitRequest() {
 func (cr *creator) checkNoCluster() error {
 	var unasked error
 	if cr.roster.gossip != nil {
-		// If machines are down, both the current round of joins and the next one wait for a dial to
-		// time out.
+		// If some machines are down, both the current round of join attempts and the next one have
+		// to wait for a dial to time out.
 		ctx, cancel := context.WithTimeout(context.Background(), storage.InitTimeout/2)
 		defer cancel()
 		unasked = cr.roster.gossip.Rejoin(ctx)

@@ -41,7 +41,7 @@ type Config struct {
 	// It protects a host that has no TLS. It does not apply to encrypted gossip.
 	OwnUserOnly bool
 	// Gossip is the UDP and TCP address that serf listens on; port 0 picks a free port. Other hosts
-	// reach it at the IP address of Advertise. If empty, gossip is disabled.
+	// reach that port at the IP address in Advertise. If Gossip is empty, gossip is disabled.
 	Gossip string
 	// GossipKeys are the keys that decrypt gossip; the first one also encrypts it. Each is 16, 24
 	// or 32 bytes long. If nil, gossip is not encrypted.
@@ -70,7 +70,7 @@ type Config struct {
 	// leadership as soon as another voter can take over.
 	Witness bool
 	// Transient marks a disposable host, which the leader removes after a long absence
-	// (transient_hosts.go). Vote must be VoteNever.
+	// (transient_hosts.go). If it is set, Vote must be VoteNever.
 	Transient bool
 	// Zone is the host's failure domain, such as a rack or a building. The leader spreads the
 	// voters across zones.
@@ -84,8 +84,9 @@ type Config struct {
 	// Moved lets the operator confirm that this host was moved to another machine rather than
 	// cloned. To take effect, it must equal either the Machine field or MovedAlways.
 	Moved string
-	// Reset moves the contents of the data directory to Dir/old-TIME, and starts as a new host. It
-	// is ignored if Handover is set, because a reloaded daemon inherits the original flags.
+	// Reset makes Open move the contents of the data directory to Dir/old-TIME and start as a new
+	// host. It is ignored if Handover is set, because a reloaded daemon inherits the original
+	// flags.
 	Reset bool
 	// Handover, if not nil, is the state from the previous daemon process during a reload. Open
 	// then waits for that process to release the data directory.

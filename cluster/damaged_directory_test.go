@@ -270,7 +270,7 @@ func TestCrashLeftovers(t *testing.T) {
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, fmt.Sprintf("%d-%d-%d", term, index-50, ms)), 0o700))
 	must(t, os.Mkdir(filepath.Join(dir, snapsName, "9-999999-5.tmp"), 0o700))
 	must(t, os.WriteFile(filepath.Join(dir, snapsName, "9-999999-5.tmp", snapState), []byte("half"), 0o600))
-	// The file with which raft tests that the directory is writable.
+	// Raft creates this file to test that the directory is writable.
 	must(t, os.WriteFile(filepath.Join(dir, snapsName, "permTest"), nil, 0o600))
 
 	var list types.PersistentState

@@ -149,7 +149,8 @@ func TestLeadersDiskIsFull(t *testing.T) {
 	filler := filepath.Join(disk, "filler")
 	fill(t, filler)
 	fixture.Eventually(t, "it hears of the full disk", func() bool {
-		// This is not refused as growth, and its response reports the state of the leader's disk.
+		// This command is accepted even on a full disk, and its response says whether the leader's
+		// disk is full.
 		_ = propose(other.Node, openSession("x", 1))
 		return errors.Is(other.CheckSpace(), storage.ErrNoSpace)
 	})

@@ -18,13 +18,14 @@ import (
 
 // A host stops if it has applied entries that the cluster has since lost
 // (raftadapter.ErrContradiction). It may have the only copy of those entries, so it saves its state
-// as a snapshot file for the operator. That file also prevents the host from starting again,
-// because its log would either be overwritten, or win an election and stop the other hosts.
+// as a snapshot file for the operator. That file also prevents the host from starting again. If it
+// did start, either its log would be overwritten, or it would win an election and cause the other
+// hosts to stop.
 //
 // The transport detects divergence by comparing the entries that both logs contain. If the logs do
-// not overlap, there are two cases. Either the leader's log ends before this host's starts, which
-// checkLeaderHasApplied detects, or it starts after this host's ends. The leader then sends a
-// snapshot, which state.View.CanDescendFrom checks.
+// not overlap, there are two cases. If the leader's log ends before this host's log starts,
+// checkLeaderHasApplied detects that. If the leader's log starts after this host's log ends, the
+// leader sends a snapshot, which state.View.CanDescendFrom checks.
 
 // stopAsDiverged stops a host whose history differs from the cluster's, and saves its state to a
 // snapshot file in the data directory.
@@ -55,14 +56,15 @@ func (n *Node) stopAsDiverged(cause error) {
 	n.fail(fmt.Errorf("%w: %w", cause, divergedError(path)))
 }
 
-// maxReadPause is the longest delay between two attempts of checkLeaderHasApplied. It also limits
-// the number of attempts, which matters because a leader that runs an older version never responds.
+// maxReadPause bounds the delay between the linearizable reads that checkLeaderHasApplied attempts.
+// The delay doubles each time, and the attempts stop once it reaches this bound. They must stop
+// eventually, because a leader that runs an older version never responds.
 const maxReadPause = 10 * time.Second
 
 // checkLeaderHasApplied stops this host if the leader's log ends before the last entry that this
-// host has applied. It finds out with a linearizable read, which is reliable even through a lagging
-// relay: the read index is at least that of every entry that any host had applied when the read
-// started.
+// host has applied. It finds out by requesting the index for a linearizable read. That index covers
+// every entry that any host had applied when the read started, so the check is reliable even
+// through a lagging relay.
 func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	for pause := firstCatchUpPause; pause < maxReadPause; pause *= 2 {
 		applied, answered := r.stateIndex(), make(chan struct{})
@@ -86,10 +88,10 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markSnapshot saves a storage.AppliedMark for the newest snapshot. The mark identifies the first
-// non-empty command entry at or after the snapshot's index. A host that keeps its log in memory
-// restarts from that snapshot, and the mark is then its only way to detect that the cluster's log
-// has diverged from its own.
+// markSnapshot saves a storage.AppliedMark that identifies the first non-empty command entry at or
+// after the newest snapshot's index. A host that keeps its log in memory restarts from that
+// snapshot with no log. Comparing this one entry is then its only way to detect that the cluster's
+// log has diverged from its own.
 func (r *replica) markSnapshot() {
 	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
 		// Skip empty entries: two diverged histories may well have the same one at the same index.
@@ -101,8 +103,8 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop updates the storage.AppliedMark at shutdown. If the log is on disk, the new mark
-// identifies the last applied entry. Raft must already have stopped.
+// markStop updates the saved storage.AppliedMark at shutdown. If the log is on disk, it saves the
+// identity of the last applied entry. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
 	switch {

@@ -43,8 +43,8 @@ import (
 // of the voters has reported losing contact with the leader.
 const stragglerTime = 30 * time.Millisecond
 
-// minElectionBackoff is the delay before the next election after two have been lost in a row. It
-// doubles with each further loss.
+// minElectionBackoff is the delay before the next election after this host has lost two elections
+// in a row. The delay doubles with each further loss.
 const minElectionBackoff = 20 * time.Millisecond
 
 // elector detects that the leader is gone, and starts an election if this host is the best
@@ -66,7 +66,7 @@ type leaderStop struct {
 }
 
 // noteLeaderStopped records that the daemon of leader l has exited, and wakes watchLeader. It does
-// nothing if that is already recorded and there has been no contact with a leader since.
+// nothing if the exit is already recorded and this host has not heard from a leader since.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	if was := e.lastLeaderStop.Load(); was == nil || was.leader != l ||
 		e.replica.raft.LastContact().After(was.at) {
@@ -144,9 +144,9 @@ func (e *elector) watchLeader() {
 	}
 }
 
-// mayCampaign reports whether this host may start an election. A host whose log is failing would
-// win, fail again and step down, over and over, so it leaves elections to the other voters for a
-// while.
+// mayCampaign reports whether this host may start an election. A host that cannot write or read its
+// log leaves elections to the other voters for a while. Otherwise it would repeatedly win, hit the
+// same failure and step down.
 func (e *elector) mayCampaign() bool {
 	voters := e.roster.voters()
 	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() && e.Err() == nil &&
@@ -191,7 +191,7 @@ type candidate struct {
 }
 
 // outranks reports whether c is a better candidate than o. The candidate with the more up-to-date
-// log is better, because Raft would not let it vote for the other one. Host IDs break ties.
+// log is better, because Raft forbids it to vote for a host with an older log. Host IDs break ties.
 func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
@@ -257,8 +257,8 @@ func (e *elector) pollVoter(id string, end logEnd) *candidate {
 
 // handlePoll tells another voter whether this host has also lost contact with the leader. It
 // responds even if this host does not believe that it is a voter, because the caller may have a
-// newer configuration. If this host may not campaign, the response does not say how long its log
-// is, so that no other voter waits for it to campaign.
+// newer configuration. A host that may not campaign omits the length of its log from the response,
+// so that no other voter waits for it to start an election.
 func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err
@@ -267,7 +267,8 @@ func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) 
 	from, _ := wire.PeerOf(ctx)
 	missed, _ := e.isLeaderMissing()
 	missed = missed && !e.IsMoveUnconfirmed() // a possible clone's vote must not be counted on
-	// While there is a leader, the leader must verify a new address first (see checkMove).
+	// Trust the caller's address only if there is no leader. Otherwise the leader must verify a new
+	// address first (see checkMove).
 	if missed {
 		e.roster.book.NoteAddress(from.Host, req.Address)
 	}

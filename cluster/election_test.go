@@ -50,8 +50,8 @@ func TestVoterWithLongestLogStartsElection(t *testing.T) {
 	c.net.Freeze(leader.ip())
 	c.net.Thaw(behind.ip())
 
-	// misses makes a node believe that the leader's daemon has exited, even if its messages still
-	// arrive. It does not wake watchLeader.
+	// misses makes a node believe that the leader's daemon has exited, even if the leader's
+	// messages still arrive. It does not wake watchLeader.
 	misses := func(n *testNode) {
 		n.elector.lastLeaderStop.Store(&leaderStop{n.replica.leader(), time.Now().Add(time.Hour)})
 	}
@@ -122,8 +122,8 @@ func TestLeaderWithStalledDiskIsReplaced(t *testing.T) {
 	c.agree()
 }
 
-// TestLostElectionIsRetriedImmediately checks that a candidate campaigns again immediately, without
-// waiting for a timeout, when it is refused by a voter that has already voted for another host.
+// TestLostElectionIsRetriedImmediately has a candidate ask a voter that has already voted for
+// another host. After the refusal, the candidate must campaign again without waiting for a timeout.
 func TestLostElectionIsRetriedImmediately(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: withoutTimeouts})
 	insist(t, func() error { return propose(c.leader().Node, openSession("x", 1)) })

@@ -34,8 +34,8 @@ var (
 // ErrUnknownHost is returned by Node.RemoveHost if no host has the given name.
 var ErrUnknownHost = replication.ErrUnknownHost
 
-// kindError is an error for which errors.Is(err, kind) is true. Unlike an ordinary wrapped error,
-// it leaves the text of kind out of its message.
+// kindError is an error for which errors.Is(err, kind) is true, where kind is one of its fields.
+// Unlike an ordinary wrapped error, its message does not include the text of that underlying error.
 type kindError struct {
 	kind error
 	text string
@@ -48,8 +48,8 @@ func refusal(kind clusterpb.ErrorKind, format string, args ...any) *clusterpb.Er
 	return &clusterpb.Error{Kind: kind, Text: fmt.Sprintf(format, args...)}
 }
 
-// printable makes a string from another host safe to print: it truncates it to 1024 bytes and
-// replaces non-printable characters, which a terminal might interpret.
+// printable makes a string from another host safe to print. It truncates the string to 1024 bytes
+// and replaces non-printable characters, which a terminal might interpret.
 func printable(s string) string {
 	return strings.Map(func(r rune) rune {
 		if !unicode.IsPrint(r) {

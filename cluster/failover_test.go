@@ -133,7 +133,7 @@ func (c *clients) running() bool {
 	}
 }
 
-// end stops a node's clients. If wait is set, it also waits for them to finish.
+// end stops a node's clients. If the wait argument is true, it also waits for them to finish.
 func (w *work) end(n *testNode, wait bool) {
 	w.mu.Lock()
 	c := w.clients[n]
@@ -243,9 +243,9 @@ func (w *work) done() (files, counts int) {
 	return len(w.made), counts
 }
 
-// progress waits until the workload has created more files, which shows that there is a leader, and
-// until it has incremented a counter. The increment takes longer if a dead host holds the locks on
-// the counters, because its session must expire first.
+// progress waits until the workload has created more files, which shows that there is a leader. It
+// also waits until the workload has incremented a counter. That takes longer if a dead host holds
+// the locks on the counters, because the dead host's session must expire first.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()

@@ -24,11 +24,11 @@ import (
 type FormatLevel struct {
 	Level uint32 `json:"format-level"`
 	Next  uint32 `json:"next-level"` // 0: no member supports a higher level
-	// Obstacle is a message that names the members blocking the next level, and says what to do. It
-	// is empty if there are none.
+	// Obstacle is a message that names the members that prevent the upgrade to the next level, and
+	// says what to do. It is empty if no member does.
 	Obstacle string `json:"obstacle"`
-	// Wait is the number of seconds until the leader raises the level, if nothing blocks it. Zero
-	// means unknown or immediately.
+	// Wait is the number of seconds until the leader raises the level, if nothing blocks the
+	// upgrade. Zero means that the time is unknown, or that the upgrade is already due.
 	Wait  float64       `json:"wait"`
 	Hosts []HostProgram `json:"hosts"` // all members, ordered by name
 }

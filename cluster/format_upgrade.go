@@ -171,9 +171,9 @@ func (m *membership) proposeLevel(level uint32) error {
 	return m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
-// raiseNewCluster raises a new cluster to the format level recorded in its first host's data
-// directory. It does nothing in an existing cluster, where a directory never records a higher level
-// than the state. The caller must have called startMemberChange.
+// raiseNewCluster raises a new cluster to the format level recorded in the data directory of the
+// host that created it. It does nothing in an existing cluster, where a directory never records a
+// higher level than the state. The caller must have called startMemberChange.
 func (m *membership) raiseNewCluster() error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
 		return m.proposeLevel(format)

@@ -17,13 +17,14 @@ const (
 	// fullCheckPeriod is how often the leader checks its disk.
 	fullCheckPeriod = time.Second
 	// sessionsPerYield is the minimum time between two leadership transfers that are caused by a
-	// full disk, in session TTLs. Each new leader restarts the session timers. Without this limit,
-	// a dead host's session might never expire if one leader's disk filled up after another.
+	// full disk, in multiples of the session TTL. Each new leader restarts the session timers. If
+	// one leader's disk after another filled up, frequent transfers could therefore keep a dead
+	// host's session from ever expiring.
 	sessionsPerYield = 3
 )
 
 // yieldIfFull transfers leadership whenever this host's disk is full and another voter has free
-// space. It returns when leadership l ends.
+// space. It returns when l, this host's current period as the leader, ends.
 func (k *leadershipManager) yieldIfFull(l *leadership) {
 	census := k.roster.takeCensus()
 	if slices.ContainsFunc(k.roster.voters(), census.hasFullDisk) { // that voter may have just yielded

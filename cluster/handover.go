@@ -33,8 +33,8 @@ type ClockReading = replication.ClockReading
 // passed to the new daemon process as Handover.Clock.
 func (n *Node) ReadClock() ClockReading { return n.replica.expirer.ReadClock() }
 
-// If the log since the last snapshot exceeds either limit, PrepareForReload takes a snapshot, so
-// that the new daemon process has less to read.
+// These limits apply to the part of the log after the last snapshot. If either is exceeded,
+// PrepareForReload takes a snapshot, so that the new daemon process has less to read.
 const (
 	maxReplayedEntries = 1024
 	maxReplayedBytes   = 1 << 20

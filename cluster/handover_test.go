@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestReloadContinuesFromHandover checks that a host that reloads between writes continues from the
-// state that was handed over. It covers the only host of a cluster, the leader of three hosts, and
-// a follower.
+// TestReloadContinuesFromHandover reloads a host between writes, and checks that the new daemon
+// continues from the state that was handed over. It covers the only host of a cluster, the leader
+// of three hosts, and a follower.
 func TestReloadContinuesFromHandover(t *testing.T) {
 	limit := uint64(100)
 	writeLimits := func(n *testNode) {

@@ -32,8 +32,8 @@ type testCluster struct {
 // testOptions customizes the nodes of a testCluster. All fields are optional.
 type testOptions struct {
 	config func(i int, c *Config)
-	// host creates a node's Host each time the node starts; the default is a testHost. started is
-	// called when the node is ready, and ending before it is stopped.
+	// host creates a node's Host each time the node starts; the default is a testHost. The started
+	// callback runs when the node is ready, and the ending callback runs before it is stopped.
 	host    func(n *testNode) Host
 	opened  func(n *testNode) // between Open and Start
 	started func(n *testNode)
@@ -175,8 +175,8 @@ func (n *testNode) stop() {
 	n.Node = nil
 }
 
-// crash simulates a crash: it cuts the node off from the network immediately, and closes it in the
-// background.
+// crash simulates a crash: it disconnects the node from the network immediately, and closes it in
+// the background.
 func (n *testNode) crash() {
 	n.cluster.net.Freeze(n.ip())
 	node, ending := n.Node, n.cluster.ending
@@ -251,8 +251,8 @@ func (c *testCluster) agree() {
 
 func (n *testNode) view() *state.View { return n.replica.machine.View() }
 
-// insist calls propose, and retries for as long as it fails because there is no leader. On a busy
-// machine, a cluster can lose its leader at any time.
+// insist calls the propose callback, and retries for as long as it fails because there is no
+// leader. On a busy machine, a cluster can lose its leader at any time.
 func insist(t testing.TB, propose func() error) {
 	t.Helper()
 	var err error

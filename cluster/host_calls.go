@@ -20,8 +20,8 @@ type hostCaller struct {
 	idleClients idleClients
 }
 
-// callHost runs call with a connection to the named host. Calls tend to come in bursts, for example
-// one per revoked lock, so the connection is kept briefly for reuse.
+// callHost connects to the named host, and passes the connection to the call callback. RPCs tend to
+// come in bursts, for example one per revoked lock, so the connection is kept briefly for reuse.
 func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
 	h, listed := hc.replica.view().HostByName(name)
 	if !listed {
@@ -64,7 +64,8 @@ func (p *idleClients) take(id string) *wire.Client {
 	return nil
 }
 
-// keep adds a connection to the pool, and closes it unless it is taken within idleClientTime.
+// keep adds a connection to the pool. The connection is closed unless it is reused within
+// idleClientTime.
 func (p *idleClients) keep(c *wire.Client) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -83,7 +84,8 @@ func (p *idleClients) keep(c *wire.Client) {
 	})
 }
 
-// close closes all pooled connections in the background, including any that are added later.
+// close closes all pooled connections in the background. Connections that are added later are
+// closed too.
 func (p *idleClients) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -31,7 +31,7 @@ func (r *roster) takeCensus() *census {
 
 var gossipStates = map[gossip.State]HostState{gossip.Alive: StateAlive, gossip.Failed: StateFailed, gossip.Left: StateLeft}
 
-// hostState returns whether a host appears to be alive, judging by gossip and by whether it has a
+// hostState reports whether a host appears to be alive, based on gossip and on whether it has a
 // session.
 func (c *census) hostState(id string) HostState {
 	if id == c.roster.id() {

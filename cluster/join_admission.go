@@ -17,9 +17,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Admit handles the announcement with which a host asks to join the cluster, or updates its name
-// and addresses. If this host has no cluster yet, Admit also handles another host's claim to create
-// one (see creationClaim).
+// Admit handles the request that a host sends to join the cluster, or to update its name and
+// addresses. If this host has no cluster yet, Admit also handles another host's claim to create one
+// (see creationClaim).
 func (s *service) Admit(ctx context.Context, req *clusterpb.AdmitRequest) (*clusterpb.AdmitAnswer, error) {
 	if from, _ := wire.PeerOf(ctx); from.Host != req.Host {
 		return nil, status.Error(codes.PermissionDenied, "a host can announce only itself")
@@ -141,8 +141,8 @@ func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.
 // side effect, it may remove an absent transient host that has the same name.
 func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayRejoin(req) {
-		// If we have been deposed, a newer leader may have admitted the host. The refusal is
-		// permanent, so verify leadership first.
+		// If this host has been deposed, a newer leader may have admitted the requesting host. The
+		// refusal is permanent, so verify leadership first.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return replication.EncodeError(fmt.Errorf("%w (%w)", replication.ErrNoLeader, err))
 		}
@@ -158,7 +158,8 @@ func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRe
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(req.Name, h.Address))
 	}
 	if h, listed := view.Host(req.Host); (!listed || h.Name != req.Name) && hasSession(view, req.Name) {
-		// The new host would mistake that session for one of its own previous daemon, and close it.
+		// The new host would assume that its own previous daemon had left that session, and close
+		// it.
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "the former host with the name %s may still hold locks: this one can join when that "+
 			"host's session has ended, or immediately with another name (--name)", req.Name)
 	}

@@ -22,7 +22,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// client returns an RPC client that calls to with h's identity.
+// client returns an RPC client that connects to the given host and presents h's identity.
 func (h *gossiper) client(to *gossiper) clusterpb.ClusterClient {
 	h.all.t.Helper()
 	c, err := h.roster.port.Connect(context.Background(), to.roster.book.Own)
@@ -104,7 +104,7 @@ func TestOlderVersionIsNotAdmitted(t *testing.T) {
 	}
 }
 
-// A member must not be able to request another host's departure on that host's behalf.
+// A member must not be able to send a request to leave in another host's name.
 func TestAHostLeavesForItselfOnly(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -122,7 +122,7 @@ func TestAHostLeavesForItselfOnly(t *testing.T) {
 }
 
 // The other hosts can learn the result of an election before the winner does. If they then refer
-// the winner to the leader, it must not connect to itself.
+// the winner to the new leader, the winner must not connect to itself.
 func TestNewLeaderDoesNotAskItself(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")
@@ -155,8 +155,8 @@ func (m *mention) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// A host must be able to join after the leader admitted it but the response was lost, or the host
-// stopped before recording it.
+// A host must be able to join even if the leader has already admitted it once without the host
+// knowing. That happens if the response was lost, or if the host stopped before recording it.
 func TestJoinSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -207,8 +207,8 @@ func TestAdmittedHostRestartsWithEmptyLog(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// A host that has the cluster's ID must stop if a verified leader does not know it. Such a host has
-// been removed, perhaps long ago.
+// A host that considers itself a member must stop if the leader does not know it and has verified
+// that it is still the leader. Such a host has been removed, perhaps long ago.
 func TestUnknownMemberStopsAsRemoved(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

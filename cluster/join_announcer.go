@@ -84,17 +84,17 @@ func (an *announcer) announce() {
 	}
 }
 
-// isAnnouncementUrgent reports whether this daemon inherited a session in a reload, but cannot
-// renew it because the leader has not admitted it yet. The daemon must then poll the other hosts
-// frequently: if its address has changed, a new leader has no way to contact it.
+// isAnnouncementUrgent reports whether this daemon was started by a reload and has not been
+// admitted by the leader yet. Until it is admitted, it cannot renew the session that it inherited.
+// It must then poll the other hosts frequently, because a new leader has no way to contact it if
+// its address has changed.
 func (an *announcer) isAnnouncementUrgent() bool {
 	return an.isReloaded && !an.wasAnnounced()
 }
 
-// awaitReannouncement blocks until this host needs to announce itself to the leader again, for
-// example because it has lost contact with the leader. In that case, the leader may have removed
-// this host from the Raft configuration, or replaced all the voters and spares that this host
-// knows.
+// awaitReannouncement blocks until this host needs to announce itself to the leader again. One
+// reason is loss of contact with the leader. The leader may then have removed this host from the
+// Raft configuration, or replaced all the voters and spares that this host knows.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
@@ -111,9 +111,9 @@ func (an *announcer) awaitReannouncement(ctx context.Context) {
 	}
 }
 
-// nextTargetDelay is how long an announcement waits for one host before also contacting the next. A
-// stale address may never respond, and after several hosts have moved together, many known
-// addresses are stale.
+// nextTargetDelay is how long this host waits for one member to respond to its admission request
+// before it also contacts the next. A stale address may never respond, and many known addresses are
+// stale after several hosts have moved together.
 const nextTargetDelay = 200 * time.Millisecond
 
 // admitOutcome is the result of sending an AdmitRequest to one address.
@@ -137,8 +137,8 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 	}
 
 	cluster, targets := an.admissionTargets()
-	// Never contact our own address. It can be a target if a former host had it, or if this host
-	// has just been elected and does not know that yet.
+	// Never contact our own address. It can be among the targets if a former host had that address,
+	// or if this host has just been elected and does not know that yet.
 	asked := map[string]bool{an.roster.book.Own: true}
 	outcomes := make(chan admitOutcome)
 	var followers []string // hosts that responded that they are not the leader
@@ -223,8 +223,8 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	return true
 }
 
-// maxTargets is the maximum number of hosts that one operation contacts. For an announcement, the
-// leader, the voters and the spares are contacted in addition.
+// maxTargets is the maximum number of hosts that one operation contacts. When a host asks to be
+// admitted, the leader, the voters and the spares do not count toward this limit.
 const maxTargets = 16
 
 // admissionTargets returns the addresses of members to announce this host to. If this host has not

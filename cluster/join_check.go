@@ -42,15 +42,15 @@ type ReturningHost struct {
 	ID      string
 	Address string // address of its daemon, if that is running
 
-	// MayBeAbsent is set for a transient host. The cluster may have removed it for being absent,
-	// but it can still rejoin.
+	// MayBeAbsent is set for a transient host. Such a host can rejoin even if the cluster has
+	// removed it for being absent.
 	MayBeAbsent bool
 }
 
 // CheckJoin returns an error if a host with this configuration could not join the cluster
-// identified by Config.ClusterID. peers lists members of that cluster. For a returning host,
-// ErrRemoved means that it is no longer a member, and ErrCopied means that it is a clone of another
-// host. CheckJoin changes nothing.
+// identified by Config.ClusterID. peers lists members of that cluster. For a host that has joined
+// before, ErrRemoved means that it is no longer a member, and ErrCopied means that it is a clone of
+// another host. CheckJoin changes nothing.
 func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []Peer) error {
 	c := config.withDefaults()
 	c.Logger = slog.New(slog.DiscardHandler)
@@ -146,8 +146,8 @@ func fetchHostsFromPeer(ctx context.Context, port *wire.Port, address string) (*
 	return a, nil
 }
 
-// explainJoinDial turns a joining host's failure to connect to a member into an error that says
-// what to do.
+// explainJoinDial takes the error that a joining host got when it connected to a member, and
+// returns an error that tells the operator what to do.
 func explainJoinDial(address string, err error) error {
 	const inviteAgain = "; run lockfs invite again, on a host of the cluster"
 	refused, isRefused := errors.AsType[*wire.RefusedError](err)
@@ -191,7 +191,7 @@ func (c Config) checkJoinIdentity(self ReturningHost, members *clusterpb.HostsAn
 		return &kindError{ErrRemoved, "this host left that cluster or was removed from it; pass --reset to join as a new host"}
 	}
 	for _, h := range members.Hosts {
-		// the daemon can wait for a transient host's name
+		// A name that belongs to a transient host is no error, because the daemon can wait for it.
 		if h.Name == c.Name && h.Host != id && !h.Transient {
 			return &kindError{ErrRefused, describeTakenName(c.Name, printable(h.Address))}
 		}
@@ -226,7 +226,8 @@ func (c Config) checkOwnPorts(ctx context.Context, port *wire.Port, members []st
 		if p.reached.Port == 0 {
 			continue
 		}
-		// Listen for the duration of the check. If that fails, a running daemon is listening.
+		// Listen for the duration of the check. If that fails, a running daemon is already
+		// listening.
 		if l, err := net.Listen("tcp", p.bind); err == nil {
 			defer l.Close()
 		}

@@ -12,17 +12,17 @@ import (
 
 // A member that announces itself at a new address has either moved or been cloned. A clone must not
 // replace a running original, because two daemons would then share one vote. The leader therefore
-// first checks the old address. Silence there proves nothing, so the leader then also waits for the
-// host's previous session to end.
+// first contacts the old address. A lack of response proves nothing, so the leader then also waits
+// for the host's previous session to end.
 
 // copiedHostText is the error message for a clone. Its argument is the original's address.
 const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
 	"is a copy of the other; run lockfs join --reset on the copy to add it as a new host"
 
-// checkMove returns an error if a member must not be admitted at a new address: either because it
-// is a clone, or because its previous session has not ended yet. A single daemon that is reachable
-// at both addresses is not a clone. It can be recognized because it reports the new address when it
-// is contacted at the old one.
+// checkMove returns an error if a member must not be admitted at a new address, either because it
+// is a clone or because its previous session has not ended yet. A single daemon that is reachable
+// at both addresses is not a clone. Such a daemon reports the new address even when it is contacted
+// at the old one.
 func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	was, isListed := m.replica.view().Host(req.Host)
 	if !isListed || was.Address == req.Address {
@@ -47,8 +47,8 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 	return e
 }
 
-// isRunningAt reports whether a daemon with the given host ID responds at address, and reports that
-// address as its own.
+// isRunningAt reports whether a daemon with the given host ID responds at the given address and
+// advertises that address as its own.
 func (c Config) isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.copyTimeout, oldAddressTimeout))
 	defer cancel()
@@ -61,20 +61,21 @@ func (c Config) isRunningAt(ctx context.Context, port *wire.Port, id, address st
 	return err == nil && conn.Peer().Host == id && st.Address == address
 }
 
-// oldAddressTimeout limits the wait for a response from a moved host's old address, where usually
-// nothing responds.
+// oldAddressTimeout limits how long to wait for a response from the old address of a host that has
+// moved. Usually nothing responds there.
 const oldAddressTimeout = time.Second
 
-// A cloneDetector watches this host's previous session while the host waits for it to end. If the
-// session keeps being renewed, the original is still running and this host is a clone.
+// A cloneDetector watches this host's previous session while the host waits for that session to
+// end. If the session keeps being renewed, this host is a clone of another host that is still
+// running.
 type cloneDetector struct {
 	lastRenewal uint64
 	renewals    int
 }
 
 // cloneRenewals is how many distinct renewals of its previous session a host must see to conclude
-// that it is a clone, and that the original is still running. Two are not enough: the first is the
-// last renewal from before it started watching, and the second may have been in flight when the
+// that it is a clone of a host that is still running. Two are not enough. The first renewal
+// happened before the host started watching, and the second may have been in flight when the
 // previous daemon died.
 const cloneRenewals = 3
 

@@ -10,15 +10,15 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// A lastRefusal records why this host's latest announcement failed, if the cause needs an
+// A lastRefusal records why this host's latest admission request failed, if the cause needs an
 // operator's attention.
 type lastRefusal struct {
 	text string
 	time time.Time
 }
 
-// refusalLifetime is how long Node.Refusal keeps reporting why an announcement failed. If the cause
-// persists, the next announcement fails for the same reason within this time.
+// refusalLifetime is how long Node.Refusal keeps reporting why an admission request failed. If the
+// cause persists, the next request fails for the same reason within this time.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
 func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
@@ -32,9 +32,9 @@ func (n *Node) Refusal() string {
 	return n.roster.joinError()
 }
 
-// JoinError explains why this host cannot join another host, and what to do about it. It covers the
-// hosts that respond at an address in Config.Join or at a member's address, and returns "" if there
-// is no such problem. If a host that grants locks reports a JoinError, two clusters may be granting
+// JoinError explains why a peer cannot be joined although it responds, and what to do about it. It
+// considers the addresses in Config.Join and those of the members, and returns "" if there is no
+// such problem. If it returns a message while this host grants locks, two clusters may be granting
 // the same locks. It must not be called before Start.
 func (n *Node) JoinError() string { return n.roster.joinError() }
 
@@ -46,9 +46,9 @@ func (r *roster) joinError() string {
 }
 
 // describeForeignCaller returns the text for JoinError if this host runs a single-host cluster, but
-// may have taken the place of a member of another cluster. Such a host has no address for the other
-// cluster. It learns of that cluster only when one of its hosts connects or tries to join the
-// gossip.
+// another cluster expects one of its own members at this address. This host knows no address of the
+// other cluster. It finds out only when a host of that cluster connects to it or tries to join its
+// gossip pool.
 func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
@@ -64,9 +64,9 @@ func (r *roster) describeForeignCaller() string {
 	return text
 }
 
-// confirmCopy reports whether the host at address proves that this host was cloned from a
-// single-host cluster. That is the case if this host is its cluster's only member, yet the other
-// host has the same host ID, or follows a different leader in a cluster with the same ID.
+// confirmCopy contacts the peer at the given address, and reports whether the response proves that
+// this host is a clone. It applies only if this host is its cluster's only member. The proof is
+// that the peer has the same host ID, or that it has the same cluster ID but a different leader.
 func (r *roster) confirmCopy(address string) bool {
 	members := r.replica.raft.GetConfiguration().Configuration().Servers
 	if len(members) != 1 || string(members[0].ID) != r.id() || raftadapter.CheckAddress(address) != nil {

@@ -36,8 +36,8 @@ const (
 	plainly   = ""
 	inMemory  = "memory"  // keeps its log in memory from the first start
 	preparing = "prepare" // moves its log to disk while following
-	// installing kills the process after it stores the leader's snapshot, but before it discards
-	// its old log.
+	// The installing mode kills the subprocess after it stores the leader's snapshot, but before it
+	// discards its old log.
 	installing = "install"
 )
 
@@ -102,7 +102,8 @@ func (f *follower) hear(out io.Reader) {
 	}
 }
 
-// await waits until the given condition is true of what the subprocess has reported.
+// await waits until the holds callback, which inspects what the subprocess has reported, returns
+// true.
 func (f *follower) await(what string, holds func() bool) {
 	f.t.Helper()
 	late := time.After(60 * time.Second)
@@ -128,8 +129,8 @@ func (f *follower) join(leader *Node) {
 	must(f.t, leader.replica.raft.AddNonvoter(f.id, f.at, 0, 0).Error())
 }
 
-// kill kills the subprocess if it is still running, verifies its data directory, and returns the
-// contents.
+// kill kills the subprocess if it is still running. It then verifies the data directory and returns
+// the directory's contents.
 func (f *follower) kill() *storage.Contents {
 	f.t.Helper()
 	_ = f.cmd.Process.Kill() // it may already be dead
@@ -280,9 +281,9 @@ func TestKilledAfterInstall(t *testing.T) {
 	f.kill()
 }
 
-// TestKilledFollower repeatedly kills a follower at random times: while it receives entries and
-// snapshots, with its log in memory, while the log moves to disk, and afterwards. Its data
-// directory must always be valid, and never lose what was once on disk.
+// TestKilledFollower repeatedly kills a follower at random times: while its log is in memory and it
+// is receiving entries and snapshots, while the log moves to disk, and afterwards. Its data
+// directory must always be valid, and must never lose what was once on disk.
 func TestKilledFollower(t *testing.T) {
 	rounds := 30
 	if testing.Short() {

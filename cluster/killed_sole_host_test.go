@@ -137,8 +137,9 @@ func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	}
 }
 
-// hammerAndKill runs hammer in a subprocess. Once that has created its first file, it waits for the
-// given duration and kills it. It returns the file names that the subprocess printed.
+// hammerAndKill runs the hammer function in a subprocess, and kills the subprocess the given
+// duration after it has created its first file. It returns the file names that the subprocess
+// printed.
 func hammerAndKill(t *testing.T, dir string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])

@@ -70,7 +70,7 @@ func (f *figures) report(b *testing.B) {
 //	leader    from Propose on the leader until it is applied there, which a request waits for
 //	follower  the same on a follower
 //
-// The figure that matters is follower compared with bare.
+// The most important result is how the "follower" latency compares with the "bare" one.
 func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
 
 // BenchmarkSlowDisks runs BenchmarkCluster with 2 ms added to each fsync. It shows how many

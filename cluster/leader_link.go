@@ -109,16 +109,16 @@ func (u *uplink) linkToLeaders() {
 	}
 }
 
-// reannounceIfUnknown triggers a new announcement if err means that the leader or relay does not
-// recognize this host.
+// reannounceIfUnknown makes this host ask for admission again if err means that the leader or relay
+// does not recognize it.
 func (u *uplink) reannounceIfUnknown(err error) {
 	if wire.IsRefusal(err, wire.Removed) || status.Code(err) == codes.PermissionDenied {
 		signal(u.wakeups.reannounce)
 	}
 }
 
-// keepLink runs a link to the given leader until it breaks or the leader changes. It reports
-// whether the link was ever established.
+// keepLink maintains a stream to the given leader until the stream breaks or the leader changes. It
+// reports whether the stream was ever established.
 func (u *uplink) keepLink(to raftadapter.Leader, changes <-chan raft.Observation) (worked bool, err error) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
@@ -205,10 +205,10 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 	return err
 }
 
-// catchUp waits until this host has applied the entry at index. If this host was down, the leader's
-// raft may still be using a broken connection to it. Raft reconnects as soon as it sends an entry,
-// but otherwise only after several times raftadapter.CommitTimeout. So catchUp proposes empty
-// entries while it waits.
+// catchUp waits until this host has applied the entry at index, and proposes empty entries while it
+// waits. They are needed if this host was down, because the leader may still be using a broken
+// connection to it. Raft reconnects as soon as it has an entry to send, but otherwise only after
+// several times raftadapter.CommitTimeout.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}

@@ -39,8 +39,8 @@ func (s *leaderService) serveForward(stream clusterpb.Cluster_ForwardServer) err
 	}
 
 	from, _ := wire.PeerOf(stream.Context())
-	// Register the stream before checking the configuration. Otherwise a dismissSpare in between
-	// would miss the stream and leave it open.
+	// Register the stream before checking the configuration. Otherwise a call to dismissSpare
+	// between the two steps would miss the stream and leave it open.
 	ctx := s.forwardStreams.add(stream.Context(), from.Host)
 	if _, is := s.roster.configuredServer(raft.ServerID(from.Host)); !is {
 		return status.Error(codes.PermissionDenied, "the host is neither a voter nor a spare")

@@ -19,15 +19,16 @@ type leadership struct {
 	done      chan struct{} // closed when the leadership ends
 }
 
-// leadershipState holds this host's current leadership, if any, and lets goroutines wait for it to
-// change.
+// leadershipState records this host's current period as the leader, if any, and lets goroutines
+// wait for such a period to start or end.
 type leadershipState struct {
 	mu      sync.Mutex
 	current *leadership   // nil if this host is not the leader
 	changed chan struct{} // closed and replaced by every call to set
 }
 
-// set ends the current leadership, if any, and starts l unless it is nil.
+// set ends this host's current period as the leader, if any. Unless l is nil, l becomes the new
+// one.
 func (s *leadershipState) set(l *leadership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -51,8 +52,8 @@ func (r *replica) isLeading() bool {
 	return l != nil
 }
 
-// awaitLeadership returns the current leadership, or replication.ErrNotLeading. If this host has
-// just been elected, it waits until the entries of earlier leaders are applied.
+// awaitLeadership returns this host's current period as the leader, or replication.ErrNotLeading.
+// If this host has just been elected, it waits until the entries of earlier leaders are applied.
 func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	for {
 		l, changed := r.leadership.get()
@@ -124,8 +125,8 @@ func (k *leadershipManager) watchLeadership() {
 	}
 }
 
-// startLeading takes up the leader's duties for the given term. From this point, this host times
-// all sessions, and entries go to the local raft.
+// startLeading starts the leader's duties for the given term. From this point on, this host tracks
+// the expiry of all sessions, and submits entries to the local raft.
 func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
 	k.replica.expirer.StartLeading(k.replica.machine.View)
@@ -146,8 +147,8 @@ func (k *leadershipManager) startLeading(term uint64) {
 	signal(k.wakeups.reviewMembers)
 }
 
-// stopLeading ends the leader's duties. If this host was elected but is still waiting for its Raft
-// barrier, it cancels their start instead.
+// stopLeading stops the leader's duties. If this host was elected but is still waiting for its Raft
+// barrier, stopLeading keeps those duties from starting.
 func (k *leadershipManager) stopLeading() {
 	if k.replica.isLeading() {
 		k.relayState.reportLeader("")

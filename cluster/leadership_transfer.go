@@ -42,8 +42,8 @@ func (k *leadershipManager) yieldTo(voters []raft.ServerID, reason string) bool 
 	return true
 }
 
-// sleepWhileLeading sleeps for the given duration. It returns false early if leadership l ends or
-// the node stops.
+// sleepWhileLeading sleeps for the given duration. It returns false early if the node stops, or if
+// l, this host's current period as the leader, ends.
 func (k *leadershipManager) sleepWhileLeading(l *leadership, pause time.Duration) bool {
 	select {
 	case <-time.After(pause):

@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 )
 
-// errLastPermanentHost is the reason why the only permanent host of a cluster cannot leave it.
+// errLastPermanentHost explains why a cluster's only non-transient host cannot leave it.
 var errLastPermanentHost = errors.New("it is the only permanent host of its cluster")
 
 // leaver asks the leader to remove this host or another one. The leader's side is in
@@ -132,7 +132,8 @@ func (l *leaver) leave(ctx context.Context) error {
 			return true, replication.ErrNoLeader
 		}
 
-		// A Removed refusal means that an earlier attempt succeeded, but its response was lost.
+		// A wire.Removed refusal means that an earlier attempt succeeded, but its response was
+		// lost.
 		if retry, err := l.requestLeave(ctx, req); err != nil && !wire.IsRefusal(err, wire.Removed) {
 			return retry, err
 		}
@@ -168,8 +169,8 @@ func (l *leaver) removeHost(ctx context.Context, name string, force bool) error 
 	return nil
 }
 
-// requestLeave sends one removal request to the leader, which may be this host. On error, retry
-// reports whether another attempt might succeed.
+// requestLeave sends one removal request to the leader, which may be this host. On error, the retry
+// result reports whether another attempt might succeed.
 func (l *leaver) requestLeave(ctx context.Context, req *clusterpb.LeaveRequest) (retry bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -5,8 +5,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// ReadIndex implements lockd.Log. It calls done with the index that this host must apply before a
-// read is linearizable. It writes nothing to the log.
+// ReadIndex implements lockd.Log. It passes the done callback the index that this host must apply
+// before a read is linearizable. It writes nothing to the log.
 func (n *Node) ReadIndex(done func(index uint64, err error)) { n.replica.findReadIndex(done) }
 
 // findReadIndex determines the index for a linearizable read: locally on the leader, and otherwise
@@ -19,9 +19,10 @@ func (r *replica) findReadIndex(done replication.ReadDone) {
 	}
 }
 
-// confirmRead determines the index for a linearizable read on the leader, and calls done once a
-// majority has confirmed its leadership. Entries from earlier terms were applied before l started,
-// so the state's index covers them.
+// confirmRead runs on the leader and determines the index for a linearizable read. It calls the
+// done callback once a majority has confirmed that this host is still the leader. The state's index
+// covers all entries from earlier terms, because they were applied before this host started
+// leading.
 func (r *replica) confirmRead(l *leadership, asker raftadapter.ReadRequester, done replication.ReadDone) {
 	// Include the last stored command, because a follower can apply it before the leader does.
 	index := max(r.stateIndex(), r.raft.LastCommand(l.term))

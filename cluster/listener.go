@@ -58,8 +58,8 @@ func (c Config) listen() (*listenPort, error) {
 	return s, nil
 }
 
-// listenError turns a failure to listen on at into an error that says what to do. flag is the
-// command-line flag that sets the address.
+// listenError turns a failure to listen on an address into an error that says what to do. The flag
+// argument names the command-line flag that sets the address.
 func listenError(at, flag string, err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):

@@ -122,10 +122,11 @@ func (h *localHost) awaitFirstLeader() bool {
 // conditions for Ready; noteAnnounced is the other.
 func (h *localHost) noteCaughtUp() { h.setReady(&h.caughtUp) }
 
-// noteAnnounced records that the leader has accepted this host's announcement.
+// noteAnnounced records that the leader has accepted this host's admission request.
 func (h *localHost) noteAnnounced() { h.setReady(&h.announced) }
 
-// wasAnnounced reports whether the leader has accepted an announcement from this daemon process.
+// wasAnnounced reports whether the leader has accepted an admission request from this daemon
+// process.
 func (h *localHost) wasAnnounced() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -185,8 +186,8 @@ func (h *localHost) markClosed() (wasClosed bool) {
 // retryPause is the delay between attempts in retryUntilDone.
 const retryPause = 200 * time.Millisecond
 
-// retryUntilDone calls attempt repeatedly until it succeeds or says not to retry. It also gives up
-// when ctx is done or the node closes.
+// retryUntilDone calls the attempt callback repeatedly until it succeeds or says not to retry. It
+// also gives up when ctx is done or the node closes.
 func (h *localHost) retryUntilDone(ctx context.Context, attempt func() (retry bool, err error)) error {
 	for {
 		retry, err := attempt()

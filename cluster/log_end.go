@@ -30,8 +30,8 @@ func (r *replica) viewWithHosts() *state.View {
 }
 
 // replayLog returns the state that results from applying every entry in this host's log, committed
-// or not. It fails if there is contact with a leader, who might have changed the log during the
-// replay.
+// or not. It fails if this host is in contact with a leader, because the leader might have changed
+// the log during the replay.
 func (r *replica) replayLog() (*storage.Replay, error) {
 	end := r.logEnd()
 	if end.index == 0 {
@@ -44,8 +44,8 @@ func (r *replica) replayLog() (*storage.Replay, error) {
 	return replay, err
 }
 
-// replayUpTo returns the state that results from applying the entries up to end. It works on a
-// copy, so this host's state is unchanged.
+// replayUpTo returns the state that results from applying the log up to the given entry. It works
+// on a copy, so this host's state is unchanged.
 func (r *replica) replayUpTo(end logEnd) (*storage.Replay, error) {
 	snapshot := r.data.Stats().SnapshotIndex // read first, so that the view is at least as new
 	view := r.machine.View()

@@ -24,7 +24,7 @@ func (r *replica) prepareVote(ctx context.Context) error {
 		return nil
 	}
 
-	// A snapshot shortens the log, so appends are blocked for less time while it moves. Retry,
+	// A snapshot shortens the log, so moving the log to disk blocks appends for less time. Retry,
 	// because raft refuses to take a snapshot during a membership change.
 	for {
 		err := r.takeSnapshot()

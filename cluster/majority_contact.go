@@ -13,16 +13,17 @@ import (
 
 // Contact describes whether this host is in contact with a majority of the voters.
 type Contact struct {
-	// LostAt is the time of the last contact, or the daemon's start time if there never was any. It
-	// is zero while the host is in contact.
+	// LostAt is when this host last had contact with a majority, or the daemon's start time if it
+	// never had any. It is zero while the host is in contact.
 	LostAt time.Time
 	// Missing lists the unresponsive voters as "NAME (ADDRESS)". It may not yet include voters that
 	// failed a moment ago.
 	Missing []string
 }
 
-// lostContactFactor is how long a host must be without a leader before contact counts as lost, in
-// multiples of Config.leaderTimeout. It is longer than an election takes.
+// lostContactFactor is how long a host must be without a leader before it concludes that it has
+// lost contact with the majority, in multiples of Config.leaderTimeout. That is longer than an
+// election takes.
 const lostContactFactor = 2
 
 // Contact reports whether this host is in contact with a majority, and if not, which voters are

@@ -13,9 +13,9 @@ import (
 )
 
 // removeMember removes a host from the cluster in three steps: it demotes the host, deletes it from
-// the host list in the state, and removes it from the Raft configuration. Demotion comes first
-// because the host stops permanently once it is off the list, so no later election may depend on
-// its vote. removeMember is idempotent. from is the ID of the requesting host.
+// the host list in the state, and removes it from the Raft configuration. The host stops
+// permanently once it is off the list. Demoting it first ensures that no later election depends on
+// its vote. removeMember is idempotent. The from argument is the ID of the requesting host.
 func (m *membership) removeMember(ctx context.Context, from string, req *clusterpb.LeaveRequest) *clusterpb.LeaveAnswer {
 	refuse := func(err error) *clusterpb.LeaveAnswer {
 		return &clusterpb.LeaveAnswer{Error: replication.EncodeError(err), Leader: string(m.replica.leader().Address)}
@@ -40,8 +40,8 @@ func (m *membership) removeMember(ctx context.Context, from string, req *cluster
 	return &clusterpb.LeaveAnswer{}
 }
 
-// removeLocked performs the three steps of removeMember. The caller must have called
-// startMemberChange.
+// removeLocked demotes a host, deletes it from the host list, and removes it from the Raft
+// configuration. The caller must have called startMemberChange.
 func (m *membership) removeLocked(op *statepb.RemoveHost) error {
 	if err := m.demoteLocked(raft.ServerID(op.Id)); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (m *membership) findHostToRemove(from string, req *clusterpb.LeaveRequest) 
 		return "", &kindError{replication.ErrUnknownHost, fmt.Sprintf("no host of the cluster has the name %q; see lockfs hosts",
 			printable(req.Name))}
 	case !isMember: // the request has an ID, so the host used to be a member
-		// If we have been deposed, it may be a member under the new leader.
+		// If this host has been deposed, the named host may be a member under the new leader.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
 			return "", explainChangeError(err)
 		}

@@ -24,11 +24,11 @@ type memberWatcher struct {
 	peers atomic.Pointer[[]string] // other hosts' gossip addresses, as saved on disk
 }
 
-// Each round of watchMembers scans all hosts, and every host that starts or stops causes several
-// events. In a cluster with more than fewHosts hosts, the rounds that gossip or relayed hosts
-// trigger are therefore rate-limited. The delay between two rounds is pausePerHost times the number
-// of hosts, but at most reviewPeriod. Removals are never delayed, and neither are changes to this
-// host, a voter or a spare.
+// These constants rate-limit watchMembers. Each of its rounds scans all hosts, and every host that
+// starts or stops causes several events. In a cluster with more than fewHosts hosts, a round is
+// therefore delayed if gossip or a host that follows a relay triggered it. The delay between two
+// rounds is pausePerHost times the number of hosts, but at most reviewPeriod. Removals are never
+// delayed, and neither are changes to this host, a voter or a spare.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
@@ -121,8 +121,8 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 		}
 	}
 
-	// The next start needs the addresses on disk. It can read the host list only after applying
-	// entries, and for that it may first have to find a leader.
+	// Save the addresses for the next start. A restarted daemon can read the host list only after
+	// applying entries, and for that it may first have to find a leader.
 	if was := *w.peers.Load(); len(peers) > 0 && !slices.Equal(peers, was) {
 		w.peers.Store(&peers)
 		if err := w.data.SavePeers(peers); err != nil {
@@ -193,13 +193,13 @@ func (w *memberWatcher) isUrgent(c *state.Change) bool {
 	return isConfigured || c.Host == w.id() || c.Kind == state.HostRemoved || c.Kind == state.LevelRaised
 }
 
-// releaseIdleLocks is called when another host has closed its session. If the voters that still
-// have a session no longer form a majority, it makes this host release its cached locks. The
-// departing host lingers briefly, so the releases can still commit (lingerForQuorum).
+// releaseIdleLocks is called when another host has closed its session. It makes this host release
+// its cached locks if the voters that still have a session no longer form a majority. The departing
+// host keeps running briefly, so the releases can still commit (see lingerForQuorum).
 //
 // This matters when all hosts are shut down one after another. The last host has no quorum and
-// cannot close its session, so the values under its locks would be marked invalid, as if it had
-// crashed.
+// cannot close its session. The values of the files that it still has locked would then be marked
+// invalid, as if it had crashed.
 func (w *memberWatcher) releaseIdleLocks() {
 	voters, withSession := 0, 0
 	for _, s := range w.roster.book.Configured() {

@@ -136,7 +136,8 @@ func (h *gossiper) ready() *gossiper {
 	return h
 }
 
-// openSession opens a session for the host, so that it never counts as gone.
+// openSession opens a session for the host, so that the leader never considers it failed or
+// stopped.
 func (h *gossiper) openSession() {
 	h.all.t.Helper()
 	c := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(time.Hour)}}}
@@ -555,8 +556,8 @@ func TestVotersFollowPreferences(t *testing.T) {
 	}
 }
 
-// The number of voters must follow the Voters setting when all hosts are restarted with a lower
-// value, and then with a higher one.
+// The number of voters must follow Config.Voters when all hosts are restarted with a lower value,
+// and then with a higher one.
 func TestVotersChange(t *testing.T) {
 	g := newGossipers(t)
 	g.three()
@@ -634,8 +635,8 @@ func TestLeaderLeaves(t *testing.T) {
 	last.openSession()
 }
 
-// The leader may close a departing host's connections before the response arrives. The retry is
-// then refused as Removed, which must count as success.
+// The leader may close a departing host's connections before its response to Leave arrives. The
+// host's retry is then refused with wire.Removed, which must count as success.
 func TestLeaveSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -711,8 +712,8 @@ func TestRemovedByAnOperator(t *testing.T) {
 	}
 }
 
-// A removal is applied, but the connection breaks before the response arrives. The retry must
-// succeed, rather than fail with an unknown host.
+// A host's removal is applied, but the connection breaks before the response arrives. The retry
+// must succeed, rather than report that the host is unknown.
 func TestRemoveHostSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	var removed atomic.Pointer[func() bool] // the next connection breaks once this is true
@@ -795,8 +796,8 @@ func TestHalfFinishedRemovalIsCompleted(t *testing.T) {
 	a.are("a:voter")
 }
 
-// With one of three voters down, neither of the others may leave, and CheckLeave must say so in
-// advance.
+// With one of three voters down, neither of the others may leave, and CheckLeave must report that
+// in advance.
 func TestCheckLeaveRequiresQuorum(t *testing.T) {
 	g := newGossipers(t)
 	a, b, c := g.three()
@@ -883,7 +884,7 @@ func TestHostWaitsForTakenName(t *testing.T) {
 }
 
 // A new host must not get the name of a removed host whose session is still alive and may hold
-// locks. The new host would take that session for one left by its own previous daemon, and close
+// locks. The new host would assume that its own previous daemon had left that session, and close
 // it.
 func TestNameWithLiveSessionIsNotReused(t *testing.T) {
 	g := newGossipers(t)

@@ -3,9 +3,10 @@ package cluster
 import "github.com/lockfs/lockfs/cluster/storage"
 
 // A voter's clone shares the original's vote, so during a partition each of them can complete a
-// quorum. A host cannot tell whether it was cloned or moved, but both change the machine's UUID and
-// its address. If both have changed, the host stays out of Raft until a leader has admitted it,
-// which takes a quorum without this host and the end of its earlier session (join_clone.go).
+// quorum. A host cannot tell whether it was cloned or moved, because both change the machine's UUID
+// and its address. If the UUID and the address have both changed, the host stays out of Raft until
+// a leader has admitted it. That requires a quorum without this host, and the host's earlier
+// session must have ended (join_clone.go).
 //
 // One change alone is routine: DHCP changes addresses, and some clouds change UUIDs.
 
@@ -20,11 +21,11 @@ func (n *Node) mayBeClone() bool {
 	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
 }
 
-// reviewMove lets a host that may be a clone take part in Raft immediately, if the cluster is so
-// small that waiting for a leader to admit it would be pointless. Raft must already have loaded its
-// configuration.
+// reviewMove lets a host that may be a clone take part in Raft immediately if the cluster has only
+// one or two voters. Waiting for a leader to admit the host would be pointless there. Raft must
+// already have loaded its configuration.
 func (n *Node) reviewMove() {
-	// A lone voter has nobody to confirm it, and two voters cannot form two quorums.
+	// A sole voter has no other host to confirm its move, and two voters cannot form two quorums.
 	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {
 		n.isMoveUnconfirmed.Store(false)
 	}

@@ -109,7 +109,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 }
 
 // Start restores the state from the snapshot or the handover. It then starts raft and gossip,
-// applies entries, and notifies host of every change. It must be called only once.
+// applies entries, and notifies the given Host of every change. It must be called only once.
 func (n *Node) Start(host Host) error {
 	r, roster := n.replica, n.roster
 	n.startTime = time.Now()
@@ -245,9 +245,9 @@ func (n *Node) Propose(entry []byte, done func(error)) {
 }
 
 // Renew adds a session to the next batch of renewals, which is proposed within a tenth of the TTL.
-// Once the renewal is applied, the given timestamp is passed back to the Host through its
-// RenewLease method or, below format level 3, in a SessionRenewed change. If that does not happen,
-// the Host must call Renew again.
+// Once the renewal is applied, the given timestamp is passed back to the Host: through its
+// RenewLease method or, below format level 3, in a SessionRenewed change. If the timestamp never
+// comes back, the Host must call Renew again.
 func (n *Node) Renew(session uint64, stamp int64) {
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())

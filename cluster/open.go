@@ -157,8 +157,8 @@ func (c Config) checkStage(id *storage.Identity) error {
 	return c.checkClusterID(id.Cluster)
 }
 
-// checkClusterID returns an error if Config.ClusterID names a cluster other than the given one, to
-// which this host belongs.
+// checkClusterID returns an error if Config.ClusterID names a cluster other than this host's. The
+// argument is the ID of this host's cluster.
 func (c Config) checkClusterID(own string) error {
 	if own == "" || c.ClusterID == "" || own == c.ClusterID {
 		return nil

@@ -7,7 +7,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// admitRequest builds the request with which this host announces itself to the leader.
+// admitRequest builds the request that this host sends to the leader to join the cluster, or to
+// update its name and addresses.
 func (r *roster) admitRequest() *clusterpb.AdmitRequest {
 	id := r.Identity()
 	req := &clusterpb.AdmitRequest{

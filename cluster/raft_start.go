@@ -15,8 +15,8 @@ import (
 // defaultLeaderTimeout (election.go). Besides heartbeats, raft sends the commit index at intervals
 // of one to two times raftadapter.CommitTimeout, though hints have usually delivered it already.
 const (
-	// After defaultLeaderTimeout without contact, a voter considers the leader lost, and a leader
-	// without a quorum steps down.
+	// After defaultLeaderTimeout without contact, a voter considers the leader lost. A leader that
+	// cannot reach a quorum for that long steps down.
 	defaultLeaderTimeout = 1200 * time.Millisecond
 	defaultRaftTimeout   = 4 * time.Second
 

@@ -20,9 +20,9 @@ import (
 // of two streams: Follow delivers the log, and Relay carries entries and renewals toward the
 // leader. Package relay contains the rules for choosing a relay and for abandoning it.
 
-// searchPausePerHost scales the maximum delay between two relay searches with the size of the
-// cluster: each host adds this much. Large clusters need longer delays, because without a leader
-// all hosts are searching, and they all query the same few voters and spares.
+// searchPausePerHost is how much each host in the cluster adds to the maximum delay between two
+// searches for a relay. Large clusters need longer delays: while there is no leader, all hosts are
+// searching, and they all query the same few voters and spares.
 const searchPausePerHost = 200 * time.Microsecond
 
 var (
@@ -173,8 +173,8 @@ func (l *relayLink) run(to *clusterpb.Peer) error {
 	return context.Cause(ctx)
 }
 
-// receive returns the relay's next message. If none arrives within the leader timeout, the link is
-// canceled.
+// receive returns the relay's next message. If none arrives within the leader timeout, the
+// connection to the relay is canceled.
 func (l *relayLink) receive() (*clusterpb.Feed, error) {
 	l.idleTimer.Reset(l.uplink.config.leaderTimeout)
 	defer l.idleTimer.Stop()
@@ -228,7 +228,8 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 	return l.uplink.forwardEntries(stream, first, index)
 }
 
-// progress returns the counters from which relay.Watch judges whether the relay is working.
+// progress returns the counters that relay.Watch uses to decide whether this host's relay is
+// working.
 func (r *replica) progress() relay.Progress {
 	return relay.Progress{
 		Committed: r.relayedLog.Committed(), LeaderIndex: r.router.LeaderIndex(),

@@ -16,8 +16,8 @@ import (
 // therefore trusts the leader's response to its last announcement until its own log has caught up
 // with that response. It announces itself again whenever it loses contact.
 
-// placement tracks whether this host receives the log from the leader or from a relay, and which
-// hosts a relay search starts from.
+// placement tracks whether this host receives the log from the leader or from a relay. It also
+// knows which hosts to ask first when searching for a relay.
 type placement struct {
 	*localHost
 	replica *replica
@@ -27,8 +27,8 @@ type placement struct {
 	savedRoots atomic.Pointer[[]string]              // voter and spare addresses, as saved on disk
 }
 
-// notePlacement records the leader's response to this host's announcement, which says whether this
-// host receives the log from the leader or from a relay.
+// notePlacement records the leader's response to this host's admission request. The response says
+// whether this host receives the log from the leader or from a relay.
 func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	p.admission.Store(a)
 	p.wakeups.reviewLink()
@@ -68,8 +68,9 @@ func (p *placement) roots() []*clusterpb.Peer {
 }
 
 // saveRoots saves the addresses of the voters and spares, so that this host can find the cluster
-// after a restart. It may have no other way: the leader does not contact hosts outside the Raft
-// configuration, and gossip may not work, for example because its key has changed.
+// after a restart. These addresses may be its only way to do so. The leader does not contact hosts
+// outside the Raft configuration, and gossip may not work, for example because the gossip key has
+// changed.
 func (p *placement) saveRoots() {
 	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return

@@ -35,9 +35,9 @@ func (s *relayService) checkFollower(ctx context.Context) (id string, err error)
 }
 
 // acceptFollower registers a host as a follower of this relay, or refuses it by returning a
-// referral. If this relay is merely full, the referral lists its followers, which the host can ask
-// instead. The referral is empty if this relay is not ready, has no contact with a leader, is too
-// deep in the tree, or itself receives the log through the requesting host.
+// referral, which lists other hosts to ask instead. If this relay merely has too many followers,
+// the referral lists them. The referral is empty if this relay is not ready, has no contact with a
+// leader, is too deep in the tree, or itself receives the log through the requesting host.
 func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Referral) {
 	referral := &clusterpb.Referral{}
 	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {

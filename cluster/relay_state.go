@@ -8,16 +8,16 @@ import (
 	"github.com/lockfs/lockfs/cluster/relay"
 )
 
-// relayState is this host's position in the relay tree: its route from the leader, and its
-// followers.
+// relayState is this host's position in the tree of relays. It holds the path by which the log
+// reaches this host from the leader, and the hosts that use this one as their relay.
 type relayState struct {
 	local *localHost
 
 	stop chan struct{} // closed when this host stops accepting entries from followers
 
 	mu sync.Mutex
-	// upstream is the route of this host's relay. It is empty while the host is searching for a
-	// relay, and nil if the host is a voter or a spare.
+	// upstream is the path from the leader to this host's relay. It is empty while the host is
+	// searching for a relay, and nil if the host is a voter or a spare.
 	upstream   *relay.Route
 	leaderName string
 	followers  map[string]*relayFollower // by host ID
@@ -38,7 +38,8 @@ func (r *relayState) noteCommit() {
 	}
 }
 
-// setUpstream records the route of this host's relay. The caller must not modify route afterwards.
+// setUpstream records the path from the leader to this host's relay. The caller must not modify
+// route afterwards.
 func (r *relayState) setUpstream(route *relay.Route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -59,14 +60,16 @@ func (r *relayState) setLeader(name string) {
 	}
 }
 
-// signalNewRoute makes each follower's goroutine resend the route. The caller must hold r.mu.
+// signalNewRoute makes each follower's goroutine resend this host's path from the leader. The
+// caller must hold r.mu.
 func (r *relayState) signalNewRoute() {
 	for _, f := range r.followers {
 		signal(f.newRoute)
 	}
 }
 
-// position returns the route of this host's relay (nil on a voter or spare) and the leader's name.
+// position returns the path from the leader to this host's relay, and the leader's name. The path
+// is nil on a voter or a spare.
 func (r *relayState) position() (upstream *relay.Route, leaderName string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,8 +84,8 @@ func (r *relayState) relayID() string {
 	return ""
 }
 
-// addFollower registers a follower, or returns nil if there are already limit followers. A host
-// that reconnects replaces its previous, broken link.
+// addFollower registers a follower, or returns nil if the number of followers has reached the given
+// limit. A host that reconnects replaces its previous, broken connection.
 func (r *relayState) addFollower(id string, limit int) *relayFollower {
 	r.mu.Lock()
 	defer r.mu.Unlock()

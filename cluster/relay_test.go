@@ -123,7 +123,7 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 
 	b.crash()
 	g.mustWork(c, d, e)
-	// b restarts without its in-memory log, and with a key that cuts it off from gossip.
+	// b restarts without its in-memory log, and with a wrong key that excludes it from gossip.
 	b.config.GossipKeys = [][]byte{make([]byte, 16)}
 	g.mustWork(b.start().ready())
 

@@ -123,8 +123,9 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }
 
-// A message whose first entry replaces a stored one has matched the logs only by a term. The host
-// must make the leader step back to an entry that it can compare, but must not insist.
+// If a message's first entry replaces a stored one, the two logs have been matched only by the term
+// of the previous entry. The host must reject the message, so that the leader resends an earlier
+// entry for comparison. If the same message arrives again, the host must accept it.
 func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	for attempt, want := range []bool{false, true} {
@@ -139,8 +140,9 @@ func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	}
 }
 
-// The transport decides to reject a message while raft may still be working on the previous one,
-// which can remove the conflict. The leader must not take the response for an acknowledgment.
+// The transport decides to reject a conflicting message while raft may still be processing the
+// previous message, which can resolve the conflict. Even then, the response must not look like an
+// acknowledgment to the leader.
 func TestRejectedMessageIsNeverAcknowledged(t *testing.T) {
 	var isArmed atomic.Bool
 	blocked := make(chan struct{})

@@ -27,15 +27,16 @@ type RunningHost struct {
 // not check that the ports are free, since the running daemon holds them.
 //
 // The gossip key is not compared with that of other hosts, because operators change it one host at
-// a time, and a wrong key does not lose any locks.
+// a time, and no locks are lost if it is wrong.
 func CheckReload(ctx context.Context, config Config, running RunningHost, view *state.View) error {
 	c, id := config.withDefaults(), running.ID
 	if err := c.checkClusterID(running.Cluster); err != nil {
 		return err
 	}
 
-	// Lock checks the permissions before it runs into the running daemon's lock, so ErrInUse means
-	// success. ErrNotExist is harmless too, since the daemon may delete a file meanwhile.
+	// storage.Lock checks the permissions before it tries the lock that the running daemon holds,
+	// so ErrInUse means success. ErrNotExist is harmless too, since the daemon may delete a file
+	// meanwhile.
 	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
 	case err == nil:
 		dir.Release()
@@ -107,7 +108,7 @@ const reachTimeout = 2 * time.Second
 // any of them reports that it cannot. Hosts that do not respond or run an older version are
 // ignored.
 func checkReachable(ctx context.Context, port *wire.Port, others []string, own *net.TCPAddr) error {
-	// on failure, the running daemon is listening
+	// If this fails, the running daemon is already listening.
 	if l, err := net.ListenTCP("tcp", own); err == nil {
 		defer l.Close()
 	}
@@ -173,9 +174,9 @@ func isRemoteAddress(address string) bool {
 }
 
 // checkCredentials connects to other hosts with the port's TLS settings and as the current user. It
-// returns an error if some host rejects these credentials and none accepts them. If the secrets are
-// changing, a single rejection is an error, because it means that the host missed a step of the
-// rotation.
+// returns an error if some host rejects these credentials and none accepts them. If the shared
+// secrets are being rotated, even a single rejection is an error, because it means that the
+// rejecting host missed a step of the rotation.
 func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {

@@ -50,7 +50,8 @@ func (h *localHost) stopAsRemoved() {
 	}
 }
 
-// errNoLongerMember returns the error with which a former member stops, or refuses to start.
+// errNoLongerMember returns the error that a former member reports when it stops or refuses to
+// start.
 func errNoLongerMember(id storage.Identity) error {
 	if id.ReplacedBy != "" {
 		return &kindError{ErrReplaced, id.RemovedText()}

@@ -15,7 +15,8 @@ import (
 )
 
 // replica is this host's copy of the log and the state. It also holds raft and the other components
-// that carry an entry from proposal to application. Node.Start sets the first group of fields.
+// that handle an entry from the time it is proposed until it is applied. Node.Start sets the first
+// group of fields.
 type replica struct {
 	*localHost
 
@@ -91,8 +92,7 @@ func (r *replica) renewLease(session uint64, stamp int64) {
 	}
 }
 
-// EntriesAfter returns the command entries whose indexes are greater than index and no greater than
-// last.
+// EntriesAfter returns the entries in the range (index, last] that contain commands.
 func (n *Node) EntriesAfter(index, last uint64) (list []Entry, err error) {
 	return n.replica.entriesAfter(index, last)
 }

@@ -10,8 +10,9 @@ import (
 // restored from a snapshot. It is called when dialing a member's address reaches another cluster.
 // If this host kept running, both clusters would grant the same locks.
 //
-// Only members' addresses count, so someone who restores a snapshot elsewhere cannot retire a
-// cluster by connecting to it or by appearing in its gossip.
+// Only connections that this host opens to members' addresses count. Someone who restores a
+// snapshot elsewhere therefore cannot stop a cluster by connecting to it or by appearing in its
+// gossip.
 func (n *Node) retireIfReplaced(address, cluster string) {
 	if !storage.Replaces(cluster, n.Identity().Cluster) || n.Err() != nil {
 		return
@@ -20,7 +21,7 @@ func (n *Node) retireIfReplaced(address, cluster string) {
 		return
 	}
 
-	// Setting Left prevents older versions, which ignore ReplacedBy, from starting too.
+	// Older versions ignore ReplacedBy, so also set Left to keep them from starting.
 	if err := n.data.UpdateIdentity(func(id *storage.Identity) { id.Left, id.ReplacedBy = true, cluster }); err != nil {
 		n.log.Warn("cannot record that this host's cluster was replaced", "err", err)
 	}

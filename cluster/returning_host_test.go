@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestLogIsKeptWhileASnapshotIsSent checks that the entries after a snapshot are kept while it is
-// being sent to a host, but not indefinitely.
+// TestLogIsKeptWhileASnapshotIsSent checks that the entries after a snapshot are kept while the
+// snapshot is being sent to a host, but not indefinitely.
 func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = tinyLog

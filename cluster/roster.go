@@ -32,8 +32,8 @@ func (r *roster) isMember(id string) bool {
 	return listed || configured
 }
 
-// members returns all members by ID. A host that is in the Raft configuration but not on the
-// state's host list has its ID as its name.
+// members returns all members by ID. If a host is in the Raft configuration but not on the state's
+// host list, its ID is used as its name.
 func (r *roster) members() map[string]state.Host {
 	members := map[string]state.Host{}
 	for _, s := range r.book.Configured() {
@@ -81,8 +81,8 @@ func (r *roster) nameOf(id raft.ServerID) string {
 	return string(id)
 }
 
-// idOf returns the ID of the named host. If no host has that name, it assumes that name is already
-// an ID and returns it unchanged.
+// idOf returns the ID of the named host. If no host has that name, idOf assumes that its argument
+// is already an ID, and returns it unchanged.
 func (r *roster) idOf(name string) string {
 	if h, is := r.replica.view().HostByName(name); is {
 		return h.ID
@@ -126,7 +126,7 @@ func (r *roster) otherHosts() []gossip.Member {
 	return r.gossip.Members()
 }
 
-// hostState returns whether a host appears to be alive, judging by gossip and by whether it has a
+// hostState reports whether a host appears to be alive, based on gossip and on whether it has a
 // session. To check many hosts, use takeCensus.
 func (r *roster) hostState(id string) HostState { return r.takeCensus().hostState(id) }
 

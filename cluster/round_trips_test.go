@@ -26,8 +26,8 @@ import (
 const roundTrip = 2 * time.Millisecond
 
 // TestRoundTrips checks how many network round trips each of trips.Operations takes, using the real
-// lockd and cluster code. Time is simulated, and only network delays advance it. Where an operation
-// competes with another host, that host is a follower.
+// lockd and cluster code. Time is simulated, and only network delays advance it. If an operation
+// competes for a lock with another host, the other host is a follower.
 func TestRoundTrips(t *testing.T) {
 	t.Parallel()
 	var goals []float64

@@ -69,10 +69,11 @@ var removals = []removal{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
 }
 
-// TestRemovedCorrections checks that each removal still applies to the source. For those whose
-// names match LOCKFS_CLUSTER_REMOVE, it also builds the simulation without the correction, and runs
-// seeds until one fails. If all LOCKFS_CLUSTER_SEEDS pass, the test fails, because the simulation
-// lacks a fault that exercises the correction.
+// TestRemovedCorrections checks that each patch in removals, which disables one of our corrections
+// to raft, still applies to the source. If a patch's name matches LOCKFS_CLUSTER_REMOVE, the test
+// also builds the simulation with that patch, and runs seeds until one fails. If all
+// LOCKFS_CLUSTER_SEEDS seeds pass, the test fails, because the simulation lacks a fault that
+// exercises the correction.
 func TestRemovedCorrections(t *testing.T) {
 	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
 	for _, r := range removals {
@@ -83,7 +84,7 @@ func TestRemovedCorrections(t *testing.T) {
 	}
 }
 
-// apply returns the source without the correction.
+// apply returns the source with the patch applied, so that the correction to raft is disabled.
 func (r removal) apply(t *testing.T) string {
 	b, err := os.ReadFile(r.file)
 	must(t, err)

@@ -37,9 +37,9 @@ func (c meteredConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// measure returns the costs of an operation. It takes the lowest of several rounds, so that session
-// renewals are not counted. Allocations are counted for the whole process, so they are rounded
-// down, as in testing.AllocsPerRun.
+// measure returns the costs of an operation. It takes the lowest result of several rounds, so that
+// session renewals are not counted. Allocations are counted for the whole process, so the average
+// is rounded down to hide unrelated ones, as in testing.AllocsPerRun.
 func (m *costMeter) measure(operation func()) costs {
 	const rounds, operations = 5, 10
 	var least costs
@@ -64,8 +64,8 @@ func (m *costMeter) measure(operation func()) costs {
 	return least
 }
 
-// TestCostsOfALock fails when an operation becomes more expensive. Lower a limit when a change makes
-// it cheaper. Allocations include those of the simulated network.
+// TestCostsOfALock fails when an operation becomes more expensive. If a change makes an operation
+// cheaper, lower its limit. Allocations include those of the simulated network.
 func TestCostsOfALock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var meter costMeter

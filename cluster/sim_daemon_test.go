@@ -25,8 +25,9 @@ import (
 // exits. It stands in for lockd: it maintains a session, proposes entries and performs linearizable
 // reads.
 //
-// Goroutines cannot be killed, so a killed daemon is instead detached from the network and from its
-// successor's disk, and stops in the background. Whatever it does meanwhile is ignored.
+// Goroutines cannot be killed. A killed daemon is instead disconnected from the network and from
+// the disk that its successor uses, and stops in the background. Whatever it does meanwhile is
+// ignored.
 type simDaemon struct {
 	sim     *simulation
 	name    string
@@ -163,7 +164,7 @@ type raftProgress struct {
 }
 
 // checkRaft checks that raft's counters have not decreased, and that its configuration matches that
-// of other hosts at the same index. The driver goroutine calls it.
+// of other hosts at the same index. It runs on the goroutine that drives the simulation.
 func (d *simDaemon) checkRaft(n *Node) {
 	was, now := d.seen, d.seen
 	now.node, now.term, now.applied = n, n.replica.raft.CurrentTerm(), n.replica.raft.AppliedIndex()

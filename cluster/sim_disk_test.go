@@ -25,8 +25,8 @@ type simDisk struct {
 	changed   chan struct{} // closed and replaced when trouble changes
 	trap      *diskTrap
 	hasFailed bool // some operation has failed
-	// isClosing suspends all trouble, because a closing node would give up on the disk and leak
-	// goroutines.
+	// isClosing suspends all simulated disk failures. Otherwise a closing node would give up
+	// waiting for the disk, and leak goroutines.
 	isClosing bool
 	isLeft    bool // the process was killed, so its operations no longer matter
 	reads     int  // number of entries read
@@ -60,8 +60,8 @@ func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	return nil
 }
 
-// diskTrap lets a test inject a fault at a precise moment. Its spring function is called just
-// before the next disk operation that satisfies its matches function.
+// diskTrap lets a test inject a fault at a precise moment. Its matches callback selects a disk
+// operation, and its spring callback runs just before the next such operation.
 type diskTrap struct {
 	matches func(storage.Operation) bool
 	spring  func()
@@ -151,7 +151,8 @@ func (d *simDisk) operate(op storage.Operation) error {
 	return err
 }
 
-// wait runs any matching trap, simulates the operation's latency, and blocks while the disk hangs.
+// wait simulates the operation's latency, and blocks while the disk hangs. It also triggers the
+// disk's diskTrap, if that matches the operation.
 func (d *simDisk) wait(op storage.Operation) {
 	d.mu.Lock()
 	trap := d.trap

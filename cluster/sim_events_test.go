@@ -55,7 +55,8 @@ func (r *randomRun) move(h *simHost) {
 	h.start()
 }
 
-// takeLeadersAddress makes a host miss an election, and come back at the winner's address.
+// takeLeadersAddress keeps a host away during an election, and then brings it back at the address
+// that the winner had.
 func (r *randomRun) takeLeadersAddress(h *simHost) {
 	r.hasMoved = true
 	h.powerOff()
@@ -70,8 +71,8 @@ func (r *randomRun) takeLeadersAddress(h *simHost) {
 	r.startElection(h)
 }
 
-// fallBehind partitions a host so that it misses entries and snapshots. If it was the leader, it
-// keeps appending entries of its own meanwhile.
+// fallBehind partitions a host so that it misses entries and snapshots. If the host was the leader,
+// it keeps appending entries of its own meanwhile.
 func (r *randomRun) fallBehind(h *simHost) {
 	r.split([]*simHost{h}, r.hosts)
 	r.burst(h)
@@ -95,8 +96,8 @@ func (r *randomRun) fallBehind(h *simHost) {
 	r.pause(time.Duration(r.random.Int64N(int64(8 * time.Second))))
 }
 
-// deposeLeader gets another host elected while the leader keeps writing, and reconnects the two
-// before the old leader has stepped down.
+// deposeLeader gets another host elected while the current leader keeps writing. It then reconnects
+// the two hosts before the old leader has stepped down.
 func (r *randomRun) deposeLeader(*simHost) {
 	leader := r.leader()
 	if leader == nil {
@@ -327,8 +328,8 @@ func (r *randomRun) growWhileAway(*simHost) {
 	}
 }
 
-// leaveBareMajority partitions the leader from as many voters as it can do without, and then
-// injects a disk failure into one of the voters that it still needs.
+// leaveBareMajority partitions the leader from as many voters as possible without costing it its
+// quorum. It then injects a disk failure into one of the voters that the leader still needs.
 func (r *randomRun) leaveBareMajority(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 1 {
 		followers := r.otherVoters(leader)

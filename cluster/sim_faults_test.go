@@ -40,7 +40,7 @@ func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(
 
 func fiveVoters(o *simOptions) { o.voters = 5 }
 
-// outrunAbsentHosts makes the leader compact entries that the absent hosts still need.
+// outrunAbsentHosts makes the leader compact entries that the unreachable hosts still need.
 func (s *simulation) outrunAbsentHosts(leader *simHost) {
 	s.awaitCommit(commitLimit)
 	// Wait until raft has built the message that it keeps retrying for those hosts.
@@ -63,8 +63,8 @@ func TestPromptRecovery(t *testing.T) {
 }
 
 // The leader can reach only two of the other four voters, and one of those two has a failing disk.
-// The leader must step down, because the healthy one would refuse to vote for a successor as long
-// as it has a leader.
+// The leader must step down. Otherwise the voter with the healthy disk would keep following it, and
+// would refuse to vote for a successor.
 func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsWrite} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -79,8 +79,8 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
-// A voter must not help a leader that cannot commit to stay in office, even if the voter's disk
-// hangs while it is storing a term, so that it never attempts an append.
+// A voter with a hung disk must not help keep in office a leader that cannot commit. In this test,
+// the disk hangs while the voter is storing a term, so the voter never even attempts an append.
 func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
 		leader, followers := s.settle()
@@ -122,8 +122,8 @@ func TestLeaderBehindFirewallHandsOver(t *testing.T) {
 }
 
 // A snapshot that arrives late must not erase acknowledged entries. The leader gives up on its
-// first snapshot and sends another. TCP then delivers the first, after the receiver has
-// acknowledged later entries that only it and the leader have.
+// first snapshot and sends another. The receiver then acknowledges later entries, which only it and
+// the leader have. After that, TCP delivers the first snapshot.
 func TestLateSnapshotKeepsAcknowledgedEntries(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, receiver, other := h[0], h[1], h[2]
@@ -188,8 +188,8 @@ func TestVoterWithOldConfigurationVotes(t *testing.T) {
 	})
 }
 
-// A host must vote even if it does not know that it is a voter. The leader promotes it but fails
-// before telling it, and the next election needs its vote.
+// A host must vote even if it does not know that it is a voter. In this test, the leader promotes a
+// host but fails before notifying it, and the next election needs that host's vote.
 func TestVoterThatDoesNotKnowOfItsVoteVotes(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		third := s.addHost()
@@ -247,8 +247,8 @@ func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	})
 }
 
-// The leader must finish removing a host even if the request is canceled partway through. A
-// half-finished removal would let it promote a host that is about to stop.
+// The leader must finish removing a host even if the request is canceled partway through. After a
+// half-finished removal, the leader could promote a host that is about to stop.
 func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		leader, id := h[0].node(), h[2].id
@@ -267,8 +267,8 @@ func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	})
 }
 
-// The leader must not demote one of three voters while another one's disk is failing, even though
-// gossip reports that host as alive. The remaining voters could not commit anything.
+// The leader must not demote one of three voters while another voter's disk is failing, even though
+// gossip reports the failing host as alive. The remaining voters could not commit anything.
 func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFailsWrite)
@@ -322,8 +322,8 @@ func TestLeaderLeadsAfterAFailedTransfer(t *testing.T) {
 	})
 }
 
-// A deposed leader has to truncate its log while its disk is failing. It must catch up once the
-// disk works again.
+// A deposed leader has to truncate its log while its disk is failing. The host must catch up once
+// the disk works again.
 func TestVoterGoesOnAfterItsDiskFailedAtACut(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskFailsWrite, diskIsFull, diskFailsOpen} {
 		t.Run(string(trouble), func(t *testing.T) {
@@ -367,8 +367,8 @@ func TestHostsMoveTogether(t *testing.T) {
 }
 
 // A host that reloads with a new address must keep its session, even if another host fails before
-// the cluster has recorded that address. Gossip is no help, because it rejects the new address
-// until the old one has been unresponsive for seconds.
+// the cluster has recorded that address. Gossip cannot spread the new address in time, because it
+// rejects a new address until the old one has been unresponsive for seconds.
 func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	for _, c := range []struct {
 		name                        string
@@ -442,8 +442,8 @@ func TestHostThatCannotReadItsLogGoesOnLater(t *testing.T) {
 	})
 }
 
-// A follower is writing its own snapshot when a newer one arrives from the leader. The newer one
-// must remain its latest snapshot.
+// A follower is writing its own snapshot when a newer one arrives from the leader. The leader's
+// snapshot must remain the follower's latest.
 func TestOwnSnapshotDoesNotReplaceALaterOne(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		follower := h[1].node()
@@ -497,8 +497,8 @@ func TestLeaderStopsDuringAChangeOfTheMembers(t *testing.T) {
 	})
 }
 
-// An election must succeed promptly even if the candidate's pooled connections are broken, which
-// raft discovers only when it requests votes over them.
+// An election must succeed promptly even if the candidate's pooled connections are broken. Raft
+// discovers that they are broken only when it uses them to request votes.
 func TestElectionSucceedsOverBrokenConnections(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		must(t, h[0].node().replica.raft.LeadershipTransferToServer(transferTimeout, h[1].id))

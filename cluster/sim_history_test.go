@@ -119,8 +119,8 @@ func (h *simHistory) noteMembers(host string, index uint64, members []raft.Serve
 	h.members[index], h.lastMembers = members, max(h.lastMembers, index)
 }
 
-// lastVoters returns the highest committed index whose configuration is known, and the number of
-// voters in it.
+// lastVoters returns the highest committed index at which the Raft configuration is known, and the
+// number of voters in that configuration.
 func (h *simHistory) lastVoters() (index uint64, voters int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -151,7 +151,7 @@ func (h *simHistory) hasAsked(candidate string, term uint64) bool {
 }
 
 // noteAcknowledged checks that a write was applied before it was acknowledged. From then on,
-// noteApplied ensures that no host skips it.
+// noteApplied ensures that no host skips the write.
 func (h *simHistory) noteAcknowledged(host string, number uint64, began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

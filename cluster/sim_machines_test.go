@@ -22,7 +22,8 @@ func (r *randomRun) turnMinorityOff(*simHost) {
 	}
 }
 
-// fillLeader fills the leader's disk, and waits until shortly before it would transfer leadership.
+// fillLeader fills the leader's disk, and waits until shortly before the leader would transfer
+// leadership.
 func (r *randomRun) fillLeader(*simHost) {
 	if leader := r.leader(); leader != nil {
 		leader.disk.setTrouble(diskLacksRoom)
@@ -38,7 +39,7 @@ func fillLeadersDisk(s *simulation) bool {
 		return false
 	}
 	limit := s.promptly(2 * fullCheckPeriod)
-	// from earlier in a random run
+	// The leader may be rate-limited by a transfer earlier in a random run.
 	if last := full.node().leadershipManager.lastYield.Load(); last != nil {
 		limit += max(time.Until(last.Add(sessionsPerYield*s.options.ttl)), 0)
 	}
@@ -84,8 +85,9 @@ func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
 	})
 }
 
-// The hosts that were stopped first still believe that they are voters. Together with one other
-// host they would be a majority of the original five, but they must not elect a leader.
+// Five voters shut down slowly, so the first two to stop are demoted without learning of it. When
+// they restart together with one of the last three, they form a majority of the original five, but
+// they must not elect a leader.
 func TestLastVotersAreNeededAfterASlowShutdown(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
 		h[3].powerOff()
@@ -169,8 +171,8 @@ func TestDisksThatFillInTurnLetSessionsExpire(t *testing.T) {
 	})
 }
 
-// A host uses the leader as its relay, and the leader fails. While the others elect a new leader,
-// the host must not try the dead one again and wait for a second timeout.
+// A host uses the leader as its relay, and the leader fails. While the voters elect a new leader,
+// the host must not contact the failed leader again, which would cost it a second timeout.
 func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares = NoSpares }, func(s *simulation, h []*simHost) {
 		s.settle()

@@ -54,15 +54,16 @@ func proposeEmpty(n *Node, entries int) {
 	}
 }
 
-// The shortest session TTLs that survive a leader failure and a hung leader disk, respectively.
-// cmd/manual/production.md quotes them.
+// These are the shortest TTLs with which sessions survive a leader failure and a hang of the
+// leader's disk, respectively. cmd/manual/production.md quotes them.
 const (
 	shortestTTL = 4 * time.Second
 	hangTTL     = 7 * time.Second
 )
 
 // outliveLeader makes the leader fail at a random point between two heartbeats. The cluster must
-// commit again within limit, and the other hosts must keep their sessions.
+// commit again within the given time limit, and the other hosts must keep their sessions. It
+// returns false if the cluster has too few voters for this check.
 func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHost)) (suits bool) {
 	s.t.Helper()
 	leader, followers := s.settle()
@@ -183,8 +184,8 @@ func putSpareAhead(s *simulation) bool {
 	return false
 }
 
-// stallSnapshot makes the leader fail while it is sending a snapshot to a voter, and checks that
-// the cluster promptly commits again, for which it needs that voter.
+// stallSnapshot makes the leader fail while it is sending a snapshot to a voter that the next
+// quorum needs. It checks that the cluster promptly commits again.
 func stallSnapshot(s *simulation) bool {
 	leader, followers := s.settle()
 	if len(followers) != 2 {

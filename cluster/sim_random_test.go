@@ -12,9 +12,9 @@ import (
 
 // Liveness bounds, in simulated time.
 const (
-	// commitLimit is how long a healthy majority may take to commit. movedCommitLimit applies after
-	// hosts have moved: they must first find each other, which takes seconds for each unresponsive
-	// address.
+	// commitLimit is how long a healthy majority may take to commit. movedCommitLimit applies
+	// instead after hosts have changed their addresses. The hosts must then first find each other,
+	// which takes seconds for each unresponsive address.
 	commitLimit      = 20 * time.Second
 	movedCommitLimit = 40 * time.Second
 )
@@ -54,7 +54,7 @@ type simFault struct {
 }
 
 // sequel lists the kinds of disk operations and messages that typically follow a fault. A random
-// run uses it to inject a second fault at exactly those moments, which it would rarely hit by
+// run uses it to inject a second fault just as one of them occurs, which would rarely happen by
 // chance.
 type sequel struct {
 	moments  []diskMoment
@@ -137,7 +137,7 @@ func runAtRandom(s *simulation) {
 
 // growWithFaults adds voters to a small cluster while injecting faults, so that some host misses
 // the change of configuration. It is a separate step because a cluster grows only once, and random
-// faults would rarely coincide with that.
+// faults would rarely strike at that moment.
 func (r *randomRun) growWithFaults() {
 	if len(r.hosts) >= r.options.voters || r.random.IntN(3) == 0 {
 		return
@@ -209,9 +209,9 @@ func (r *randomRun) repair(except ...*simHost) {
 	}
 }
 
-// recover checks liveness. First a minority stays or becomes faulty, and the other hosts must
-// commit. Then all faults are cleared, and every host must catch up and complete a linearizable
-// read.
+// recover checks liveness in two phases. First, a minority of the hosts is faulty, and the other
+// hosts must commit. Then all faults are cleared, and every host must catch up and complete a
+// linearizable read.
 func (r *randomRun) recover() {
 	limit := commitLimit
 	if r.hasMoved {
@@ -262,8 +262,9 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 }
 
 // supervise clears the faults on all hosts except the given ones. Until the returned function is
-// called, it also restarts any daemon on those repaired hosts that exits. A daemon may still be
-// stopping, or be about to fail because of a fault that has just been cleared.
+// called, it also restarts any daemon that exits on a repaired host. This is needed because a
+// daemon may still be stopping, or may be about to fail because of a fault that has just been
+// cleared.
 func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	r.repair(except...)
 	ctx, stop := context.WithCancel(context.Background())

@@ -18,11 +18,14 @@ import (
 // rolled back and the hosts' histories diverge, only one of the histories contains the file.
 const lostFile = "created-after-the-backup"
 
-// rollBackDisk restores a voter from an older disk at the worst time: the voters that were down
-// have missed the same entries, and all other hosts are partitioned or down. Both histories go
-// through elections, restarts and snapshots. No protocol can keep the cluster from losing entries,
-// so this must be the last fault of a run. Afterward the hosts that still run must agree or have no
-// leader, and no host may have overwritten its copy of the lost entries.
+// rollBackDisk restores a voter's disk from an older backup, so that the cluster's history splits
+// in two. It picks the worst time: the voters that were down have missed the same entries as the
+// backup, and all other hosts are partitioned or down. Both histories then go through elections,
+// restarts and snapshots. Afterward, the hosts that are still running must agree or have no leader,
+// and no host may have overwritten its copy of the lost entries.
+//
+// No protocol can keep the cluster from losing entries here, so this must be the last fault of a
+// run.
 func (s *simulation) rollBackDisk() (suits bool) {
 	leader, followers := s.settle()
 	voters := append(followers, leader)
@@ -63,8 +66,9 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	s.pause(commitLimit)
 	s.writePause.Store(0)
 
-	// A host that keeps its log in memory, and crashed between a snapshot and its mark, may silently
-	// continue from that snapshot. Only the periodic comparison of states reports that.
+	// A host that keeps its log in memory may have crashed after taking a snapshot but before
+	// saving its storage.AppliedMark. It may then silently continue from that snapshot, which only
+	// the periodic comparison of states reports.
 	if !s.history.hasUnmarkedHost.Load() {
 		s.within(commitLimit, "the end of the split", s.haveOneHistory)
 	}
@@ -74,8 +78,8 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	return true
 }
 
-// backUpDisk returns a copy of a voter's disk. The absent hosts are powered off at the same moment,
-// and stay down. It also slows down the writers.
+// backUpDisk returns a copy of a voter's disk. The hosts passed as absent are powered off at the
+// same moment, and stay down. backUpDisk also lowers the rate at which the daemons propose entries.
 func (s *simulation) backUpDisk(restored *simHost, absent ...*simHost) *simDisk {
 	s.logf("back up the disk of %s, while %v are down", restored, absent)
 	restored.powerOff()
@@ -191,8 +195,8 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 }
 
 // After a voter's disk is rolled back, the cluster must not keep running with two different
-// histories, so some host must stop. Of the four hosts, one follows a relay and restarts without
-// its log.
+// histories, so some host must stop. One of the four hosts in this test follows a relay, and so
+// restarts without its log.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -203,8 +207,8 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 				}
 			}
 			simulateFault(t, 4, options, func(s *simulation, hosts []*simHost) {
-				// The original history can win, and reach the rolled-back side as a snapshot. That side
-				// may then have nothing to compare (see state.View.CanDescendFrom).
+				// The original history can win, and reach the rolled-back hosts as a snapshot. They
+				// may then have nothing to compare it with (see state.View.CanDescendFrom).
 				maySkipStop := func() bool {
 					return seed%2 == 1 && !slices.ContainsFunc(hosts, func(h *simHost) bool {
 						return h.node().replica.view().Lookup(state.Root, lostFile) == nil
@@ -218,9 +222,10 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
-// A host that keeps its log in memory must notice that the cluster has lost entries that it
-// applied. It restarts from a snapshot that contains lostFile. Both histories have the same term at
-// that index, and the cluster's is longer, so only the storage.AppliedMark tells them apart.
+// A host that keeps its log in memory must notice if the cluster has lost entries that the host had
+// applied. In this test, the host restarts from a snapshot that contains lostFile. Both histories
+// have the same term at the snapshot's index, and the cluster's history is longer, so only the
+// storage.AppliedMark tells them apart.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()
@@ -258,8 +263,9 @@ func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	})
 }
 
-// A host must notice that the cluster has lost its entries even if it has compacted its log beyond
-// the end of the leader's, so that there is no entry to compare.
+// A host must notice that the cluster has lost entries that the host had applied, even if there is
+// no entry to compare. In this test, the host has compacted its log beyond the end of the leader's
+// log.
 func TestHostAheadOfTheLeaderNoticesLostHistory(t *testing.T) {
 	options := func(o *simOptions) { o.ttl, o.limits.Entries, o.limits.TrailingEntries = 30*time.Second, 500, 1 }
 	simulateFault(t, 3, options, func(s *simulation, _ []*simHost) {

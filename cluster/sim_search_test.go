@@ -10,16 +10,16 @@ import (
 // them.
 
 // Hosts must stop using a leader as their relay if its disk hangs. Raft cannot step down while it
-// is blocked on the disk. If the old leader still claimed to be in contact with a leader, it would
-// be the only such host during the election, and would attract every host that is searching for a
-// relay.
+// is blocked on the disk, so the old leader might keep reporting that the cluster has a leader.
+// During the election, it would be the only host to report that, and would attract every host that
+// is searching for a relay.
 func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
 	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {
 		if !hangLeadersDisk(s) {
 			s.t.Fatal("the cluster does not suit the check")
 		}
-		// Only the old leader is left for this host.
+		// The last host can now reach only the old leader.
 		s.split(h[6:], h[1:6])
 		s.pause(20 * time.Second)
 		if followers := h[0].node().relayState.followerIDs(); len(followers) > 0 {
@@ -30,8 +30,8 @@ func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	})
 }
 
-// A starting host must announce itself to the leader as soon as the leader has contacted it, rather
-// than first trying the other addresses that it knows. Most of those are unresponsive.
+// A starting host must request admission from the leader as soon as the leader has contacted it. It
+// must not first try the other addresses that it knows, most of which are unresponsive.
 func TestStartingHostAsksTheLeaderOnceItKnowsIt(t *testing.T) {
 	simulateFault(t, 7, func(o *simOptions) { o.spares = 4 }, func(s *simulation, hosts []*simHost) {
 		(&randomRun{simulation: s}).moveAll(nil)

@@ -46,13 +46,14 @@ func numberOf(t *testing.T, variable string, unset uint64) uint64 {
 	return n
 }
 
-// seedTimeout is the real time after which a seed counts as hung. A seed takes a few seconds at
-// most, but over ten times as long alongside the other steps of make test.
+// seedTimeout is the real time after which the simulation of a seed counts as hung. A seed normally
+// takes a few seconds at most, but over ten times as long while the other steps of `make test` are
+// running.
 const seedTimeout = 5 * time.Minute
 
-// runSeeds runs the simulation for a range of seeds, using the given test binary. It runs as many
-// at a time as there are processors, each in its own process, because raft may panic. It starts no
-// more seeds once ctx is done.
+// runSeeds runs the simulation for a range of seeds, using the given test binary. Each seed gets
+// its own process, because raft may panic. One seed runs per processor at a time, and no more are
+// started once ctx is done.
 func runSeeds(ctx context.Context, program string, first, count uint64, failed func(seed uint64, log []byte)) {
 	var workers sync.WaitGroup
 	var started atomic.Uint64
@@ -91,8 +92,8 @@ func firstFailure(log []byte) string {
 }
 
 // busyGoroutines returns the stacks of the goroutines that kept simulated time from advancing when
-// a seed timed out. They distinguish a hang from a slow run, and are printed because CI keeps no
-// files.
+// a seed timed out. The stacks distinguish a hang from a slow run. They go into the test's output,
+// because CI keeps no log files.
 func busyGoroutines(log []byte) (stacks string) {
 	for stack := range strings.SplitAfterSeq(string(log), "\n\n") {
 		if head, _, _ := strings.Cut(stack, "\n"); strings.Contains(head, "synctest bubble") && !strings.Contains(head, "(durable)") {

@@ -133,7 +133,8 @@ func (s *simulation) logf(format string, args ...any) {
 	s.log.Info("== " + fmt.Sprintf(format, args...))
 }
 
-// fail marks the test as failed. Any goroutine may call it; the driver stops at its next pause.
+// fail marks the test as failed. Any goroutine may call it. The goroutine that drives the
+// simulation stops at its next call to pause.
 func (s *simulation) fail(format string, args ...any) {
 	if !s.failed.Swap(true) {
 		s.logf("FAILED: "+format, args...)
@@ -180,7 +181,7 @@ func (s *simulation) observe() {
 	}
 }
 
-// ask runs f on the driver goroutine, and waits for it to finish.
+// ask runs f on the goroutine that drives the simulation, and waits for f to finish.
 func (s *simulation) ask(f func()) {
 	done := make(chan struct{})
 	s.requests <- func() { defer close(done); f() }
@@ -403,8 +404,8 @@ func (h *simHost) powerOff() {
 	must(s.t, h.disk.losePower(func() bool { return keepsSome && s.random.IntN(2) == 0 }))
 }
 
-// end terminates the host's daemon immediately, if one is running. It calls disconnect to take the
-// daemon off the network.
+// end terminates the host's daemon immediately, if one is running. It uses the disconnect callback
+// to take the daemon off the network.
 func (h *simHost) end(disconnect func(*simDaemon)) {
 	h.sim.observe()
 	if h.isDown() {

@@ -28,8 +28,8 @@ func (h *simHost) isListed() bool {
 	return listed
 }
 
-// simulateWorkers runs test on three voters whose absence timeouts are a tenth of the defaults,
-// since simulated minutes still cost real time.
+// simulateWorkers runs the test callback on a cluster of three voters. Its timeouts for absent
+// hosts are a tenth of the defaults, because simulated minutes still cost real time.
 func simulateWorkers(t *testing.T, test func(s *simulation, voters []*simHost, limit time.Duration)) {
 	simulateFault(t, 3, func(o *simOptions) { o.goneAfter, o.spares = goneAfter/10, 1 }, func(s *simulation, h []*simHost) {
 		test(s, h, absenceLimit/10)
@@ -127,8 +127,8 @@ func TestNewHostTakesTheNameOfATransientHost(t *testing.T) {
 }
 
 func TestTransientHostsThatStartUnderOneNameDoNotRemoveEachOther(t *testing.T) {
-	// A simulated daemon opens its session after a tenth of the TTL, so a long TTL widens the
-	// window.
+	// A simulated daemon opens its session after a tenth of the TTL, so a long TTL extends the time
+	// during which an admitted host has no session.
 	simulateFault(t, 3, func(o *simOptions) { o.ttl = 10 * state.DefaultTTL }, func(s *simulation, _ []*simHost) {
 		one, other := s.startWorker("worker"), s.startWorker("worker")
 		s.within(commitLimit, "an admission", func() bool { return one.isListed() || other.isListed() })

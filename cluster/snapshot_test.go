@@ -40,7 +40,7 @@ func setValue(s, seq, ino uint64, value []byte) *statepb.Command {
 	}}}
 }
 
-// TestLogIsBounded checks that disk usage stays small as long as the state does. It writes many
+// TestLogIsBounded checks that disk usage stays small as long as the state is small. It writes many
 // times more data than the log may hold, in both small and large entries.
 func TestLogIsBounded(t *testing.T) {
 	for _, x := range []struct {
@@ -83,9 +83,9 @@ func TestLogIsBounded(t *testing.T) {
 			st := n.Status()
 			t.Logf("%d entries, %.1f MiB; on disk at most %.1f MiB; log %d to %d, snapshot %d", x.entries, float64(wrote)/(1<<20),
 				float64(peak)/(1<<20), st.First, st.Last, st.Snapshot)
-			// The bound covers the log before a snapshot, what is appended while it is written
-			// (several times as much on a busy disk), the trailing entries, partial segments, two
-			// snapshots and lockfs.db.
+			// The bound covers the log before a snapshot, the entries appended while the snapshot
+			// is written (several times as much on a busy disk), the trailing entries, partial
+			// segments, two snapshots and lockfs.db.
 			if bound := 8*c.limits.Bytes + c.limits.TrailingBytes + 3*c.limits.SegmentBytes + 8<<20; peak > bound {
 				t.Errorf("peak disk usage = %d bytes, want at most %d", peak, bound)
 			}

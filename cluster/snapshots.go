@@ -12,7 +12,7 @@ import (
 const snapshotRetry = 10 * time.Second
 
 // takeSnapshots is the goroutine that takes a snapshot whenever the log has grown enough. Capturing
-// the state is instantaneous, and entries continue to be applied while it is written.
+// the state is instantaneous, and entries continue to be applied while the snapshot is written.
 func (r *replica) takeSnapshots() {
 	for {
 		select {
@@ -68,8 +68,8 @@ func (n *Node) disconnect(sender raft.ServerID, reason string) {
 	n.roster.port.Drop(string(sender))
 }
 
-// setTrailingLogs sets how many entries that the next snapshot covers are still kept in the log
-// when it is compacted.
+// setTrailingLogs sets how many entries raft keeps when it compacts the log after the next
+// snapshot, even though the snapshot covers them.
 func (r *replica) setTrailingLogs(entries uint64) error {
 	return r.raft.ReloadConfig(raft.ReloadableConfig{
 		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,

@@ -49,8 +49,8 @@ type stateComparer struct {
 	divergentIDs map[string]bool        // hosts whose latest digest differed from ours
 }
 
-// noteChanges records whether the applied entries did anything other than renew sessions, so that
-// the states of an idle cluster are not compared again.
+// noteChanges records whether the applied entries did anything other than renew sessions. If they
+// did not, the cluster is idle, and the hosts' states need not be compared again.
 func (c *stateComparer) noteChanges(changes []state.Change) {
 	for i := 0; i < len(changes) && !c.hasChanged.Load(); i++ {
 		if kind := changes[i].Kind; kind != state.SessionRenewed && kind != state.BatchRenewed {
@@ -93,7 +93,7 @@ func (c *stateComparer) compareStates() {
 }
 
 // compareAsLeader compares the leader's state with that of every host, and repeats this whenever
-// the state has changed, until leadership l ends.
+// the state has changed. It returns when l, this host's current period as the leader, ends.
 func (c *stateComparer) compareAsLeader(l *leadership) {
 	c.hasChanged.Store(true)
 	var due []string // the hosts that are still to be compared
@@ -117,8 +117,8 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 
 		last := c.replica.logEnd().index
 		if named = 0; len(due) > 0 {
-			// Choose an index that, at the current rate, leaves the hosts a few seconds to get the
-			// request.
+			// Choose an index far enough ahead that, at the current rate of entries, the hosts have
+			// a few seconds to receive the request.
 			named = last + 2 + (last-before)/20
 			c.replica.machine.CaptureViewAt(named)
 			c.queryNextHosts(due, &clusterpb.StatusRequest{HashAt: named})
@@ -145,8 +145,8 @@ func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRe
 }
 
 // handleDigestRequest does this host's part of a state comparison. Depending on the leader's Status
-// request, it either schedules a digest of a future state, or compares its own digest with the
-// leader's. It returns this host's latest digest.
+// request, it either arranges to hash the state at a future index, or compares its own digest with
+// the leader's. It returns this host's latest digest.
 func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
 		c.replica.machine.CaptureViewAt(request.HashAt)
@@ -183,7 +183,7 @@ func (c *stateComparer) compare(id string, own, other *clusterpb.StateDigest) bo
 	return true
 }
 
-// differingHosts returns the names of the members whose state was found to differ from this one.
+// differingHosts returns the names of the members whose state was found to differ from this host's.
 func (c *stateComparer) differingHosts() (names []string) {
 	c.mu.Lock()
 	ids := slices.Collect(maps.Keys(c.divergentIDs))

@@ -17,7 +17,7 @@ func TestHostThatDiffersIsNoticed(t *testing.T) {
 	c := newTestCluster(t, 3, testOptions{config: func(_ int, c *Config) { c.comparePeriod = 50 * time.Millisecond }})
 	a := c.nodes[0]
 	s, seq := session(t, a.Node, a.host.(*testHost), 1), uint64(0)
-	// changeUntil creates files until holds returns true.
+	// changeUntil creates files until the holds callback returns true.
 	changeUntil := func(what string, holds func() bool) {
 		t.Helper()
 		fixture.Eventually(t, what, func() bool {

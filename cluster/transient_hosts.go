@@ -15,8 +15,8 @@ import (
 
 // A transient host is disposable. The leader removes it as absent when it has had no session for a
 // while, or when it has no session and another host wants its name. Unlike other removals, this one
-// is not final: the host keeps its ID and data, and its next announcement puts it back on the host
-// list. The daemon on a laptop therefore keeps running after it wakes up.
+// is not final: the host keeps its ID and data, and its next admission request puts it back on the
+// host list. The daemon on a laptop therefore keeps running after the laptop wakes up.
 //
 // A former member is readmitted only if it recorded that it was listed as transient
 // (storage.Identity), and the state has no record that it left or that an operator removed it
@@ -26,12 +26,13 @@ const (
 	// absenceFactor is how long a transient host remains a member without a session, in multiples
 	// of Config.goneAfter. By default, that is ten minutes.
 	absenceFactor = 10
-	// maxRemovalsPerReview keeps a large scale-in from delaying the review of the voters.
+	// maxRemovalsPerReview limits how many absent hosts the leader removes in one pass, so that the
+	// departure of many hosts does not delay changes to the voters.
 	maxRemovalsPerReview = 64
 )
 
 // absenceReviewer removes transient hosts that have been absent for too long. It runs on the
-// leader, and its timers restart with each leadership.
+// leader, and its timers restart whenever this host becomes the leader.
 type absenceReviewer struct {
 	membership  *membership
 	absentSince conditionTimes // transient hosts without a session
@@ -87,8 +88,8 @@ func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error)
 	return true, nil
 }
 
-// freeName makes the requested name available if an absent transient host has it, by removing that
-// host. It returns a refusal if the transient host cannot be removed. The caller must have called
+// freeName makes the requested name available by removing the absent transient host that has it, if
+// there is one. It returns a refusal if that host cannot be removed. The caller must have called
 // startMemberChange.
 func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	view := m.replica.view()

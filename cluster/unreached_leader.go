@@ -10,8 +10,9 @@ import "time"
 // are connected to it.
 const unreachableTimeout = 4 * time.Second
 
-// yieldIfUnreachable transfers leadership whenever fewer than a majority of the voters have been
-// connected to this host for unreachableTimeout. It returns when leadership l ends.
+// yieldIfUnreachable transfers leadership whenever, for unreachableTimeout, fewer than a majority
+// of the voters have been connected to this host. It returns when l, this host's current period as
+// the leader, ends.
 func (k *leadershipManager) yieldIfUnreachable(l *leadership) {
 	for reached := time.Now(); k.sleepWhileLeading(l, unreachableTimeout/4); {
 		switch {

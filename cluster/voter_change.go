@@ -75,10 +75,9 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a new leader that should not be a voter waits before it gives
-// leadership away. The previous leader may have transferred leadership so that it can leave the
-// cluster. Without this delay, that host would become the leader again before it could ask to be
-// removed.
+// minLeadership is how long a new leader waits before it transfers leadership because it should not
+// be a voter. The previous leader may have stepped down in order to leave the cluster. Without this
+// delay, the departing host would become the leader again before it could ask to be removed.
 const minLeadership = 2 * time.Second
 
 // demote turns a voter into a nonvoter, provided that the remaining live voters form a quorum. If
@@ -128,8 +127,9 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 	return explainChangeError(m.replica.raft.Await(m.replica.raft.DemoteVoter(id, 0, 0)))
 }
 
-// writerTimeout is how long followers have to store a probe entry before a change of voters or
-// leader is abandoned.
+// writerTimeout is how long the leader waits for followers to store an empty entry, which proves
+// that their disks work. If they take longer, it abandons the change of voters or the leadership
+// transfer.
 const writerTimeout = 2 * time.Second
 
 // explainMissingWriters returns the error to report when AwaitWriters finds too few followers that

@@ -107,8 +107,8 @@ func findUnwillingVoter(hosts []memberInfo) (id raft.ServerID) {
 	return id
 }
 
-// hasBetterVoter reports whether the best nonvoter should replace a current voter. It must be
-// strictly better, so that two hosts never keep replacing each other.
+// hasBetterVoter reports whether the best nonvoter should replace a current voter. The nonvoter
+// must be strictly better, so that two hosts never keep replacing each other.
 func hasBetterVoter(hosts []memberInfo) bool {
 	next := nextVoters(hosts)
 	if len(next) == 0 {
@@ -129,11 +129,11 @@ func hasBetterVoter(hosts []memberInfo) bool {
 	return false
 }
 
-// minVoters limits the demotion of voters that are gone and have no replacement. The leader never
-// reduces the number of voters below it for that reason.
+// minVoters is the smallest number of voters that the leader leaves when it demotes failed or
+// stopped voters that have no replacement.
 const minVoters = 3
 
-// isWorthShrinking reports whether demoting the voters that are gone would reduce the quorum size,
-// so that the cluster tolerates more failures. That may take two demotions, because the quorum is
-// three with either five voters or four.
+// isWorthShrinking reports whether demoting the failed or stopped voters would reduce the quorum
+// size, so that the cluster tolerates more failures. That may take two demotions, because the
+// quorum is three with either five voters or four.
 func isWorthShrinking(voters, gone int) bool { return max(voters-gone, minVoters)/2 < voters/2 }

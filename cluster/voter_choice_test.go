@@ -9,9 +9,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestVoteChoice checks which hosts end up as voters when they are promoted and demoted as the
-// leader would do it. A host is written as ZONE:PREFERENCE, followed by * if it is a voter and ! if
-// it is unresponsive.
+// TestVoteChoice promotes and demotes hosts as the leader would, and checks which ones end up as
+// voters. A host is written as ZONE:PREFERENCE, followed by * if it is a voter and ! if it is
+// unresponsive.
 func TestVoteChoice(t *testing.T) {
 	for _, test := range []struct {
 		voters      int
@@ -75,8 +75,8 @@ func TestVoteChoice(t *testing.T) {
 	}
 }
 
-// TestGoneVotersAreDemotedIfThatHelps checks that voters that are gone and have no replacement are
-// demoted only if the cluster then tolerates more failures.
+// TestGoneVotersAreDemotedIfThatHelps checks that failed or stopped voters without a replacement
+// are demoted only if the cluster then tolerates more failures.
 func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 	for _, test := range []struct{ voters, gone, want int }{
 		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},

@@ -11,11 +11,12 @@ import (
 // This file decides which hosts are voters. How a host casts its vote is in raftadapter/vote.go,
 // and how it stores the vote is in storage/vote_store.go.
 
-// reviewPeriod is how often the leader reviews the voters while a change is pending. It also
-// reviews them whenever a host's status changes.
+// reviewPeriod is how often the leader reconsiders which hosts should be voters while a change is
+// pending. It also does so whenever a host's status changes.
 const reviewPeriod = time.Second
 
-// goneAfter is how long a voter must be gone before the leader may demote it.
+// goneAfter is how long a voter must be unreachable by gossip and without a session before the
+// leader may demote it.
 const goneAfter = 60 * time.Second
 
 // voteReviewer runs on the leader and decides which hosts are voters. Each leadership gets a new
@@ -44,12 +45,12 @@ type voteReviewer struct {
 	failingSince  time.Time      // when changes started failing; zero if they succeed
 }
 
-// conditionTimes records when each host started meeting some condition. It contains only the hosts
-// that currently meet it.
+// conditionTimes records when each host started to satisfy some condition. It contains only the
+// hosts that currently satisfy it.
 type conditionTimes map[raft.ServerID]time.Time
 
-// hasLasted records whether a host currently meets the condition, and reports whether it has met it
-// continuously for the given period.
+// hasLasted records whether a host currently satisfies the condition, and reports whether it has
+// done so continuously for the given period.
 func (s conditionTimes) hasLasted(id raft.ServerID, met bool, period time.Duration) bool {
 	if !met {
 		delete(s, id)
@@ -141,7 +142,7 @@ func (v *voteReviewer) review() (again bool) {
 }
 
 // listMembers describes all members: first the given servers of the Raft configuration, in order,
-// and then the relayed hosts.
+// and then the hosts that follow relays.
 func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	configured := map[string]bool{}
 	for _, s := range servers {

@@ -10,18 +10,18 @@ import (
 
 // A witness is a voter on a small machine that serves no programs. It must be able to become the
 // leader, because it may be the only live voter that has all committed entries. It transfers
-// leadership as soon as another voter has them too.
+// leadership as soon as another voter has caught up.
 
 // yieldAsWitness keeps trying to transfer leadership to a voter that is not a witness. It returns
-// when leadership l ends.
+// when l, this host's current period as the leader, ends.
 func (k *leadershipManager) yieldAsWitness(l *leadership) {
 	for k.sleepWhileLeading(l, minLeadership) {
 		k.yieldTo(k.roster.servingVoters(), "it is a witness")
 	}
 }
 
-// servingVoters returns the other live voters that are not witnesses. It omits those with a full
-// disk, unless that would leave none.
+// servingVoters returns the other live voters, excluding witnesses (see Config.Witness). It also
+// omits voters with a full disk, unless that would leave none.
 func (r *roster) servingVoters() (list []raft.ServerID) {
 	census := r.takeCensus()
 	for _, id := range r.voters() {
@@ -36,8 +36,8 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 	return list
 }
 
-// hasWitnessOrFullDisk reports whether any other host is a witness or has a full disk, and so would
-// pass leadership on if it received it.
+// hasWitnessOrFullDisk reports whether any other host is a witness (see Config.Witness) or has a
+// full disk. If such a host became the leader, it would transfer leadership again.
 func (r *roster) hasWitnessOrFullDisk() bool {
 	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
 }

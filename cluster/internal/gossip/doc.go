@@ -9,8 +9,8 @@
 // The gossip of two clusters never merges, because a host ignores members of other clusters. A host
 // that has not joined a cluster yet sees the members of all clusters.
 //
-// Without a key, any program that can reach the UDP port is believed; Config.OwnUserOnly protects
-// only TCP. Another user on the machine can therefore make a host look suspect, or invent hosts.
-// This does not endanger the cluster, because connections between hosts authenticate their peers
-// independently (package wire).
+// Without a key, gossip trusts any program that can reach the UDP port; Config.OwnUserOnly protects
+// only TCP. Another user on the machine can therefore make a host appear to be failing, or invent
+// hosts. This does not endanger the cluster, because connections between hosts authenticate their
+// peers independently (package wire).
 package gossip

@@ -35,7 +35,8 @@ type Config struct {
 	// process of this user or of root.
 	OwnUserOnly bool
 
-	// Transport, if not nil, is a simulated network on which this host's address is Bind.
+	// Transport, if not nil, replaces the real network with a simulated one. Bind is then this
+	// host's address on that network.
 	Transport memberlist.Transport
 }
 
@@ -55,9 +56,9 @@ const (
 
 // Gossip is this host's membership in the gossip pool.
 type Gossip struct {
-	// ConfirmCopy contacts the host at a Member.Address, and reports whether the response proves
-	// that this host is a clone running its own cluster. It is optional, and must be set before
-	// Start.
+	// ConfirmCopy contacts the peer at the given address, which is taken from Member.Address. It
+	// reports whether the response proves that this host is a clone running its own cluster. It is
+	// optional, and must be set before Start.
 	ConfirmCopy func(address string) bool
 
 	config    Config
@@ -160,7 +161,7 @@ func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 
 // Start starts gossiping, and must be called only once. self describes this host to the others. The
 // joinAddresses callback returns the addresses of the other members, which this host joins in
-// addition to those in Config.Join. It is called repeatedly and must return quickly.
+// addition to those in Config.Join. The callback is called repeatedly and must return quickly.
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
 
@@ -213,8 +214,8 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	return nil
 }
 
-// membershipOnly is a memberlist delegate that passes only join and leave messages to serf. The
-// dropped messages include queries, with which any member could list and change this host's keys.
+// membershipOnly is a memberlist delegate that passes only join and leave messages to serf. In
+// particular, it drops serf queries, which would let any member list and change this host's keys.
 type membershipOnly struct{ memberlist.Delegate }
 
 func (d membershipOnly) NotifyMsg(message []byte) {
@@ -234,8 +235,8 @@ func (g *Gossip) UpdateSelf(self Member) error {
 }
 
 // Forget removes a failed host that will not return, and broadcasts the removal in the background.
-// It does nothing unless the host is currently marked failed. Otherwise a new host, which replays
-// every past removal from the log, would broadcast them all.
+// It does nothing unless gossip currently considers the host failed. Without that check, a new host
+// would broadcast every past removal as it replays the log.
 func (g *Gossip) Forget(id string) {
 	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
 		return

@@ -21,9 +21,9 @@ const (
 	maxJoinPause = 10 * time.Second
 )
 
-// JoinError explains why a peer that responds at one of the join addresses cannot be joined,
-// and what to do about it. It returns "" if the last round of join attempts had no such problem.
-// The text may contain untrusted input from the other host.
+// JoinError explains why a peer that responds at one of the join addresses cannot be joined, and
+// what to do about it. It returns "" if the last round of join attempts had no such problem. The
+// text may contain untrusted input from the peer.
 func (g *Gossip) JoinError() string {
 	if text := g.joinError.Load(); text != nil {
 		return *text
@@ -70,9 +70,9 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
 // JoinCandidates returns the live hosts that this host may ask for admission while it has no
-// cluster. Normally these are the members of the clusters to which the hosts in Config.Join belong.
-// Members of any other cluster that gossip has found are returned only if a host in Config.Join has
-// responded, and no host in Config.Join belongs to a cluster.
+// cluster. Normally, it finds the clusters that the hosts in Config.Join belong to, and returns
+// their members. If some host in Config.Join has responded but none belongs to a cluster, it
+// returns the members of any cluster that gossip has found.
 func (g *Gossip) JoinCandidates() []Member {
 	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
@@ -163,8 +163,8 @@ func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joine
 }
 
 // findListening dials all addresses concurrently, and yields those that accept a connection. Serf
-// joins one address at a time, so without this each machine that is down would delay the reachable
-// ones behind it by tcpTimeout.
+// joins one address at a time, so without this check, each machine that is down would delay the
+// remaining addresses by tcpTimeout.
 func (g *Gossip) findListening(addresses []string) <-chan string {
 	listening := make(chan string, len(addresses))
 	var dials sync.WaitGroup
@@ -188,8 +188,9 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteJoinResponses records whether any host in Config.Join has responded, after a round of join
-// attempts. named holds the resolved addresses of each entry in Config.Join.
+// noteJoinResponses is called after a round of join attempts, and records whether any host in
+// Config.Join has responded. The named argument holds the resolved addresses of each entry in
+// Config.Join.
 func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
@@ -206,16 +207,16 @@ func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	}
 }
 
-// A joinAttempt represents a call to Gossip.join that is in progress. NotifyMerge uses it to tell
-// that call that the other host belongs to a different cluster.
+// A joinAttempt represents a call to Gossip.join that is in progress. NotifyMerge records in it
+// that the peer belongs to a different cluster.
 type joinAttempt struct {
 	address   string
 	isForeign atomic.Bool // NotifyMerge rejected the member at address
 }
 
-// join joins the gossip pool of the host at address. If that host belongs to another cluster but
-// knows a host without a cluster, serf reports no error and merely skips the foreign members, so
-// join detects that case itself.
+// join joins the gossip pool of the peer at the given address. It has to detect one failure itself:
+// if the peer belongs to another cluster but knows a host that has no cluster, serf merely skips
+// the other cluster's members and reports no error.
 func (g *Gossip) join(address string) error {
 	g.joinSlot <- struct{}{}
 	defer func() { <-g.joinSlot }()
@@ -266,9 +267,9 @@ func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 
 // missingAddresses returns the resolved join addresses at which no live member is known.
 //
-// A DNS name may resolve to several IP addresses, which belong either to several hosts, or to one
-// host that listens on only some of them. All of them count as missing until another host is found
-// at any one.
+// A DNS name may resolve to several IP addresses. They belong either to several hosts, or to one
+// host that listens on only some of them. All addresses of a name count as missing until another
+// host is found at any one of them.
 func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {

@@ -13,7 +13,8 @@ import (
 // Those hosts spread the news to the rest.
 const maxPinged = 8
 
-// pingRoundTime is how long an unresponsive host can delay the next round of pings in Leave.
+// pingRoundTime is how long Leave waits for the responses to one round of pings before it starts
+// the next.
 const pingRoundTime = 20 * time.Millisecond
 
 // Leave tells the other hosts that this one is shutting down, so that they do not mark it failed.
@@ -21,8 +22,9 @@ const pingRoundTime = 20 * time.Millisecond
 // seconds if hosts that appear to be alive do not respond.
 //
 // memberlist piggybacks the announcement on the next gossip message or ping, so Leave keeps pinging
-// the other hosts until it is done. It pings in rounds, because memberlist transmits a message only
-// a few times, and the fastest host would otherwise get every copy.
+// the other hosts until the announcement has been sent. It pings each host once per round, because
+// memberlist transmits a message only a few times, and the fastest host would otherwise get every
+// copy.
 //
 // Leave waits for any join in progress, because a join ends by announcing that this host is alive.
 func (g *Gossip) Leave() {

@@ -53,8 +53,8 @@ func (g *Gossip) Probe(addresses []string) error {
 	return nil
 }
 
-// noMembers is a memberlist delegate that rejects all members, including the prober itself.
-// Otherwise the pings would announce the prober as a member, with a protocol version that prevents
+// noMembers is a memberlist delegate that rejects all members, including the host that calls Probe.
+// Otherwise the pings would announce that host as a member. Its protocol version would then prevent
 // the pinged host from merging with real members.
 type noMembers struct{}
 

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// maxRefusals limits how many untrusted peers are concurrently told why they are refused.
-	// Beyond that, connections are simply closed.
+	// maxRefusals limits how many untrusted connections can be sent an error message at the same
+	// time. Any further ones are closed without an explanation.
 	maxRefusals    = 16
 	refusalTimeout = time.Second // how long a refused peer has to read the reason
 	refusalBytes   = 64 << 10    // how much it may send in that time

@@ -61,8 +61,8 @@ func (g *Gossip) ClusterCheckDone() <-chan struct{} { return g.check.done }
 
 // joinPointsAtOwnCluster reports whether Config.Join includes a member of this host's cluster. It
 // also returns true if there is nothing to check, for example because this host has no cluster yet.
-// named holds the resolved addresses of Config.Join, and known holds the gossip addresses of the
-// other members.
+// The named argument holds the resolved addresses of Config.Join, and the known argument holds the
+// gossip addresses of the other members.
 func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	own := g.self.Load().Cluster
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
@@ -102,13 +102,14 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 	return nil
 }
 
-// maxSuspects is the maximum number of hosts that findOriginal contacts.
+// maxSuspects is the maximum number of hosts that findOriginal contacts to find out whether this
+// host is a clone of one of them.
 const maxSuspects = 4
 
-// checkCluster updates the result of WrongCluster after a round of join attempts. strangers lists
-// the hosts that could not be joined. A host with a different gossip key is taken to be in another
-// cluster only if this host is alone, because the members of a cluster rotate their keys one at a
-// time.
+// checkCluster updates the result of WrongCluster after a round of join attempts. The strangers
+// argument lists the peers that could not be joined. A peer with a different gossip key is assumed
+// to be in another cluster only if this host knows no other members. Members of one cluster can
+// have different keys, because keys are rotated one host at a time.
 func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {

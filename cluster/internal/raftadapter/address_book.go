@@ -18,8 +18,9 @@ import (
 )
 
 // AddressBook tracks the possible addresses of the other hosts. It has three sources: gossip, the
-// host list in the replicated state, and the host itself (NoteAddress). If none of them has an
-// address, it falls back to the one in the Raft configuration, at which the host joined.
+// host list in the replicated state, and what each host reports about itself (NoteAddress). If no
+// source has an address for a host, the book falls back to the Raft configuration, which has the
+// address that the host had when it joined.
 //
 // No source is always right. When one host moves, the list is updated immediately, while gossip may
 // report the old address for a few seconds. When all hosts move, only gossip knows the new
@@ -64,7 +65,7 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 		if !isKnown && !a.isConfigured(raft.ServerID(id)) {
 			continue
 		}
-		// Keep an address that gossip has forgotten until the host list has it too.
+		// If gossip has forgotten an address, keep it until the host list has that address.
 		if s.heard == "" && was.heard != s.listed {
 			s.heard = was.heard
 		}
@@ -91,10 +92,10 @@ func (a *AddressBook) NoteListed(h state.Host) {
 	a.sources[h.ID] = s
 }
 
-// NoteAddress records an address that a host has reported for itself. This lets the other hosts
-// find a voter that has moved before the host list has its new address. Waiting for the list could
-// take forever, because an election may depend on that voter's vote, and committing the new address
-// may depend on its log.
+// NoteAddress records an address that a host has reported for itself. When a voter has moved, this
+// lets the other hosts find it before the host list has its new address. Waiting for the list could
+// take forever, because an election may need that voter's vote, and committing the new address may
+// need that voter to store the entry.
 func (a *AddressBook) NoteAddress(id, address string) {
 	if id == a.Self || CheckAddress(address) != nil || !a.isConfigured(raft.ServerID(id)) {
 		return
@@ -168,8 +169,8 @@ func hasVote(servers []raft.Server, id raft.ServerID) bool {
 }
 
 // ServerAddr implements raft.ServerAddressProvider. For another host, it encodes the ID and all
-// possible addresses (wire.RaftAddress). For this host, it returns the advertised address, to which
-// nothing is ever sent.
+// possible addresses (wire.RaftAddress). For this host, it returns the advertised address, although
+// raft never sends messages to itself.
 func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == a.Self {
 		return raft.ServerAddress(a.Own), nil

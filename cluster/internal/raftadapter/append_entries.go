@@ -14,10 +14,11 @@ import (
 // while the rest are in transit, and a deposed leader finds out between messages.
 
 // limitCommit returns r with its commit index capped at the last entry that r covers (lastIndex). A
-// leader reads its log and its commit index at different times, so it may have committed more than
-// it sends. A follower (in raft v1.8.0) then treats all of its own entries up to that index as
-// committed. If the follower used to be the leader, one of those can be an entry that no other host
-// has. It would apply that entry, and its state would diverge permanently.
+// leader reads its log and its commit index at different times, so the commit index in a message
+// can be beyond the message's entries. A follower (in raft v1.8.0) then treats all of its own
+// entries up to that index as committed. If the follower used to be the leader, these can include
+// an entry that no other host has. The follower would apply that entry, and its state would diverge
+// permanently.
 func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	last := lastIndex(r)
 	if r.LeaderCommitIndex <= last {
@@ -58,8 +59,9 @@ const (
 // returns nil. Raft then sends the rest, or a snapshot if they have been compacted.
 //
 // A request with entries is retried until the follower responds or is no longer this host's
-// follower. If raft saw the error, it would wait for the next entry and then back off for up to ten
-// seconds. Nothing would commit during that time if the quorum needs this follower.
+// follower. If the error were returned to raft instead, raft would wait for the next entry and then
+// back off for up to ten seconds. Nothing would commit during that time if the quorum needs this
+// follower.
 func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
@@ -116,8 +118,8 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 
 // adoptTerm makes this host a follower in the given term, after a response has reported a later
 // term than this host's. Raft does not do this itself: it ignores the term in heartbeat responses,
-// and after other responses it steps down but keeps its own term. A spare that is many terms ahead
-// would then depose one leader after another.
+// and after other responses it steps down but keeps its own term. Without adoptTerm, a spare that
+// is many terms ahead would depose one leader after another.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
@@ -147,11 +149,11 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 	return nil
 }
 
-// takesVoteEarly reports whether req demotes its receiver through a configuration that is not
-// committed yet. Such a message must wait for the commit, which does not depend on the receiver. If
-// it were sent and the leader then failed, the other hosts might need the receiver's vote. The
-// receiver would refuse, because its log is longer, but could not become the leader either, because
-// raft never lets a nonvoter campaign.
+// takesVoteEarly reports whether req contains an uncommitted configuration that demotes the
+// receiver. Such a message must wait until the configuration is committed, which does not depend on
+// the receiver. If it were sent earlier and the leader then failed, the other hosts might need the
+// receiver's vote. The receiver would refuse to vote for them, because its log is longer. It could
+// not become the leader either, because raft never lets a nonvoter campaign.
 func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for _, l := range slices.Backward(req.Entries) {
 		if l == nil || !isConfiguration(l) {
@@ -181,8 +183,8 @@ func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesReque
 	return req, nil
 }
 
-// nextMessage returns a message that carries the given entries, and continues where the earlier
-// message (before) ends.
+// nextMessage returns a message that carries the given entries, and continues where the message in
+// its first argument ends.
 func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	req, last := *before, before.Entries[len(before.Entries)-1]
 	req.PrevLogEntry, req.PrevLogTerm, req.Entries = last.Index, last.Term, entries

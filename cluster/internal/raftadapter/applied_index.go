@@ -16,11 +16,11 @@ import (
 //     extra fsync. After a crash, this misses only what was applied after the last append.
 //   - A clean stop saves the last applied entry as a storage.AppliedMark.
 //
-// An older version may pass such Extensions on to other hosts. They are true there too, because
-// hosts that share an entry share all the entries before it.
+// An older version may pass such Extensions on to other hosts. The index that they record is valid
+// on those hosts too, because hosts that share an entry share all the entries before it.
 
-// stampedLog wraps a log store. It records the applied index in the last entry of each append, and
-// strips it again on reads.
+// stampedLog wraps a log store. It records this host's applied index in the last entry of each
+// append, and removes that index from entries that are read back.
 type stampedLog struct {
 	raft.LogStore
 	trans *Transport
@@ -68,9 +68,9 @@ func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, err
 // restart.
 func (t *Transport) AppliedIndex() uint64 { return max(t.raft().AppliedIndex(), t.appliedBefore) }
 
-// reapply makes raft commit the entries that this host had applied before its restart. It submits a
-// request that appears to come from the leader that sent r, because raft counts any such request as
-// contact with a leader. The caller must hold t.requestTurn.
+// reapply makes raft commit the entries that this host had applied before its restart, by
+// submitting a request on behalf of the leader that sent r. The request must name a real leader,
+// because raft counts it as contact with one. The caller must hold t.requestTurn.
 func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if t.appliedBefore <= t.raft().AppliedIndex() || r.Term < t.raft().CurrentTerm() {
 		return nil

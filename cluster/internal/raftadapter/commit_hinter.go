@@ -65,7 +65,7 @@ type hintedFollower struct {
 }
 
 // needsHint reports whether the follower still has to be told that entry c is committed. No hint is
-// needed if a regular message has already told it.
+// needed if a regular message has already reported the commit.
 func (f *hintedFollower) needsHint(c *entryID) bool {
 	sent := f.sent.Load()
 	return sent == nil || sent.term != c.term || sent.index < c.index
@@ -104,8 +104,8 @@ func (h *CommitHinter) NoteCommit(index, term uint64) {
 }
 
 // CommitSent records that a message to a follower both carries an entry and marks it as committed,
-// so the follower needs no hint for that entry. If the message is lost, a hint would not help
-// either.
+// so the follower needs no hint for that entry. If the message is lost, the follower lacks the
+// entry, so a hint would not help either.
 func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	if !h.active.Load() {
 		return
@@ -158,8 +158,8 @@ func (h *CommitHinter) SetLeading(leading bool) {
 	h.active.Store(len(list) > 0)
 }
 
-// ResendHint sends the latest hint to a follower again. This tells a follower that has just started
-// who the leader is, up to a second earlier than raft would.
+// ResendHint sends the latest hint to a follower again. A follower that has just started thereby
+// learns who the leader is, up to a second earlier than it would from raft.
 func (h *CommitHinter) ResendHint(id raft.ServerID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

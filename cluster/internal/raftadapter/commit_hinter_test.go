@@ -41,8 +41,8 @@ func (fakeConfiguration) Error() error                        { return nil }
 func (fakeConfiguration) Index() uint64                       { return 1 }
 func (f fakeConfiguration) Configuration() raft.Configuration { return f.c }
 
-// fakeTransport is a raft transport that records the hints sent through it. If its answer function
-// is set, that function produces the follower's response to the nth hint, and may block.
+// fakeTransport is a raft transport that records the hints sent through it. If its answer callback
+// is set, the callback produces the follower's response to each hint, and may block.
 type fakeTransport struct {
 	raft.Transport
 	answer func(n int, req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error
@@ -123,8 +123,8 @@ func TestHintIsSafe(t *testing.T) {
 	}
 }
 
-// TestOnlyNewestCommitIsHinted checks that, of the commits made while a hint is in flight, only the
-// newest is sent.
+// TestOnlyNewestCommitIsHinted commits several entries while a hint is in flight, and checks that
+// only the newest of them gets a hint.
 func TestOnlyNewestCommitIsHinted(t *testing.T) {
 	answer := func(int, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error {
 		time.Sleep(10 * time.Millisecond)

@@ -63,8 +63,9 @@ func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 // findContradiction returns the index of an entry in r that conflicts with this host's history, or
 // 0 if there is none.
 func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
-	// Read the applied entry before the term. A leader from before that entry's commit may
-	// legitimately lack it, and in this order its message is always recognized as stale.
+	// Read the applied entry before the term. A leader that was deposed before that entry was
+	// committed may legitimately lack it. With the reads in this order, such a leader's message is
+	// always recognized as stale.
 	applied := t.lastApplied()
 	if r.Term < t.raft().CurrentTerm() {
 		return 0
@@ -86,9 +87,9 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	return 0
 }
 
-// hasAppliedOtherTerm reports whether the term of an entry in the leader's log conflicts with the
-// terms of the entries that this host has applied, so that they cannot belong to the same log. The
-// applied argument identifies the last entry that this host has applied.
+// hasAppliedOtherTerm reports whether an entry from the leader's log cannot be in the same log as
+// the entries that this host has applied, judging by their terms. The applied argument identifies
+// the last entry that this host has applied.
 func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	if entry.index >= applied.index {
 		return applied.excludes(entry)
@@ -124,10 +125,11 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
-// demandOverlap returns the message to pass to raft. If the first entry of r would replace one of
-// this host's, the two logs have been matched only by the term of the entry before it. Raft then
-// gets a message that it rejects, so that the leader steps back and sends that entry for
-// comparison. Each message is rejected only once, because the leader may have compacted the entry.
+// demandOverlap returns the message to pass to raft, which is normally r itself. If the first entry
+// of r would replace one of this host's entries, the two logs have been matched only by the term of
+// the previous entry. demandOverlap then returns a message that raft will reject, so that the
+// leader steps back and sends the previous entry for comparison. Each message is rejected only
+// once, because the leader may have compacted that entry.
 func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	demand := entryID{r.PrevLogEntry, r.Term}
 	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {
@@ -141,8 +143,9 @@ func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntr
 	}
 	t.lastDemand = demand
 
-	// The leader would take a success to mean that r is stored. Raft may still be appending an
-	// earlier message, so only an index that no log can have is certain to be rejected.
+	// Raft must reject this message, because the leader would take a success to mean that r is
+	// stored. Raft may still be appending an earlier message, so only an index that no log can have
+	// is certain to be rejected.
 	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: math.MaxUint64, PrevLogTerm: r.Term}
 }
 
@@ -165,7 +168,8 @@ func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req
 }
 
 // addPreviousEntry returns a copy of req that starts one entry earlier, or nil if that is
-// impossible or unnecessary. Messages without entries are extended only at the start of a term.
+// impossible or unnecessary. A message without entries is extended only if its previous entry is
+// from an earlier term.
 func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if req.PrevLogEntry <= 1 || (len(req.Entries) == 0 && req.PrevLogTerm == req.Term) {
 		return nil

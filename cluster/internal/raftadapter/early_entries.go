@@ -43,15 +43,16 @@ func (s *pipelineSet) remove(p *pipeline) {
 	s.list = slices.DeleteFunc(s.list, func(other *pipeline) bool { return other == p })
 }
 
-// offerEarly takes entries that the leader is about to store, and queues them to be sent early to
-// each idle voter. It reports whether any voter may receive them, and never blocks.
+// offerEarly takes entries that the leader is about to store, and queues them for each idle voter,
+// so that the voters can store them at the same time. It reports whether they were queued for any
+// voter, and never blocks.
 func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	s := &t.pipelines
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, p := range s.list {
-		// On a busy follower, this would delay the pending response. A spare gains nothing, because
-		// it does not write to disk.
+		// On a busy follower, an early message would delay the pending response. A spare gains
+		// nothing, because it does not write to disk.
 		if p.countInFlight() > 0 || !hasVote(t.book.Configured(), p.to) {
 			continue
 		}
@@ -64,8 +65,8 @@ func (t *Transport) offerEarly(entries []*raft.Log) (isOffered bool) {
 	return isOffered
 }
 
-// sendEarlyEntries is the goroutine that sends early messages, so that raft's main goroutine never
-// waits for the network.
+// sendEarlyEntries is the goroutine that sends entries to the follower while the leader is still
+// storing them. It exists so that raft's main goroutine never waits for the network.
 func (p *pipeline) sendEarlyEntries() {
 	for {
 		select {
@@ -82,9 +83,9 @@ func (p *pipeline) sendEarlyEntries() {
 }
 
 // earlyMessage builds the message that sends entries to a follower while the leader is still
-// storing them. last is raft's previous message to that follower. The result is nil unless the
-// entries directly follow that message and are all commands from its term. Configuration changes
-// are left to raft, because a follower uses a configuration as soon as it receives it.
+// storing them. The first argument is raft's previous message to that follower. The result is nil
+// unless the entries directly follow that message and are all commands from its term. Configuration
+// changes are left to raft, because a follower uses a configuration as soon as it receives it.
 func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	if last == nil || entries[0].Index != lastIndex(last)+1 ||
 		slices.ContainsFunc(entries, func(l *raft.Log) bool { return l.Term != last.Term || l.Type != raft.LogCommand }) {

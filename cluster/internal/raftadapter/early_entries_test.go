@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// startIdleCluster starts a cluster whose leader has an idle pipeline to each follower, and sends
-// only heartbeats unless something is proposed.
+// startIdleCluster starts a cluster whose leader has an idle pipeline to each follower. The leader
+// sends only heartbeats until something is proposed.
 func startIdleCluster(t *testing.T, size int) (e *electorate, leader *elector) {
 	e = newElectorate(t, size)
 	e.commitTimeout = patient
@@ -95,7 +95,7 @@ func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
 	e.awaitValue("early")
 }
 
-// An entry must not be committed if the voter failed to store it from the early message. That
+// An entry must not be committed if it was sent early and the voter failed to store it. An early
 // message gets no response, so the failure must show up in the response to raft's own message.
 func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	e, leader := startIdleCluster(t, 2)

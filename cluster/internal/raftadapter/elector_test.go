@@ -45,8 +45,8 @@ type electorate struct {
 	leaders map[uint64]raft.ServerID // by term
 }
 
-// elector is one host in an electorate test cluster. Its raft field is nil while the host is
-// stopped.
+// elector is one host in a raft-only test cluster (see electorate). Its raft field is nil while the
+// host is stopped.
 type elector struct {
 	all   *electorate
 	id    raft.ServerID
@@ -381,8 +381,8 @@ func (l faultyLog) StoreLogs(entries []*raft.Log) error {
 	return l.LogStore.StoreLogs(entries)
 }
 
-// hangNextAppend makes the host's next log append block. It returns two functions: await waits
-// until that append has started, and end lets it finish with the given result.
+// hangNextAppend makes the host's next log append block. It returns two functions. The first waits
+// until that append has started, and the second lets it finish with the given result.
 func (h *elector) hangNextAppend() (await func(), end func(error)) {
 	t, result := h.all.t, make(chan error, 1)
 	var hasBegun atomic.Bool

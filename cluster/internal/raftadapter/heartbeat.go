@@ -37,8 +37,8 @@ type heartbeat struct {
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // handleHeartbeat responds to a heartbeat within heartbeatWait. If this host cannot store entries,
-// the response is an error. Otherwise this host might help a leader stay in office although that
-// leader cannot commit anything, while a different majority of the voters could.
+// the response is an error. A successful response could keep a leader in office that cannot commit
+// anything, even though a different majority of the voters could elect one that can.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {

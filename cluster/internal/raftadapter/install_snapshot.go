@@ -14,7 +14,7 @@ import (
 // snapshot is installed only if the host lacks the snapshot's last entry, in which case any later
 // entries in its log can never be committed.
 //
-// Raft also lets one of its own snapshots finish after it has installed a newer one, and then
+// Raft may also finish taking a snapshot of its own after it has installed a newer one, and then
 // treats the older one as its latest. So taking and installing snapshots are serialized.
 
 // receiveSnapshot handles an InstallSnapshot request from the leader.
@@ -31,8 +31,8 @@ func (t *Transport) receiveSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	return nil, err
 }
 
-// installSnapshot commits everything up to the snapshot's last entry. It reads data only if this
-// host's log does not already contain that entry.
+// installSnapshot commits everything up to the snapshot's last entry. It reads the snapshot's
+// contents only if this host's log does not already contain that entry.
 func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Reader) error {
 	if err := takeTurn(t.running, t.snapshotTurn); err != nil {
 		return err
@@ -58,10 +58,10 @@ func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	})
 }
 
-// stallReader is a reader for snapshot data that calls its stalled function if a Read takes longer
-// than the limit. While raft waits for snapshot data, it does nothing else: it neither follows
-// another leader nor votes. If the sender were stopped or partitioned, raft would wait for as long
-// as the connection lasted.
+// stallReader is a reader for snapshot data that calls its stalled callback if a Read exceeds a
+// time limit. While raft waits for snapshot data, it neither follows another leader nor votes.
+// Without the limit, a stopped or partitioned sender would block raft for as long as the connection
+// lasted.
 type stallReader struct {
 	from    io.Reader
 	limit   time.Duration

@@ -26,8 +26,8 @@ type LibraryLogger struct {
 	args []any
 }
 
-// NewLibraryLogger returns a logger for the named library component. stop must be closed when the
-// node closes.
+// NewLibraryLogger returns a logger for the named library component. The stop channel must be
+// closed when the node closes.
 func NewLibraryLogger(to *slog.Logger, name string, rate *ratelog.Log, stop <-chan struct{}) *LibraryLogger {
 	return &LibraryLogger{to: to, name: name, rate: rate, stop: stop}
 }
@@ -44,13 +44,13 @@ var routineMessages = map[string]bool{
 	"failed to commit logs":                               true, // storage.Directory logs it once
 	"failed to take snapshot":                             true, // cluster.Node logs it
 	"skipping application of old log":                     true,
-	// A connection broke, which the host that opened it logs.
+	// A connection broke. The host that opened it logs the failure.
 	"failed to decode incoming command": true,
 	"failed to flush response":          true,
 }
 
 // hintRefusals are the messages that a follower logs when it rejects a hint (commit_hinter.go).
-// They are dropped, because the leader also logs any rejection of real entries.
+// They are dropped. Nothing is lost by that, because the leader logs any rejection of real entries.
 var hintRefusals = map[string]bool{"failed to get previous log": true, "previous log term mis-match": true}
 
 // hostArgs are the log keys whose values name another host. They let the logger rate-limit messages

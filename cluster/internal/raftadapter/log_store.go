@@ -63,8 +63,8 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	s.trans.contactBeforeVotes.Store(nil)
 
 	if s.trans.offerEarly(entries) {
-		// Let the early senders run first on this thread. Otherwise they would have to wait for
-		// another thread to wake up.
+		// Yield this thread to the goroutines that send the entries early. Otherwise they would
+		// have to wait for another thread to wake up.
 		runtime.Gosched()
 	}
 
@@ -101,8 +101,8 @@ func isConfiguration(l *raft.Log) bool { return l.Type == raft.LogConfiguration 
 // retried until it succeeds.
 func (s *logStore) DeleteRange(first, last uint64) error {
 	if end, err := s.cache.LastIndex(); err == nil && last < end {
-		// Keep the last applied entry, even behind a long uncommitted tail, so that checkHistory
-		// has something to compare.
+		// Keep the last applied entry, even if many uncommitted entries follow it, so that
+		// checkHistory has something to compare.
 		if last == s.trans.raft().AppliedIndex() {
 			last--
 		}
@@ -116,9 +116,10 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 // GetLog reads an entry.
 //
 // After raft has discarded its log for a snapshot, it still believes that the log ends at the old
-// last entry. If that entry is after the snapshot, raft asks for the old entries when the leader
-// sends replacements, and on an error it would reject the new entries forever. So GetLog returns
-// placeholder entries with term 0, which no leader has. Raft then deletes them and continues.
+// last entry. If that entry is after the snapshot, raft tries to read the old entries when the
+// leader sends replacements. If that read failed, raft would reject the new entries forever. So
+// GetLog returns placeholder entries with term 0, which no leader has. Raft then deletes them and
+// continues.
 func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
 	s.retry(func() error {
 		if err = s.cache.GetLog(index, entry); errors.Is(err, raft.ErrLogNotFound) {
@@ -138,7 +139,7 @@ func (s *logStore) isEmpty() bool {
 	return err == nil && last == 0
 }
 
-// retry repeats operation until it succeeds. If the transport closes first, it terminates the
+// retry repeats an operation until it succeeds. If the transport closes first, retry terminates the
 // calling raft goroutine, because raft must not see the error.
 func (s *logStore) retry(operation func() error) {
 	if operation() == nil {
@@ -155,8 +156,8 @@ func (s *logStore) retry(operation func() error) {
 }
 
 // timedVotes wraps raft's stable store, so that a stuck write of the term or vote counts as a hung
-// disk. Raft's main goroutine blocks on that write, so this host stores no entries meanwhile, and
-// must not keep a leader in office.
+// disk. Raft's main goroutine blocks on that write, so this host cannot store entries meanwhile. It
+// must therefore not acknowledge heartbeats, which would keep the leader in office.
 type timedVotes struct {
 	raft.StableStore
 	log *logStore

@@ -46,8 +46,8 @@ type pipeline struct {
 	conn  net.Conn
 
 	responses chan raft.AppendFuture
-	// early holds entries that the leader is still storing (see early_entries.go). Its capacity is
-	// 1.
+	// early is a channel of capacity 1 that holds entries to send while the leader is still storing
+	// them (see early_entries.go).
 	early      chan []*raft.Log
 	progress   chan struct{} // capacity 1: a response has arrived
 	broken     chan struct{} // closed when no more responses will be read
@@ -56,8 +56,8 @@ type pipeline struct {
 	goroutines sync.WaitGroup
 	stored     uint64 // last index that the follower acknowledged; set by receiveResponses
 
-	// writeMu is held while a message is built and written, so that it directly follows the message
-	// that it was based on.
+	// writeMu is held while a message is built and written. Each message is built to follow the
+	// previous one, so no other message may be written in between.
 	writeMu  sync.Mutex
 	buf      []byte
 	last     *raft.AppendEntriesRequest // raft's last message, or nil
@@ -91,9 +91,9 @@ var errPipelineBroken = errors.New("the follower rejected earlier entries, or th
 // on the Consumer channel. AppendEntries returns once all messages but the last have been
 // acknowledged, so that raft batches the entries that arrive meanwhile into its next request.
 //
-// Raft sends only one request per local append, however far the follower is behind. So after a full
-// request, the pipeline sends the rest of the log too. It leaves the last entries that it sent in
-// req, which tells raft where to continue.
+// Raft sends only one request per local append, however far the follower is behind. So if req has
+// the maximum number of entries, the pipeline sends the rest of the log too. It then stores the
+// last entries that it sent in req, which tells raft where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
 	part, rest := splitMessage(new(*req))

@@ -60,15 +60,15 @@ func Start(c *raft.Config, p Components) (*Raft, error) {
 // Log returns the log, for reading.
 func (r *Raft) Log() raft.LogStore { return r.trans.log.cache }
 
-// RelayedLog returns the interface through which a relay's entries are added to the log.
+// RelayedLog returns the interface for adding entries from a relay to this host's log.
 func (r *Raft) RelayedLog() RelayedLog { return RelayedLog{r.trans} }
 
 // Leader returns the current leader as far as this host knows.
 func (r *Raft) Leader() Leader { return r.trans.Leader() }
 
-// State returns this host's role. It returns Follower whenever another leader is known, even if
-// raft says otherwise: raft may be too busy to learn of that leader, and after StartElection it
-// remains a candidate for seconds although it already follows the winner.
+// State returns this host's role. It returns Follower whenever another host is known to be the
+// leader, even if raft says otherwise. Raft may be too busy to learn of that leader. Also, after
+// StartElection, raft remains a candidate for seconds although it already follows the winner.
 func (r *Raft) State() raft.RaftState {
 	state := r.Raft.State()
 	if l := r.Leader(); state != raft.Shutdown && l.ID != "" && string(l.ID) != r.trans.book.Self {
@@ -106,7 +106,8 @@ func (r *Raft) LastEntry() (term, index uint64) {
 	return term, index
 }
 
-// entryInStats parses the index and term that raft.Raft.Stats reports under the prefix name.
+// entryInStats parses an entry's index and term from the result of raft.Raft.Stats. The name
+// argument is the prefix of their keys.
 func entryInStats(stats map[string]string, name string) (e entryID) {
 	// raft always formats these as numbers
 	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64)
@@ -152,7 +153,8 @@ func (r *Raft) Await(f raft.Future) error {
 }
 
 // Shutdown unblocks all calls to Await and starts shutting down raft. A leader steps down first, so
-// that raft resolves the pending futures; Shutdown waits up to limit for that.
+// that raft resolves the pending futures. The limit argument bounds how long Shutdown waits for
+// that.
 func (r *Raft) Shutdown(limit time.Duration) raft.Future {
 	r.mu.Lock()
 	close(r.closed)

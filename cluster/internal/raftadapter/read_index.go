@@ -7,11 +7,11 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// The leader can give a linearizable read its index without writing to the log. It only has to know
-// that no later leader had committed anything when the read started. It is enough that a majority
-// of the voters is seen not to be in a later term at some point after that, because a later leader
-// needs a vote from one of them, and a voter adopts a term before voting in it. Three kinds of
-// voters count:
+// The leader can determine the index for a linearizable read without writing to the log. It only
+// has to know that no later leader had committed anything when the read started. For that, it is
+// enough that a majority of the voters is still not in a later term at some point after the read
+// started. A later leader needs a vote from one of them, and a voter adopts a term before voting in
+// it. Three kinds of voters count toward that majority:
 //
 //   - the leader, which checks its own term;
 //   - the requesting host, which includes its term in the request. With up to three voters, a
@@ -21,8 +21,8 @@ import (
 // Each voter has at most one such heartbeat in flight, which serves all reads that started before
 // it was sent.
 
-// A ReadRequester is the host that requested a linearizable read, with the term that it was in
-// after the read started. The zero value stands for a read by the leader itself.
+// A ReadRequester identifies the host that requested a linearizable read, and that host's term at
+// some point after the read started. The zero value stands for a read by the leader itself.
 type ReadRequester struct {
 	ID   raft.ServerID
 	Term uint64
@@ -56,10 +56,12 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 	return 0
 }
 
-// ConfirmLeader confirms this host's leadership for a linearizable read. It calls done with nil if
-// no leader of a later term had been elected at the time of the call. This host must already have
-// committed an entry in the given term, because until then its configuration may be one that no
-// later leader knows. done must return quickly, and may be called before ConfirmLeader returns.
+// ConfirmLeader confirms this host's leadership for a linearizable read. It calls the done callback
+// with nil if no leader of a later term had been elected at the time of the call. The callback must
+// return quickly, and may run before ConfirmLeader returns.
+//
+// This host must already have committed an entry in the given term. Until then, it may be using a
+// configuration that no later leader knows.
 func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.isLeaderIn(term) || asker.Term > term {
@@ -118,9 +120,9 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 	}
 }
 
-// newestPendingFor returns the number and term of the newest read that is waiting for the given
-// voter. If there is none, it returns 0 and marks the voter as no longer being probed, so the
-// caller must stop.
+// newestPendingFor returns the number and term of the newest linearizable read that is waiting for
+// the given voter's confirmation. If there is none, it returns 0 and records that the voter is no
+// longer being probed. The caller must then stop sending it heartbeats.
 func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -133,8 +135,8 @@ func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64
 	return 0, 0
 }
 
-// complete finishes each pending read that belongs to the given term and satisfies isOver. It
-// passes outcome to the reads' callbacks.
+// complete finishes each pending linearizable read in the given term for which the isOver callback
+// returns true. It passes the given outcome to each read's own callback.
 func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confirmation) bool) {
 	var over []*confirmation
 	cs.mu.Lock()
@@ -152,7 +154,8 @@ func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confi
 	}
 }
 
-// confirm counts the voter's confirmation, and reports whether the read has reached a majority.
+// confirm counts a voter's confirmation of this host's leadership, and reports whether a majority
+// has now confirmed it for this read.
 func (c *confirmation) confirm(id raft.ServerID) bool {
 	if i := slices.Index(c.voters, id); i >= 0 {
 		c.voters, c.missing = slices.Delete(c.voters, i, i+1), c.missing-1

@@ -67,8 +67,8 @@ func (l RelayedLog) Append(o Origin, entries []*raft.Log) error {
 	})
 }
 
-// Install commits everything up to the snapshot's last entry. It reads data only if this host's log
-// does not already contain that entry.
+// Install commits everything up to the snapshot's last entry. It reads the snapshot's contents only
+// if this host's log does not already contain that entry.
 func (l RelayedLog) Install(o Origin, s *clusterpb.FeedSnapshot, data io.Reader) error {
 	empty, err := l.newRequest(o)
 	if err != nil {

@@ -83,9 +83,9 @@ func (t *Transport) send(ctx context.Context, rpc raft.RPC) error {
 	}
 }
 
-// call submits a request to raft and waits for the response. The give argument is the function that
-// submits it, either Transport.send or Transport.passToRaft. If call returns ErrClosed, raft may
-// still be using the request.
+// call submits a request to raft and waits for the response. The give callback does the submitting,
+// and is either Transport.send or Transport.passToRaft. If the result is ErrClosed, raft may still
+// be using the request.
 func call(ctx context.Context, give func(context.Context, raft.RPC) error, rpc raft.RPC) (response any, err error) {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer

@@ -96,9 +96,9 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// StartElection makes this host a candidate immediately, and makes the other voters consider it
-// even if their raft still believes in the old leader. It calls begin with the election's term
-// before the election starts. It gives up if raft is busy for longer than limit.
+// StartElection makes this host a candidate immediately. The other voters consider it even if they
+// still follow the old leader. The begin callback receives the election's term before the election
+// starts. StartElection gives up if raft stays busy beyond the given time limit.
 func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
 	// A candidate would keep waiting for votes that will not come, so make it a follower first.
 	// After an election that this method started, raft steps down only for a later term, so one

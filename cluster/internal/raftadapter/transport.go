@@ -36,8 +36,9 @@ type Transport struct {
 	// OnVoteResponse, if not nil, is called with the result of each vote request. It must be set
 	// before raft starts.
 	OnVoteResponse func(voter raft.ServerID, term uint64, granted bool)
-	// OnCommitSent is called for each message that commits its own entries (deciding_voter.go). If
-	// it is nil, that optimization is disabled. It must be set before raft starts.
+	// OnCommitSent is called for each message that tells a follower to commit the entries that the
+	// message itself carries (deciding_voter.go). If it is nil, no such messages are sent. It must
+	// be set before raft starts.
 	OnCommitSent func(to raft.ServerID, index, term uint64)
 
 	log             *logStore
@@ -49,8 +50,8 @@ type Transport struct {
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
-	// lastDemand is the last message that demandOverlap refused, by its previous index and its
-	// leader's term. Only the holder of requestTurn uses it.
+	// lastDemand identifies the last message that demandOverlap refused. It holds the index of the
+	// message's previous entry, and the sender's term. Only the holder of requestTurn uses it.
 	lastDemand entryID
 
 	requests chan raft.RPC // consumed by raft
@@ -114,8 +115,8 @@ func (t *Transport) start(r *raft.Raft) {
 	t.goroutines.Go(t.acceptPipelines)
 }
 
-// raft returns the raft instance. Raft starts its goroutines before NewRaft returns, so they may
-// block here briefly until start is called.
+// raft returns the raft instance. The library starts its goroutines before NewRaft returns, so they
+// may block here briefly until Transport.start is called.
 func (t *Transport) raft() *raft.Raft {
 	<-t.started
 	return t.book.raft.Load()
@@ -162,8 +163,8 @@ func (t *Transport) Close() error {
 	return err
 }
 
-// closeOnStop arranges for conn to be closed when the transport closes, unless cancel is called
-// first.
+// closeOnStop arranges for conn to be closed when the transport closes, unless the returned
+// function is called first.
 func (t *Transport) closeOnStop(conn io.Closer) (cancel func() bool) {
 	return context.AfterFunc(t.running, func() { _ = conn.Close() })
 }

@@ -12,8 +12,8 @@ import (
 // ErrMalformed is the error for a message that no host of this cluster would send.
 var ErrMalformed = errors.New("the message is malformed")
 
-// maxTerms is how many terms another host may be ahead of this one. It exceeds the number of
-// elections that can have happened while this host was down. The limit keeps a bad message from
+// maxTerms is how many terms another host may be ahead of this one. It is larger than any number of
+// elections that this host could have missed while it was down. The limit keeps a bad message from
 // using up all term numbers, after which no leader could ever be elected.
 const maxTerms = 1 << 32
 

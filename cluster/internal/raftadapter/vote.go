@@ -59,7 +59,8 @@ type voteRequest struct {
 //
 // It also hides the ID from raft's configuration check, which rejects a candidate that is not a
 // voter in the local configuration. That configuration is stale if this host was down while others
-// were promoted, and only a leader can update it, so a live majority could fail to elect one.
+// were promoted, and only a leader can update it. With the check, even a live majority could
+// therefore fail to elect a leader.
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
@@ -104,9 +105,10 @@ func (t *Transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress, req 
 	return t.checkTerm(resp.Term)
 }
 
-// DecodePeer returns the address of a leader or a candidate. Candidates are identified by ID, but
-// while raft has a leader, it refuses to vote for anyone whose address differs from the leader's.
-// So the leader's ID must map to its address.
+// DecodePeer returns the address of a leader or a candidate. Our vote requests identify candidates
+// by ID, so DecodePeer maps the current leader's ID to its address. Otherwise raft would refuse to
+// vote for its own leader: while it has a leader, it rejects every candidate with a different
+// address.
 func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
 	if l := t.Leader(); l.ID != "" && string(l.ID) == string(peer) {
 		return l.Address

@@ -20,8 +20,9 @@ const (
 // patient is a timeout longer than any test, so that no host campaigns on its own.
 const patient = 10 * time.Minute
 
-// ask makes h request a vote from the given voter. h identifies itself by its ID, unless the by
-// argument holds an address. It then uses that address, as the first release (commit 2620714) does.
+// ask makes h request a vote from the given voter. Normally h identifies itself by its ID. If the
+// last argument holds an address, h uses that address instead, as the first release (commit
+// 2620714) does.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)

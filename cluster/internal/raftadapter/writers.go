@@ -14,8 +14,8 @@ import (
 // that undoes the change.
 
 // AwaitWriters checks that enough followers are currently able to store entries. It appends an
-// empty entry, and reports whether at least count of the given followers store it before the time
-// limit.
+// empty entry, and reports whether the required number (count) of the given followers store it
+// within the time limit.
 func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Duration) bool {
 	if count <= 0 {
 		return true

@@ -42,8 +42,8 @@ func (l *Log) Warn(key, msg string, args ...any) {
 }
 
 // IsDue reports whether the caller should log the event with the given key, and how many
-// occurrences were suppressed since it was last logged. Beyond maxKeys, all new keys share one rate
-// limit.
+// occurrences were suppressed since it was last logged. Once maxKeys keys are being tracked, all
+// new keys share one rate limit.
 func (l *Log) IsDue(key string) (unlogged int, due bool) {
 	now := time.Now()
 	l.mu.Lock()

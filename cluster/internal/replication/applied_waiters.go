@@ -32,8 +32,8 @@ func (w *AppliedWaiters) Wake(index uint64) {
 	w.hasWaiters.Store(len(w.wakes) > 0)
 }
 
-// Wait blocks until the applied index is at least index, or ctx is done. applied returns the
-// current applied index.
+// Wait blocks until this host has applied the entry at the given index, or ctx is done. The applied
+// callback returns the index of the last applied entry.
 func (w *AppliedWaiters) Wait(ctx context.Context, index uint64, applied func() uint64) error {
 	wake := make(chan struct{})
 	w.mu.Lock()

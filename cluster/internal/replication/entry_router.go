@@ -39,9 +39,10 @@ func (p *proposal) finish(err error) {
 // their results in order.
 //
 // On the leader, Propose submits an entry to raft directly while few entries are in flight.
-// Otherwise, or while there is no leader, entries are queued for the feed goroutine. Raft batches
-// waiting entries into one append with a single fsync, and the report goroutine waits for the
-// results. While another host is the leader, a LeaderStream drains the queue instead.
+// Otherwise, or while there is no leader, entries are queued for the EntryRouter.feed goroutine.
+// Raft batches waiting entries into one append with a single fsync, and the EntryRouter.report
+// goroutine waits for the results. While another host is the leader, a LeaderStream drains the
+// queue instead.
 type EntryRouter struct {
 	// apply submits an entry to raft. It blocks while raft has MaxAppendEntries unprocessed
 	// entries.
@@ -68,9 +69,9 @@ type EntryRouter struct {
 	forwarded uint64 // number of entries sent to the leader
 }
 
-// NewEntryRouter returns an EntryRouter for a host that is not the leader. apply submits an entry
-// to raft, explain may add context to raft's errors, and timeout is how long an entry waits for a
-// leader.
+// NewEntryRouter returns an EntryRouter for a host that is not the leader. The apply callback
+// submits an entry to raft, and the explain callback may add context to raft's errors. The timeout
+// is how long an entry waits for a leader.
 func NewEntryRouter(apply func([]byte) raft.ApplyFuture, explain func(error) error, timeout time.Duration) *EntryRouter {
 	r := &EntryRouter{apply: apply, explain: explain, timeout: timeout, wake: make(chan struct{}, 1), sent: make(chan proposal, 1024)}
 	r.goroutines.Go(r.feed)
@@ -78,7 +79,8 @@ func NewEntryRouter(apply func([]byte) raft.ApplyFuture, explain func(error) err
 	return r
 }
 
-// Propose queues an entry. done is called once, never from within Propose; it may be nil.
+// Propose queues an entry. The done callback, if not nil, is called once with the result, and never
+// from within Propose.
 func (r *EntryRouter) Propose(entry []byte, done func(error)) {
 	e := proposal{entry: entry, done: done}
 	if err := r.enqueue(e); err != nil {
@@ -86,14 +88,14 @@ func (r *EntryRouter) Propose(entry []byte, done func(error)) {
 	}
 }
 
-// ProposeAsLeader proposes an entry that is never forwarded: it fails if this host is not the
-// leader. If ProposeAsLeader returns an error, done is not called.
+// ProposeAsLeader proposes an entry that is never forwarded, and so fails if this host is not the
+// leader. If ProposeAsLeader returns an error, the done callback is not called.
 func (r *EntryRouter) ProposeAsLeader(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done, forwarded: true})
 }
 
 // ProposeAsRelay proposes an entry from one of this relay's followers, and routes it like a local
-// entry. If ProposeAsRelay returns an error, done is not called.
+// entry. If ProposeAsRelay returns an error, the done callback is not called.
 func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
@@ -323,10 +325,10 @@ func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	return true
 }
 
-// detachStream undoes attachStream, so that entries accumulate in the queue again. If s has entries
-// in flight, they are about to fail, and the queued entries must fail too, because entries are
-// valid only in order. detachStream then removes and returns the queued entries. The caller must
-// hold s.mu.
+// detachStream stops s from consuming the queue, so that entries accumulate there again. If s has
+// entries in flight, those are about to fail. The queued entries must then fail too, because
+// entries are valid only in order, so detachStream removes and returns them. The caller must hold
+// s.mu.
 func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []proposal) {
 	r.mu.Lock()
 	if r.stream == s {
