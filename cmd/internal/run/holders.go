@@ -165,18 +165,18 @@ func describeNoContact(path string) string {
 }
 
 // explainRefusal explains why a lock was not granted. It returns "" if the cause is simply that
-// someone holds it. Set isUnanswered if a try-lock has just timed out, so that the other hosts are
+// someone holds it. Set hasTimedOut if a try-lock has just timed out, so that the other hosts are
 // probed too (see control.Mount.DescribeBlocker).
-func explainRefusal(path string, isUnanswered bool) string {
+func explainRefusal(path string, hasTimedOut bool) string {
 	limit := mountQueryTimeout
-	if isUnanswered {
+	if hasTimedOut {
 		limit += 2 * tryLockTimeout // the daemon gives the holder's host a second to respond
 	}
 	return queryMountWithin(limit, path, func(m control.Mount, path string) string {
 		if fault := m.DescribeLostContact(); fault != "" {
 			return fault
 		}
-		return m.DescribeBlocker(path, isUnanswered)
+		return m.DescribeBlocker(path, hasTimedOut)
 	})
 }
 

@@ -97,9 +97,9 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 // the command's name. If the lock is busy, the exit code is the one set with -E.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
-		isUnanswered := errors.Is(err, errNoResponse)
-		fault := explainRefusal(path, !isUnanswered && w.NoWait && time.Since(commandStart) > tryLockTimeout)
-		if isUnanswered {
+		gotNoResponse := errors.Is(err, errNoResponse)
+		fault := explainRefusal(path, !gotNoResponse && w.NoWait && time.Since(commandStart) > tryLockTimeout)
+		if gotNoResponse {
 			fault = cmp.Or(fault, control.NoResponseReason)
 		}
 		if fault != "" {
