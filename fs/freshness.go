@@ -60,7 +60,7 @@ func kernelTime() time.Duration {
 // awaitAbsentNames waits until the kernel can no longer report a newly created name as absent. That
 // happens in one of two ways. Either the mount's invalidations up to the given log index are
 // written to the kernel, and it returns true. Or the cached negative entries expire first, and it
-// returns false. It considers only entries that were cached before the given kernelTime.
+// returns false. It considers only entries that were cached at or before the given kernelTime.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {

@@ -93,8 +93,8 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns advice for the user if the resource has an orphan lock, and "" otherwise.
-// The advice is appended to a message, because a request might wait for such a lock forever.
+// adviseOnOrphan returns advice to append to a message if the resource has an orphan lock, because
+// a request might wait for such a lock forever. Otherwise it returns "".
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)

@@ -303,7 +303,7 @@ func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	return l.awaitKillTime()
 }
 
-// describeLoss returns the message that tells the user why the command must be terminated.
+// describeLoss returns the message that tells the user that the lock was lost, and why, if known.
 func (s *supervisor) describeLoss(cause lossCause) string {
 	reason := cause.Error()
 	if cause == lossReported {
