@@ -108,8 +108,8 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 	return nil, CycleLink{}
 }
 
-// link returns a link from the first wait to the second, if the first depends on the second and no
-// host has declined to confirm that dependency.
+// link returns a link from the first wait to the second, if it finds that the first depends on the
+// second and no host has declined to confirm that dependency. It may miss one; see findBlocker.
 func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	h := g.state.findBlocker(from, to)
 	if h == nil || g.releasable[h.ReportKey] || g.rejected[waitEdge{h.ReportKey, to.ReportKey}] {

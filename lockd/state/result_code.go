@@ -21,9 +21,9 @@ const (
 	Recalling
 	NoSpace // the cluster's node or byte limit has been reached
 	TooBig  // the value or attribute exceeds its limit
-	// Stale means that the command was based on outdated information. There are three cases: the
-	// value's generation has changed, the name refers to a different node, or the command uses the
-	// posix flag to remove or rename a node for which View.LocksProtectName is true.
+	// Stale means that the command was based on outdated information. For example, the value's
+	// generation has changed, the name refers to a different node, or the command uses the posix
+	// flag to remove or rename a node for which View.LocksProtectName is true.
 	Stale
 	NotHolder   // the session does not hold the lock that the command needs
 	NoSession   // the session does not exist or has ended
