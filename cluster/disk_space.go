@@ -30,9 +30,10 @@ const spaceCheckPeriod = 250 * time.Millisecond
 func (r *diskSpace) deduct(n int) { r.freeBytes.Add(-2 * int64(n)) }
 
 // CheckSpace returns storage.ErrNoSpace if commands that grow the state must be refused because
-// this host's disk or the leader's is full. A disk counts as full while it still has space for the
-// next log segment, the next snapshot and the reserve file, so that renewals, releases and removals
-// keep working. CheckSpace is cheap enough to call before every command that grows the state.
+// this host's disk or the leader's is full. A disk counts as full once it has no space beyond what
+// the next log segment, the next snapshot and the reserve file need, so that renewals, releases and
+// removals keep working. CheckSpace is cheap enough to call before every command that grows the
+// state.
 func (n *Node) CheckSpace() error { return n.space.check() }
 
 func (r *diskSpace) check() error {
