@@ -109,9 +109,9 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 }
 
 // refuseStandIn returns ESTALE for a request on a stand-in, the temporary inode that replaces a
-// moved node during rename(2). Such a request arrives if the node is a directory in one of
-// rename(2)'s paths. The kernel retries the call only once and must then get the real node, so
-// refuseStandIn first waits for the pending invalidations.
+// moved node during rename(2). Such a request arrives if the node is a directory or symbolic link
+// that one of rename(2)'s paths goes through. The kernel retries the call only once and must then
+// get the real node, so refuseStandIn first waits for the pending invalidations.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
 	// Limit the wait, because the caller may hold the directory lock that the invalidations need.

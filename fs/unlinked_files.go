@@ -43,8 +43,8 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 func doNothing() {}
 
 // hasUsableDescriptor reports whether any descriptor on any mount of this host can lock or write
-// the file. If none can, the replicated state need not keep the file after its removal, because a
-// local copy is enough for reading. The copy is charged to the user who opened the file, rather
+// the file. If none can, the replicated state need not keep the removed file for this host, because
+// a local copy is enough for reading. The copy is charged to the user who opened the file, rather
 // than to its owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {

@@ -162,9 +162,9 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn serializes the nested calls that share r's lock: it waits until the previous one has
-// finished its turn. For modes weaker than PW it does not wait, because two locks in such a mode
-// are compatible.
+// takeTurn serializes the nested calls that join the lock directly through r: it waits until the
+// previous one has finished its turn. For modes weaker than PW it does not wait, because two locks
+// in such a mode are compatible.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/pace"
 )
 
-// UserTurns makes each user's expensive requests, such as lock listings, run one at a time, so that
-// one user cannot monopolize the daemon. See [pace.Turns]. The zero value is ready to use.
+// UserTurns makes each user's expensive requests of one kind, such as lock listings, run one at a
+// time, so that one user cannot monopolize the daemon. See [pace.Turns]. The zero value is ready to
+// use.
 type UserTurns struct{ turns pace.Turns }
 
 // maxUnpacedWaiters is how many requests a user may have waiting before pauses are inserted between

@@ -66,8 +66,8 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume is called by a handler that was idle (see SetIdle) and has just woken up. It blocks
-// while the loop is suspended. After Abandon, it exits the goroutine.
+// awaitResume blocks a handler that was idle (see SetIdle) and has just woken up, for as long as
+// the loop is suspended. Other handlers do not block here. After Abandon, it exits the goroutine.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
