@@ -10,13 +10,13 @@ import (
 )
 
 // threadRegistry tracks the threads that are blocked in a request to this host, and those that have
-// called Host.SetSoleReleaser.
+// declared themselves sole releasers with Host.SetSoleReleaser.
 type threadRegistry struct {
 	*core
 	waits map[uint32]threadWaits // guarded by core.mu
 
 	soleReleasersMu sync.Mutex
-	// soleReleasers maps each thread that has called Host.SetSoleReleaser to its start time, which
+	// soleReleasers maps each thread that is currently a sole releaser to its start time, which
 	// reveals whether the thread ID has been reused.
 	soleReleasers map[uint32]time.Duration
 	// pruneThreshold is the size of soleReleasers above which exited threads are removed.

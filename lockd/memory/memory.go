@@ -8,6 +8,8 @@
 // The owner of a value or directory decides its size, but its memory is charged to any user who has
 // started reading it and not finished. Root has no per-user limit, so hundreds of such partial
 // reads by root can exhaust the memory of all users.
+//
+// The Go API of this package has no compatibility promise.
 package memory
 
 import (

@@ -570,7 +570,7 @@ func (h *host) namesFile(n *state.Node) bool {
 
 // removeNode removes one of n's names. It normally calls Table.Pin to block new locks on n. An
 // unlink in the posix mount view skips that, because the file's locks survive the unlink, unless
-// the file is a semaphore slot.
+// the file is a semaphore slot or is fenced.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -631,7 +631,7 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 
 // replaceFile renames a file over another one. It normally calls Table.Pin to block new locks. A
 // rename in the posix mount view skips that, because the replaced file's locks survive the rename,
-// unless the file is a semaphore slot.
+// unless either file is a semaphore slot or is fenced.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

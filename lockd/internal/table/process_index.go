@@ -196,9 +196,9 @@ func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags que
 }
 
 // IndexedOnPath returns the locks in the index y that are held on l's resource or its ancestors.
-// The index only counts intents, so the caller may have to pass these locks individually in
-// OwnLocks. The result has only a sample of the locks in each mode, but includes every lock on an
-// ancestor that would block the request.
+// The index lets a request ignore only intents, so the caller may have to pass these locks
+// individually in OwnLocks. The result has only a sample of the locks in each mode, but includes
+// every lock on an ancestor that would block the request.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

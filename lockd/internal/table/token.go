@@ -62,7 +62,7 @@ func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 
 // RequireLoggedGrant forces the next grant on l's resource to go through the log, after all
 // commands proposed so far. It does so by treating the host lock's fencing tokens as used up. Call
-// it when a write of the value has been proposed and may still be applied.
+// it after giving up on the result of a write of the value, which may still be applied.
 func (t *Table) RequireLoggedGrant(l *Lock) {
 	r := l.resource
 	if r == nil {
