@@ -9,7 +9,6 @@ import (
 	"os"
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
@@ -17,6 +16,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
+	"github.com/lockfs/lockfs/tests/faketime"
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
@@ -39,7 +39,7 @@ func TestRoundTrips(t *testing.T) {
 		5: {"leader": {1, 0, 3, 1, 1.5, 2, 2}, "follower": {2, 0, 4, 2, 2, 4, 4}, "relayed host": {3, 0, 5, 3, 2.5, 6, 6}},
 	} {
 		t.Run(fmt.Sprint(voters, " voters"), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { checkRoundTrips(t, voters, want) })
+			faketime.Test(t, func(t *testing.T) { checkRoundTrips(t, voters, want) })
 		})
 	}
 }

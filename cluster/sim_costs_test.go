@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // costs is the work that a cluster of three voters and one relayed host does for one operation. The
@@ -67,7 +68,7 @@ func (m *costMeter) measure(operation func()) costs {
 // TestCostsOfALock fails when an operation becomes more expensive. If a change makes an operation
 // cheaper, lower its limit. Allocations include those of the simulated network.
 func TestCostsOfALock(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var meter costMeter
 		hosts := startDistantHosts(t, 3, &meter)
 		here, other, names := hosts[1], hosts[2], 0

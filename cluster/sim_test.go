@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/faketime"
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
@@ -87,7 +88,7 @@ func simulate(t *testing.T, o simOptions, out io.Writer, test func(*simulation))
 	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim")
 	must(t, err)
 	defer os.RemoveAll(dir)
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		s := &simulation{
 			t: t, options: o, random: rand.New(rand.NewPCG(o.seed, 2)), network: simnet.New(o.seed, o.network), dir: dir,
 			log: newSimLogger(out), requests: make(chan func()),

@@ -11,12 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // TestOnChangeOrigins checks that OnChange callbacks get the origin of the local call that caused
 // each change, and no origin for other hosts' changes.
 func TestOnChangeOrigins(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
 		hosts := make([]*lockd.Host, 2)

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"testing"
-	"testing/synctest"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // confirm calls ConfirmLock on the given host, and fails the test unless it returns the expected
@@ -77,7 +77,7 @@ func TestConfirmSharedLock(t *testing.T) {
 // TestHoldsLockWaitsForClosedDescriptors checks that HoldsLock waits for pending closes to be
 // processed, and fails if that times out.
 func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var settled error
 		h := lockd.New(lockd.Config{Name: "host1"})
 		h.OnConfirm(func(context.Context, uint64) error { return settled })

@@ -22,6 +22,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -52,7 +53,7 @@ func bubbleWith(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 // level.
 func bubbleAtFirstLevel(t *testing.T, cfg lockd.Config, f func(r *rig)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r := &rig{T: t, log: lockdtest.New(), procs: newProcesses()}
 		t.Cleanup(r.log.Close)
 		r.h, r.m = r.start(cfg)

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // TestRenewalsConvergeOnOneSchedule checks that hosts started at different times converge on one
@@ -184,7 +185,7 @@ func TestPausedDaemonNoticesExpiredLease(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var ahead atomic.Int64
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				log := lockdtest.New()
 				defer log.Close()
 				h, m, err := log.Start(lockd.Config{Now: func() int64 { return time.Now().UnixNano() + ahead.Load() }})
@@ -211,7 +212,7 @@ func TestPausedDaemonNoticesExpiredLease(t *testing.T) {
 // does not grant it to a local waiter.
 func TestReleaseAfterLeaseExpiryGrantsNothing(t *testing.T) {
 	var ahead atomic.Int64
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
 		h, m, err := log.Start(lockd.Config{Now: func() int64 { return time.Now().UnixNano() + ahead.Load() }})
@@ -273,7 +274,7 @@ func TestFailingProbeStopsRenewals(t *testing.T) {
 // TestOnLost checks that the OnLost functions are called once for each loss, and that a waiting
 // conversion is lost with its lock.
 func TestOnLost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
 		m := log.Member()
@@ -322,7 +323,7 @@ func TestFormerSessions(t *testing.T) {
 		{"the record is older than the session", "boot", []string{"host1", "host2"}, []uint32{3}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				log := lockdtest.New()
 				defer log.Close()
 				log.Command(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "host1", Nonce: 5<<32 | 7, BootId: test.boot}}})
@@ -356,7 +357,7 @@ func TestSessionTTL(t *testing.T) {
 		{100 * time.Millisecond, state.MinTTL, 97500 * time.Microsecond},
 		{2 * time.Hour, state.MaxTTL, state.MaxTTL * 39 / 40},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			log := lockdtest.New()
 			defer log.Close()
 			opened := time.Now()
@@ -382,7 +383,7 @@ func TestSessionTTL(t *testing.T) {
 // TestSessionsOfAbandonedAttemptsAreClosed checks that when opening a session takes a long time,
 // the host closes the sessions that its abandoned attempts opened.
 func TestSessionsOfAbandonedAttemptsAreClosed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
 		m := log.Member()
@@ -484,7 +485,7 @@ func TestLostSessionOpenedTwice(t *testing.T) {
 }
 
 func TestStartErrors(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
 		defer log.Close()
 		if err := lockd.New(lockd.Config{}).Start(context.Background()); err == nil {

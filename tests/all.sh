@@ -141,7 +141,7 @@ beside lint step lint env GOGC=400 chrt --idle 0 make lint
 tests pure -short ./tests/{released,layout,tally} $(go list ./lockd/... | grep -E "$pure")
 LOCKFS_CLUSTER_SEEDS=12 tests simulated -short -run "$simulated" ./cluster ./cluster/internal/gossip
 joined compile-race
-beside race-lockd race_tests race-lockd $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
+beside race-lockd race_tests race-lockd ./tests/faketime $(grep -E '/lockfs/lockd(/|$)' <<<"$raced")
 race_tests race-cmd $(grep -E '/(cmd|fs)(/|$)' <<<"$raced")
 joined race-lockd
 
@@ -152,7 +152,7 @@ beside race-cluster-1 race_tests race-cluster-1 -run "$first_half" -skip "$simul
 beside race-cluster-2 race_tests race-cluster-2 -skip "$first_half|$simulated" ./cluster
 chmod 755 "$out" && cp build/lockfs "$out" && export LOCKFS_TEST_BINARY=$out/lockfs # other users run it too
 longest=(cli cluster recovery run chaos fence)
-others=$(go list ./tests/... | grep -vE "/tests/($(IFS='|' && echo "${longest[*]}")|released|layout|tally)\$")
+others=$(go list ./tests/... | grep -vE "/tests/($(IFS='|' && echo "${longest[*]}")|released|layout|tally|faketime)\$")
 beside hosts tests hosts -short -p 3 -parallel 4 "${longest[@]/#/./tests/}" $others
 joined race-cluster-1
 race_tests race-parts -p 1 -skip "$simulated" $(grep /lockfs/cluster/ <<<"$raced")

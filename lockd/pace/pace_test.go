@@ -2,8 +2,9 @@ package pace
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func receive(free <-chan struct{}) bool {
@@ -25,7 +26,7 @@ func TestOnlySustainedWorkIsSlowedDown(t *testing.T) {
 		{1000, ms, 1000 * ms, false},
 		{1, time.Hour, time.Hour + maxPause, true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			var turns Turns
 			began := time.Now()
 			for range c.parts {

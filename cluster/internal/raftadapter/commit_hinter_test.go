@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // fakeLeads is a Leadership whose role and term the test controls.
@@ -81,7 +83,7 @@ func (f *fakeTransport) indexes() (all []uint64) {
 
 // hintTest runs f in fake time, with a CommitHinter on a leader in term 7 that has one follower.
 func hintTest(t *testing.T, answer func(int, *raft.AppendEntriesRequest, *raft.AppendEntriesResponse) error, f func(*CommitHinter, *fakeLeads, *fakeTransport)) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r := &fakeLeads{terms: []uint64{7}, state: raft.Leader, servers: []raft.Server{
 			{ID: "self", Address: "self:1"}, {ID: "f", Address: "f:1"},
 		}}

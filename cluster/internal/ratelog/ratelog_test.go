@@ -5,12 +5,13 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func TestRepeatedWarningsAreRateLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		l := New(slog.New(slog.NewTextHandler(&out, nil)))
 		for range 5 {
@@ -27,7 +28,7 @@ func TestRepeatedWarningsAreRateLimited(t *testing.T) {
 // TestNumberOfKeysIsBounded checks that an unbounded number of keys fills neither memory nor the
 // log.
 func TestNumberOfKeysIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := New(slog.New(slog.DiscardHandler))
 		logged := 0
 		for i := range 4 * maxKeys {

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // fakeFuture is a raft.ApplyFuture that resolves when done is closed.
@@ -75,7 +77,7 @@ func synctestWait(t *testing.T, done func() bool) {
 }
 
 func TestRouterWithoutLeader(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p := NewEntryRouter(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, 5*time.Second)
 		start := time.Now()
 		type outcome struct {
@@ -112,7 +114,7 @@ func TestRouterWithoutLeader(t *testing.T) {
 }
 
 func TestRouterBounds(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		p := NewEntryRouter(func([]byte) raft.ApplyFuture { return ended(nil, nil) }, same, time.Second)
 		errs := make(chan error, 100)
 		big := make([]byte, maxWaitingBytes/4)

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // expirerTest wraps a SessionExpirer for testing. It applies each proposal to a state immediately,
@@ -78,7 +79,7 @@ func (d *expirerTest) want(t *testing.T, lines ...string) {
 }
 
 func TestRenewalsAreGathered(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		d := newExpirerTest()
 		d.open("a", 1)
 		d.open("b", 2)
@@ -103,7 +104,7 @@ func TestRenewalsAreGathered(t *testing.T) {
 }
 
 func TestSessionsExpire(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		d := newExpirerTest()
 		d.open("a", 1) // session 1
 		d.open("b", 2) // session 2
@@ -131,7 +132,7 @@ func TestSessionsExpire(t *testing.T) {
 // A leader that was deposed while it was paused proposes to expire all sessions when it resumes.
 // Those proposals are never applied, so the host must not log that the sessions expired.
 func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		d := newExpirerTest()
 		defer d.Stop()
 		d.open("a", 1)

@@ -18,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // fakeStream is a follower's Forward stream, with the test acting as the leader.
@@ -122,7 +123,7 @@ func (l *linkTest) next() (all []string) {
 }
 
 func TestLinkOutcomes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.say("a") // waits for the leader
 		l.run()
@@ -147,7 +148,7 @@ func TestLinkOutcomes(t *testing.T) {
 // TestLinkBreaks checks that in-flight entries, and those queued behind them, fail when the stream
 // breaks. Later entries must wait for the next leader.
 func TestLinkBreaks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.run()
 		l.say("a")
@@ -181,7 +182,7 @@ func TestLinkBreaks(t *testing.T) {
 
 // TestLinkIsBounded checks that entries are sent in order, with at most maxInFlight in flight.
 func TestLinkIsBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		var want, got []string
 		for i := range 3 * maxInFlight {
@@ -217,7 +218,7 @@ func TestLinkIsBounded(t *testing.T) {
 // TestLinkRejectsResultOfUnsentEntry checks that the stream ends if the leader responds to an entry
 // that was never sent.
 func TestLinkRejectsResultOfUnsentEntry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.run()
 		l.say("a")
@@ -233,7 +234,7 @@ func TestLinkRejectsResultOfUnsentEntry(t *testing.T) {
 }
 
 func TestLinkRenews(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		l.expirer.Renew(1, 10)
 		l.expirer.Renew(1, 11) // there is no leader: the newest renewal is kept
@@ -254,7 +255,7 @@ func TestLinkRenews(t *testing.T) {
 // TestForwardedEntryFailsWithoutLeadership checks that an entry forwarded by another host fails
 // when leadership ends, instead of being forwarded again.
 func TestForwardedEntryFailsWithoutLeadership(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		l := newLinkTest(5 * time.Second)
 		put := func() error { return l.enqueue(proposal{entry: []byte("x"), forwarded: true}) }
 		if err := put(); !errors.Is(err, ErrNoLeader) {

@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // A kit is a test fixture: a directory with a CA and one host's certificate files, and a fake
@@ -322,7 +324,7 @@ func TestExpiryWarningIsLoggedDaily(t *testing.T) {
 
 // TestWatch checks that the expiry warning is logged even if the host makes no new connections.
 func TestWatch(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		k := newKit(t)
 		s, err := k.load("127.0.0.1")
 		if err != nil {

@@ -2,14 +2,14 @@ package daemon
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func TestOnlyLongHostListIsCached(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var cache hostListCache
 		check := func(hosts, want int) {
 			t.Helper()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/tests/faketime"
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
@@ -38,7 +39,7 @@ func TestFindHeirsFindsGrandchildAfterChildClosedDescriptor(t *testing.T) {
 }
 
 func TestCloseWaitsForHeirsReportedByConcurrentClose(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		c := &Client{holders: map[uint64]*holder{1: {}}}
 		closed := make(chan struct{}, 2)
 		for _, heirs := range [][]Process{{{PID: uint32(os.Getpid())}}, nil} {

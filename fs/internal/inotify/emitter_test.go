@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // uncachedMount is a Mount for which the kernel has cached nothing. It records the arguments of
@@ -33,7 +35,7 @@ func (namelessTree) Root() uint64               { return 1 }
 // immediately. The file must get an event regardless of which lock was reported first.
 func TestBlockingLocksOfOneFile(t *testing.T) {
 	for _, blocking := range [][]bool{{true, false}, {false, true}} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			var m uncachedMount
 			r, err := New(Options{Mount: &m, Tree: namelessTree{}, Logger: slog.Default()})
 			if err != nil {
@@ -58,7 +60,7 @@ type linkedTree struct{ namelessTree }
 func (linkedTree) LinksOf(uint64) []Name { return []Name{{1, "link"}} }
 
 func TestPendingCloseIsHandedOverForEachName(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r, err := New(Options{Mount: new(uncachedMount), Tree: linkedTree{}, Logger: slog.Default()})
 		if err != nil {
 			t.Fatal(err)
@@ -79,7 +81,7 @@ type namedTree struct{ namelessTree }
 func (namedTree) NameOf(uint64) (Name, bool) { return Name{1, "name"}, true }
 
 func TestMovedDirectoryIsLookedUpAheadOfManySteps(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var m uncachedMount
 		r, err := New(Options{Mount: &m, Tree: namedTree{}, Logger: slog.Default()})
 		if err != nil {
@@ -112,7 +114,7 @@ func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
 		func(b *EntryChanges) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },
 		func(b *EntryChanges) { b.AddEvent(2, Modify) },
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		faketime.Test(t, func(t *testing.T) {
 			r, err := New(Options{Mount: new(laggingMount), Tree: namelessTree{}, Logger: slog.Default()})
 			if err != nil {
 				t.Fatal(err)

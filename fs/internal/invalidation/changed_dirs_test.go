@@ -5,12 +5,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // TestChangedDirs repeatedly changes two directories. Each must be invalidated once per
 // changedDirsTime, including after the last change.
 func TestChangedDirs(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var dirs ChangedDirs
 		invalidated := make(chan uint64, 1000)
 		invalidate := func(dir uint64) { invalidated <- dir }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 const cacheTime = 10 * time.Second
@@ -37,7 +39,7 @@ func TestWaitForDroppedNameLastsUntilItHasExpired(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
+			faketime.Test(t, func(t *testing.T) {
 				began := time.Now()
 				q := next(overflowedQueue(t))
 				defer q.Close()
@@ -63,7 +65,7 @@ func TestWaitForDroppedNameLastsUntilItHasExpired(t *testing.T) {
 }
 
 func TestWaitForBlockedWriteLastsUntilTheCacheHasExpired(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		q := New(func(*Invalidation) { <-gate })
 		q.Start()

@@ -4,13 +4,15 @@ import (
 	"context"
 	"testing"
 	"testing/synctest"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // TestPauseKeepsUnwrittenInvalidations pauses a queue in the middle of a batch. The remaining
 // invalidations must be written exactly once by a queue that imports them, and by the original
 // queue after Resume.
 func TestPauseKeepsUnwrittenInvalidations(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRecorder(gate)
 		defer r.Close()

@@ -11,6 +11,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"go.uber.org/goleak"
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 // recorder records the invalidations that a Queue writes. If it has a gate, each write first waits
@@ -52,7 +54,7 @@ func (r *recorder) mustEqual(t *testing.T, want ...string) {
 }
 
 func TestMergesInvalidationsOfOneSubject(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		r := newRecorder(nil)
 		defer r.Close()
 		r.Inode(1, 7, -1, 0)
@@ -69,7 +71,7 @@ func TestMergesInvalidationsOfOneSubject(t *testing.T) {
 }
 
 func TestInvalidationWaitsForOneUnusedNameAtMost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRecorder(gate)
 		defer r.Close()
@@ -86,7 +88,7 @@ func TestInvalidationWaitsForOneUnusedNameAtMost(t *testing.T) {
 }
 
 func TestOverdueInodeIsDroppedOnceUntilItMayBeCachedAgain(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRecorder(gate)
 		defer r.Close()
@@ -116,7 +118,7 @@ func TestOverdueInodeIsDroppedOnceUntilItMayBeCachedAgain(t *testing.T) {
 }
 
 func TestWaitEndsWithTheWrite(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})
 		r := newRecorder(gate)
 		defer r.Close()

@@ -10,6 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/quota"
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func TestNodeIDsAreForgotten(t *testing.T) {
@@ -42,7 +43,7 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 // TestOldNamesAreDroppedAfterBurstOfLookups checks that all surplus names are evicted, even if the
 // loop serves many lookups in a row before the invalidation queue gets to run.
 func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const kept, lookups = 10, 500
 		table := Table[string]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes})}
 		dropped := 0
@@ -63,7 +64,7 @@ func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 }
 
 func TestCachedNamesPerFileAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const lookups = 500
 		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 30, PerUser: 1 << 30}), FileOf: func(int) uint64 { return 7 }}
 		var dropped []string
@@ -89,7 +90,7 @@ func TestCachedNamesPerFileAreLimited(t *testing.T) {
 // TestOpenNamesAreNotEvicted checks that a name is not evicted until its file is closed. While the
 // file is open, the name is considered for eviction only once, however many lookups follow.
 func TestOpenNamesAreNotEvicted(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const kept, opened = 10, 50
 		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes})}
 		dropped := 0
@@ -128,7 +129,7 @@ func TestOpenNamesAreNotEvicted(t *testing.T) {
 }
 
 func TestOldNamesAreDroppedAfterAReload(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		const kept = 10
 		limit := quota.Limit{Total: 1 << 20, PerUser: 8 * kept * nodeBytes}
 		before, after := Table[int]{Memory: memory.NewLedger(limit)}, Table[int]{Memory: memory.NewLedger(limit)}

@@ -2,12 +2,13 @@ package recent
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/faketime"
 )
 
 func TestEachResultIsKeptForTenTimesItsCost(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
 		var results Results[string, int]
 		results.Keep("cheap", new(1), time.Now().Add(-time.Second))
 		results.Keep("replaced", new(2), time.Now().Add(-time.Second))
