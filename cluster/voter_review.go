@@ -11,31 +11,32 @@ import (
 // This file decides which hosts are voters. How a host casts its vote is in raftadapter/vote.go,
 // and how it stores the vote is in storage/vote_store.go.
 
-// reviewPeriod is how often the leader reconsiders which hosts should be voters while a change is
-// pending. It also does so whenever a host's status changes.
+// reviewPeriod is how often the leader reconsiders which hosts should be voters while a change to
+// the voters is pending. The leader also reconsiders whenever a host's status changes.
 const reviewPeriod = time.Second
 
 // goneAfter is how long a voter must be unreachable by gossip and without a session before the
 // leader may demote it.
 const goneAfter = 60 * time.Second
 
-// voteReviewer runs on the leader and decides which hosts are voters. Each leadership gets a new
-// one. It follows these rules:
+// A voteReviewer runs on the leader and decides which hosts are voters. A host starts with a fresh
+// voteReviewer each time it becomes the leader. The rules are:
 //
 //   - If there are fewer voters than Config.Voters, a live host that has caught up is promoted,
 //     after its log has moved to disk (log_to_disk.go).
-//   - If a voter has been gone (unreachable by gossip and without a session) for goneAfter, such a
-//     host replaces it. The old voter remains a member, and catches up when it returns.
+//   - If a voter has been gone (unreachable by gossip and without a session) for goneAfter, a live
+//     host that has caught up replaces it. The old voter remains a member, and catches up when it
+//     returns.
 //   - If no replacement is available, a voter that is gone is still demoted, provided that the
 //     cluster then tolerates more failures (isWorthShrinking).
-//   - Hosts with VotePrefer are chosen first, then those in zones with few voters. A nonvoter that
-//     is strictly better than a voter replaces it.
+//   - Hosts with VotePrefer are chosen first, then those in zones with few voters. A nonvoter
+//     replaces a voter if it ranks strictly higher in this order.
 //   - A host with VoteNever is a voter only while no other host can be one.
 //   - If there are too many voters, because the setting was lowered or a replaced voter returned,
 //     one is demoted, preferably an absent one.
 //   - A host that is in the Raft configuration but has been missing from the host list for
 //     goneAfter is removed from the configuration. This happens if an earlier leader did not finish
-//     a removal, and this host started from a later snapshot and so never saw it.
+//     a removal, and the current leader missed that removal by starting from a later snapshot.
 //   - If the voters need no change, the spares are reviewed (spares.go).
 type voteReviewer struct {
 	membership    *membership

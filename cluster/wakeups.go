@@ -5,18 +5,22 @@ import "github.com/hashicorp/raft"
 // wakeups holds the channels through which one component of a Node wakes another's goroutine
 // without depending on that component. Each has capacity 1.
 type wakeups struct {
-	// for linkToLeaders: the leader has changed, or this host may need a relay
+	// linkChanged wakes the linkToLeaders goroutine, which keeps this host connected to the leader
+	// or a relay. It is signaled when the leader changes or this host may need a relay.
 	linkChanged   chan raft.Observation
 	peersChanged  chan struct{} // for announce: gossip or the list of hosts changed
 	reviewMembers chan struct{} // for watchMembers: the members or their sessions changed
-	// for watchMembers: a relayed host or its session changed
+	// followersChanged wakes the watchMembers goroutine after a change to a host that receives the
+	// log through a relay, or to that host's session.
 	followersChanged chan struct{}
-	// for announce: the leader's record of this host may be out of date
+	// reannounce wakes the goroutine that announces this host to the leader. It is signaled when
+	// the leader's record of this host may be out of date.
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
 	sessionEnded chan struct{} // for lingerForQuorum
 	markSnapshot chan struct{} // for takeSnapshots: an entry after the newest snapshot was committed
-	// for watchFormatLevel: a member's version may have changed, or the level was raised
+	// programsChanged wakes the watchFormatLevel goroutine. It is signaled when a member's lockfs
+	// version may have changed, or when the format level has been raised.
 	programsChanged chan struct{}
 }
 
@@ -38,7 +42,7 @@ func signal(ch chan struct{}) {
 	}
 }
 
-// reviewLink makes linkToLeaders check whether this host needs a relay.
+// reviewLink wakes the linkToLeaders goroutine, which then checks whether this host needs a relay.
 func (w *wakeups) reviewLink() {
 	select {
 	case w.linkChanged <- raft.Observation{}:

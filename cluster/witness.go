@@ -13,7 +13,7 @@ import (
 // leadership as soon as another voter has caught up.
 
 // yieldAsWitness keeps trying to transfer leadership to a voter that is not a witness. It returns
-// when l, this host's current period as the leader, ends.
+// when this host stops being the leader.
 func (k *leadershipManager) yieldAsWitness(l *leadership) {
 	for k.sleepWhileLeading(l, minLeadership) {
 		k.yieldTo(k.roster.servingVoters(), "it is a witness")
@@ -36,8 +36,8 @@ func (r *roster) servingVoters() (list []raft.ServerID) {
 	return list
 }
 
-// hasWitnessOrFullDisk reports whether any other host is a witness (see Config.Witness) or has a
-// full disk. If such a host became the leader, it would transfer leadership again.
+// hasWitnessOrFullDisk reports whether any other host is a witness or has a full disk. Such a host
+// is a poor target for a leadership transfer, because it would only pass leadership on.
 func (r *roster) hasWitnessOrFullDisk() bool {
 	return slices.ContainsFunc(r.otherHosts(), func(m gossip.Member) bool { return m.Witness || m.DiskFull })
 }

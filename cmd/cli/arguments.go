@@ -14,7 +14,8 @@ import (
 // This file has the helpers for arguments, flags and errors that several commands share.
 
 // argumentCount returns a validator that checks the number of positional arguments against an
-// inclusive range. If arguments are missing, its error uses the names string to describe them.
+// inclusive range. If there are too few, the error reads "NAMES is missing", where NAMES is the
+// given string.
 func argumentCount(least, most int, names string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		switch {

@@ -8,8 +8,9 @@ import (
 
 // This file has the shell completions that query the daemon. They offer nothing if the query fails.
 
-// completeHosts returns a function that completes a command's only argument with the cluster's host
-// names. The mount argument points to the value of --mount.
+// completeHosts returns a shell completion function for a command whose only argument is a host
+// name. The function offers the names of the cluster's hosts. It reads the value of the --mount
+// flag through the given pointer.
 func completeHosts(finder *daemonFinder, mount *string) cobra.CompletionFunc {
 	return func(_ *cobra.Command, args []string, _ string) (names []cobra.Completion, _ cobra.ShellCompDirective) {
 		if d, err := finder.find(*mount); err == nil && len(args) == 0 {

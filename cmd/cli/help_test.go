@@ -48,7 +48,8 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// TestEveryCommandIsDocumented checks that each command has a short text, examples and exit codes.
+// TestEveryCommandIsDocumented checks that each command's help has a one-line summary, examples and
+// exit codes.
 func TestEveryCommandIsDocumented(t *testing.T) {
 	for cmd := range allCommands(New()) {
 		if cmd.Hidden || !cmd.HasParent() || cmd.Parent().Hidden || strings.Contains(cmd.CommandPath(), " completion") {
@@ -60,7 +61,8 @@ func TestEveryCommandIsDocumented(t *testing.T) {
 	}
 }
 
-// outputOf runs lockfs with arguments that must succeed, and returns its standard output.
+// outputOf runs lockfs with the given arguments and returns its standard output. It fails the test
+// if the command fails.
 func outputOf(t *testing.T, args ...string) string {
 	t.Helper()
 	root, out := New(), &bytes.Buffer{}

@@ -80,18 +80,17 @@ func (r resource) holders() ([]control.Lock, error) {
 	return r.ownLocks(held), err
 }
 
-// ownLocks filters a listing down to the locks on this resource. This is needed because the listing
-// DIR/.lock mixes the directory's locks with those of a regular file named .lock. A lock counts as
-// the directory's if its path field is DIR. Comparing with the file's path would not work, because
-// a file's locks may be listed under another hard link.
+// ownLocks returns those of the given locks that are on this resource. The locks on a directory DIR
+// are listed under the name DIR/.lock, and so are the locks on a regular file of that name.
+// ownLocks tells them apart by whether a lock's path field is DIR. It cannot test for the file's
+// path instead, because that field may name another hard link to the file.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })
 }
 
-// explainDenial adds advice to an EACCES error about the permissions that are needed to list locks.
-// This replaces the default advice for EACCES, which is about lock modes. Other errors are returned
-// unchanged.
+// explainDenial makes an EACCES error say which permissions are needed to list locks. This replaces
+// the default advice for EACCES, which is about lock modes. Other errors are returned unchanged.
 func explainDenial(err error) error {
 	if e := (*exit.Error)(nil); errors.As(err, &e) && e.What == "" && errors.Is(err, unix.EACCES) {
 		e.Do = "to see locks, you need search permission on all directories above them, and for a directory also read and search permission on the directory itself"

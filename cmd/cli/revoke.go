@@ -72,8 +72,8 @@ the command is dead: it frees the lock even without a response.`,
 	return cmd
 }
 
-// printUnlocked tells the user that the resource has no lock to revoke. The message says that the
-// resource is free only if no directory above it and no file below it is locked either.
+// printUnlocked tells the user that the resource has no lock to revoke. If a directory above the
+// resource or a file below it is locked, the message says so instead of calling the resource free.
 func printUnlocked(w io.Writer, path string, r resource) {
 	switch s, err := findBlockers("revoke", path); {
 	case err != nil:
@@ -124,11 +124,12 @@ func chooseHolders(held []control.Lock, args []string, all bool) ([]control.Lock
 	return held, nil
 }
 
-// revokeLocks revokes the given locks. A lock's entry in .lockfs/held may have vanished since it
-// was listed. The lock may have been released or converted, or an earlier revocation that was meant
-// for another lock of the same process may have removed it. revokeLocks then lists the locks again,
-// and retries with those that the same processes still hold. It spares locks that were acquired in
-// the meantime.
+// revokeLocks revokes the given locks by unlinking their files in .lockfs/held.
+//
+// Such a file may have vanished since it was listed. This happens if the lock was released or
+// converted, or if revoking another lock of the same process removed the file. In that case
+// revokeLocks lists the locks again, and retries those that the same processes still hold. It does
+// not revoke locks that were acquired in the meantime.
 func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bool) error {
 	var revoker control.Revoker
 	defer revoker.Close()
@@ -162,10 +163,10 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// findHolders returns the resource's held locks for which the isMeant callback returns true. Before
-// it returns an empty result, it lists the locks twice, because a listing can miss a lock that is
-// passing to another process. It also checks that the daemon is running, because an unmounted mount
-// point lists nothing.
+// findHolders returns the locks that are held on the resource and satisfy the isMeant callback. A
+// listing can miss a lock that is passing to another process, so findHolders lists the locks a
+// second time if it finds none. The listing is also empty if the file system is not mounted, so
+// findHolders then checks that the daemon is running.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
 	for range 2 {
 		held, err := r.holders()
@@ -184,10 +185,14 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// locksToRetry selects the held locks that revokeLocks must try again. The missed argument holds,
-// by process, the locks whose entries vanished before they could be revoked. Only the locks of
-// those processes are retried. A lock that is newer than all of the process's already tried locks
-// was acquired in the meantime, so it is retried only if its mode shows that it was converted.
+// locksToRetry returns the currently held locks that revokeLocks must try to revoke again. It
+// considers only the processes in the map, which holds the locks that the previous attempt could
+// not find in .lockfs/held.
+//
+// A lock that was acquired after the previous attempt must not be revoked. locksToRetry therefore
+// omits a lock that is newer than every lock of its process in that attempt. The exception is a
+// lock whose mode differs from that of the missing one, because it counts as the same lock after a
+// conversion.
 func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
@@ -214,8 +219,8 @@ var errSessionExpired = fmt.Errorf("the session of its host has ended: %w", os.E
 const revokeTimeout = time.Minute
 
 // revokeLock revokes one lock, and retries for up to revokeTimeout while the holder's host is
-// unreachable. It returns nil once the process has lost the lock, and an error that matches
-// os.ErrNotExist if the lock's entry is gone.
+// unreachable. It returns nil once the holder has lost the lock. If the lock's file in .lockfs/held
+// is already gone, the error matches os.ErrNotExist.
 func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) error {
 	for begin, waits := time.Now(), false; ; waits = true {
 		err := revoke(l)

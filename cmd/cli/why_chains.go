@@ -14,8 +14,9 @@ import (
 const (
 	// maxChain limits how deeply a printed chain of blockers is nested.
 	maxChain = 32
-	// fewBlockers is the maximum length of a list of blockers that is always printed in full. A
-	// longer list is abbreviated if the previous request had the same blockers.
+	// fewBlockers is the threshold for abbreviating a waiting request's list of blockers. A list
+	// that is longer than this is abbreviated if it repeats the list printed for the previous
+	// request in the queue.
 	fewBlockers = 3
 )
 
@@ -79,9 +80,9 @@ func processName(party string) string {
 	return name
 }
 
-// printBlockers prints what blocks a waiting request. It must be called for the requests in queue
-// order. If several requests are queued ahead of this one, it names only the first, because they
-// have all been printed already.
+// printBlockers prints what blocks a waiting request. The caller must pass the requests in queue
+// order. Any requests ahead of this one have therefore been printed already, so only the first of
+// them is named again.
 func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {

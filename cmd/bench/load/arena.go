@@ -9,9 +9,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// An arena is a page of memory that all workers in a round share, to verify that a contended lock
-// is really exclusive. Only the lock's holder writes the first group of fields. These fields are
-// atomic, so that a lock that fails to exclude causes a wrong count rather than a data race.
+// An arena is a page of memory that all worker processes in a measurement share. They use it to
+// verify that a contended lock is really exclusive.
+//
+// Only the lock's holder writes holder, lastHolder, releasedAt and grantCount. They are atomic
+// nonetheless, so that a broken lock causes a wrong count rather than a data race.
 type arena struct {
 	holder     atomic.Int64 // holder's worker number + 1; 0 if free
 	lastHolder atomic.Int64 // most recent holder's worker number + 1
@@ -21,8 +23,9 @@ type arena struct {
 	// outage holds the clock readings from just before and just after the leader was killed
 	// (workload W5). The second reading is stored last.
 	outage [2]atomic.Int64
-	// firstNewLock is the clock reading when the cluster first granted a new lock that was
-	// requested after the leader was killed (workload W5).
+	// firstNewLock is the clock reading when the cluster recovered, in the leader failure workload
+	// (W5). Recovery is the first grant of a never-used lock that was requested after the leader
+	// was killed.
 	firstNewLock atomic.Int64
 }
 

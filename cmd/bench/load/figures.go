@@ -7,8 +7,12 @@ import (
 	"time"
 )
 
-// Figures are the results of one measurement. Depending on the workload, the latencies are for an
-// acquire and release pair (W1, W2, W6, W9), an acquire alone (W3, W4, W5, W8), or a single call.
+// Figures are the results of one measurement. What the latencies cover depends on the workload (see
+// [Workloads] for the names):
+//
+//   - W1, W2, W6 and W9: acquiring a lock and releasing it
+//   - W3, W4, W5 and W8: acquiring a lock
+//   - the others: a single call
 type Figures struct {
 	Ops          uint64        `json:"ops"`
 	Elapsed      time.Duration `json:"elapsed_ns"`
@@ -25,7 +29,8 @@ type Figures struct {
 // HandOff describes how quickly and fairly a contended lock passes between clients.
 type HandOff struct {
 	PerSecond float64 `json:"per_second"` // grants to a client other than the previous holder
-	// P50 and P99 are the times from the start of a release to the next client's grant.
+	// P50 and P99 are the median and 99th percentile of the time from the start of a release to the
+	// next client's grant.
 	P50        uint64  `json:"p50_ns"`
 	P99        uint64  `json:"p99_ns"`
 	LeastShare float64 `json:"least_share"` // fewest grants of a client, divided by the mean
@@ -37,7 +42,8 @@ type HandOff struct {
 
 // Outage describes the disruption that clients see when the leader dies.
 type Outage struct {
-	// NewLock is the time until every client has been granted a new lock.
+	// NewLock is how long after the leader's death the cluster grants never-used locks again. It is
+	// the time taken by the slowest client that requests such locks.
 	NewLock  time.Duration `json:"new_lock_ns"`
 	WarmGap  time.Duration `json:"warm_gap_ns"` // longest time without a grant of a cached lock
 	Failures int           `json:"failures"`    // failed calls
@@ -46,7 +52,8 @@ type Outage struct {
 // Propagation describes how quickly readers see a new value.
 type Propagation struct {
 	Changes int `json:"changes"`
-	// P50 and Max are the times from the start of a write until a client first reads the value.
+	// P50 and Max are the median and maximum delay between the start of a write and a client's
+	// first read of the new value.
 	P50 uint64 `json:"p50_ns"`
 	Max uint64 `json:"max_ns"`
 }

@@ -29,14 +29,15 @@ func Files(address string) (Client, error) {
 	return nil, fmt.Errorf("%q: expected open:DIR or flock:DIR", address)
 }
 
-// PrepareProcess tunes the Go runtime in a worker process that uses Files, so that only the kernel
-// and the daemon are measured. The client's system calls bypass the Go scheduler (RawSyscall),
-// since a worker has nothing else to run, and garbage is collected only between rounds
-// (CollectGarbage).
+// PrepareProcess tunes the Go runtime of a worker process that uses [Files]. The aim is to measure
+// only the kernel and the daemon. For the same reason, the client bypasses the Go scheduler with
+// RawSyscall, which is safe because a worker has nothing else to run.
 //
-// With GOMAXPROCS=1 and no goroutine locked to a thread, the runtime stays on the same thread after
-// a long call. With a higher GOMAXPROCS, it wakes other threads, which costs 10% of the machine
-// with 64 workers. The runtime's sysmon threads would cost another 5%, so they are slowed down.
+// PrepareProcess disables automatic garbage collection; call [CollectGarbage] between rounds. It
+// sets GOMAXPROCS to 1, so that the runtime does not wake other threads after a slow system call.
+// This works only if no goroutine is locked to a thread. With 64 workers, those wakeups would use
+// 10% of the machine's CPU time. The runtime's sysmon threads would use another 5%, so
+// PrepareProcess also slows sysmon down.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)
@@ -65,7 +66,7 @@ func (f *fileClient) Close() error {
 	return nil
 }
 
-// The permissions of created files and directories.
+// The benchmark creates its files and directories with these permissions.
 const (
 	fileMode = 0o666
 	dirMode  = 0o777

@@ -7,7 +7,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestBuckets checks that the start of a bucket is at most 1/64 below each duration in it.
+// TestBuckets checks the histogram's precision. Rounding a duration down to the start of its bucket
+// must lose at most 1/64 of the duration.
 func TestBuckets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ns := rapid.Uint64Range(0, 1<<40).Draw(t, "ns")

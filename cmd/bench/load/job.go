@@ -30,7 +30,8 @@ func (j Job) Workers() int {
 	return j.Clients + w.LinearizableReaders
 }
 
-// locksPerClient returns how many locks each client holds concurrently in workload W4.
+// locksPerClient returns each client's share of the locks in the workload that holds many locks
+// concurrently (W4).
 func (j Job) locksPerClient() int { return (j.Locks + j.Clients - 1) / j.Clients }
 
 // Measure runs one measurement. After an error the pool must not be used again.
@@ -109,8 +110,9 @@ func killLeader(a *arena, outage func() error) error {
 	return nil
 }
 
-// round returns the task for worker i of n. The name argument is the prefix for the worker's lock
-// names, and the path argument is the file that all workers map as shared memory (see arena).
+// round returns the description of what worker i of n must do in one measurement. The worker
+// prefixes its lock names with the given name. All workers map the file at the given path as shared
+// memory.
 func (j Job) round(i, n int, name, path string) round {
 	host := func(i int) string {
 		if strings.EqualFold(j.Workload, "W5") {

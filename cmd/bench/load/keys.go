@@ -15,8 +15,9 @@ func (t *workerRound) keyName(worker, i int) string {
 	return fmt.Sprintf("%skeys/%d-%d", t.Name, worker, i)
 }
 
-// prepareKeys sets up workload W9, which locks a new key every time, like an application with one
-// lock per order. Unlike in W6, the measured time includes removing the key.
+// prepareKeys sets up the workload that locks a new key every time (W9). It models an application
+// that has one lock for each purchase, say. Unlike the other workload with new locks (W6), it
+// includes removing the key in the measured time.
 func prepareKeys(t *workerRound) (workloadSteps, error) {
 	newKey := t.client.Fresh
 	if f, ok := t.client.(*fileClient); ok && !f.flock {

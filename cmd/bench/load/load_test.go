@@ -171,8 +171,8 @@ func TestEveryWorkloadReturnsFigures(t *testing.T) {
 	}
 }
 
-// TestFlawedServiceFailsTheWorkload checks that a service with a flaw causes an error and returns
-// no figures.
+// TestFlawedServiceFailsTheWorkload checks that a workload fails, instead of reporting figures, if
+// the service violates mutual exclusion or lets a value revert.
 func TestFlawedServiceFailsTheWorkload(t *testing.T) {
 	shares := func(s *service) { s.shares = true }
 	tries := func(s *service) { s.tries = true }

@@ -12,11 +12,13 @@ const (
 	retryAfter    = 2 * time.Millisecond
 )
 
-// prepareOutage sets up workload W5, which measures the effect of a leader failure. Even-numbered
-// clients repeatedly acquire and release their own cached lock, and odd-numbered clients acquire
-// new locks. All clients retry failed calls. The parent process kills the leader once the duration
-// t.For has passed. The cluster counts as recovered when it first grants a new lock that was
-// requested after the kill. The clients then keep running for another t.For.
+// prepareOutage sets up the workload that measures the effect of a leader failure (W5).
+// Even-numbered clients repeatedly acquire and release their own cached lock, and odd-numbered
+// clients acquire never-used locks. All clients retry failed calls.
+//
+// The parent process kills the leader after the round's duration (t.For). The cluster counts as
+// recovered when it first grants a never-used lock that was requested after the kill. The clients
+// then keep running for the same duration again.
 func prepareOutage(t *workerRound) (workloadSteps, error) {
 	if t.Worker%2 == 1 {
 		return prepareNewLocks(t), t.makeOwnDir()
@@ -76,8 +78,8 @@ func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)
 }
 
-// prepareNewLocks returns the steps for a client that keeps acquiring new locks during the leader
-// failure workload (W5).
+// prepareNewLocks sets up a client that keeps acquiring never-used locks. It is part of the
+// workload that measures the effect of a leader failure.
 func prepareNewLocks(t *workerRound) workloadSteps {
 	var locks []Lock
 	fresh := func() error {

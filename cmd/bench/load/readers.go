@@ -6,12 +6,14 @@ import (
 	"time"
 )
 
-// valueSize is the size of the value that W7 reads: a sequence number, the time of the write, and
-// padding.
+// valueSize is the size in bytes of the values that the workloads read. In the workload that reads
+// a changing value (W7), the value holds a sequence number, the time of the write, and padding.
 const valueSize = 64
 
-// writeInterval is the time between writes in workload W7. propagationTimeout is how long a reader
-// keeps waiting for the second write once the round is over.
+// These constants apply to the workload in which clients read a changing value (W7). writeInterval
+// is the time between writes. A reader does not finish until it has seen a value newer than the
+// first one written, and propagationTimeout limits how long it waits for that once the round is
+// over.
 const (
 	writeInterval      = 100 * time.Millisecond
 	propagationTimeout = 30 * time.Second
@@ -31,7 +33,8 @@ func prepareReaders(t *workerRound) (workloadSteps, error) {
 // A cacheableValue is a Value that the client can cache in memory.
 type cacheableValue interface{ Cached() Value }
 
-// prepareCachingReaders sets up a variant of W7 in which each reader caches the value.
+// prepareCachingReaders sets up a workload in which clients read a changing value, and each client
+// caches the value.
 func prepareCachingReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {
@@ -59,7 +62,8 @@ func (t *workerRound) linearizableValue(name string) (Value, error) {
 	return c.LinearizableValue(name)
 }
 
-// prepareLinearizableReaders sets up a variant of W7 with linearizable reads.
+// prepareLinearizableReaders sets up a workload in which clients do linearizable reads of a
+// changing value.
 func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.linearizableValue(t.Name)
 	if err != nil {
@@ -70,8 +74,9 @@ func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 
 const mixedReaders = 64
 
-// prepareMixed sets up workload W6 (a new lock every time) with background load. The last
-// mixedReaders workers generate that load with linearizable reads, which are not measured.
+// prepareMixed sets up a workload that acquires a never-used lock every time, under background
+// load. The load consists of linearizable reads, which are not measured. The highest-numbered
+// workers do these reads; mixedReaders says how many.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
 	t.Workers -= mixedReaders
 	if t.Worker < t.Workers {

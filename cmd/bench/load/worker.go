@@ -15,8 +15,8 @@ type round struct {
 	Workload string `json:"workload"`
 	Name     string `json:"name"`    // prefix for the round's lock names
 	Address  string `json:"address"` // service address for this worker
-	// Beside is the service address of the next worker. With several hosts, that worker uses a
-	// different host than this one.
+	// Beside is the address at which worker number Worker+1 connects to the lock service. If the
+	// benchmark runs on several hosts, that worker uses a different host than this worker does.
 	Beside  string        `json:"beside"`
 	Worker  int           `json:"worker"`  // this worker's index, from 0
 	Workers int           `json:"workers"` // number of workers
@@ -33,13 +33,16 @@ type workerResult struct {
 	Error     string        `json:"error,omitempty"`
 	Elapsed   time.Duration `json:"elapsed,omitempty"`
 	histogram               // latencies of the workload's main operation
-	// Second is the workload's secondary histogram. It holds the times from a release to the next
-	// grant (W3, W8), or from a write to the first read that sees it (W7).
+	// Second is the workload's secondary histogram. If clients contend for a lock, it holds the
+	// times from a release to the next grant. If they read a changing value, it holds the times
+	// from a write to the first read that sees it.
 	Second  histogram `json:"second"`
 	Changes int       `json:"changes,omitempty"` // W7: writes of the value
-	// NewLockAfter is the time from killing the leader to the first grant of a new lock (W5).
+	// NewLockAfter is set in the leader failure workload. It is the time from killing the leader
+	// until this worker is again granted a never-used lock.
 	NewLockAfter time.Duration `json:"until,omitempty"`
-	// WarmGap is the longest time without a grant of the cached lock (W5).
+	// WarmGap is set in the leader failure workload, by a worker that keeps reacquiring one cached
+	// lock. It is the longest time that the worker went without a grant.
 	WarmGap  time.Duration `json:"gap,omitempty"`
 	Failures int           `json:"failures,omitempty"` // W5: failed calls
 }
@@ -62,8 +65,8 @@ type workerRound struct {
 	arena  *arena
 }
 
-// RunWorker reads tasks (see round) from its input, runs them and writes the results to its output,
-// until the input reaches EOF. It runs the between callback after each task.
+// RunWorker is the main loop of a worker process. It reads tasks from its input until EOF, runs
+// each one, and writes the results to its output. It calls the given function after each task.
 func RunWorker(in io.Reader, out io.Writer, dial Dial, between func()) error {
 	w := worker{bufio.NewReader(in), json.NewEncoder(out)}
 	for {
@@ -95,8 +98,10 @@ func (w worker) readLine(v any) error {
 	return json.Unmarshal(line, v)
 }
 
-// runRound runs one round in lockstep with the parent. If a step fails, runRound returns the error,
-// and the caller sends it in place of that step's response.
+// runRound performs this worker's part of one measurement. The measurement has several steps. After
+// each step, the worker replies to the parent process that coordinates the workers, and waits for
+// its signal to continue. If a step fails, runRound returns the error, which the caller must send
+// as that step's reply.
 func (w worker) runRound(r round, dial Dial) error {
 	load, ok := find(r.Workload)
 	if !ok {

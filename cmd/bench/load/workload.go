@@ -66,8 +66,9 @@ func Find(name string) (Workload, bool) { return find(name) }
 // ownName returns the name of a lock or value that only one worker uses in this round.
 func (t *workerRound) ownName(worker int) string { return fmt.Sprintf("%s%d", t.Name, worker) }
 
-// neighbor returns the worker whose lock this worker must fail to acquire in the exclusion check.
-// If there is only one worker, it checks its own lock, using a second client.
+// neighbor returns the number of the next worker. To verify mutual exclusion, each worker tries to
+// acquire the lock that its neighbor holds, and must fail. A lone worker is its own neighbor, and
+// uses a second client for the attempt.
 func (t *workerRound) neighbor() int { return (t.Worker + 1) % t.Workers }
 
 // checkExclusion verifies that a new client cannot take the named lock, which must be held. The

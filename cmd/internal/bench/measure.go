@@ -57,9 +57,9 @@ func (o *options) measureAll(w io.Writer) error {
 	return r.print(w)
 }
 
-// measureRow runs o.rounds rounds of one workload with n clients, and returns the median. The
-// beside argument is an optional baseline directory. If there is one, the rounds alternate between
-// the mount and that directory.
+// measureRow runs one workload with n clients for o.rounds rounds, and returns the figures of the
+// median round. The caller may also name a directory to use as a baseline. The rounds then
+// alternate between the mount and that directory.
 func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, beside string) (result, error) {
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: p.addresses(), For: o.duration, Locks: o.locks}
 	var held *memoryOfLocks

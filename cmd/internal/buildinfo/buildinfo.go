@@ -41,8 +41,8 @@ func Read() Commit {
 // pseudoVersion matches the module version that Go assigns to an untagged commit.
 var pseudoVersion = regexp.MustCompile(`[-.](\d{14})-([0-9a-f]{12})(\+dirty)?$`)
 
-// commitOf extracts the commit from the VCS settings of a build in a checkout, or failing that,
-// from the module version.
+// commitOf returns the commit from which the program was built. It uses the VCS information that Go
+// records when it builds in a checkout, and falls back to the module version.
 func commitOf(info *debug.BuildInfo) (c Commit) {
 	for _, s := range info.Settings {
 		switch s.Key {

@@ -19,16 +19,17 @@ type Keyring struct {
 }
 
 // HostCredentials are the certificate files and gossip key that a host is explicitly configured
-// with, as opposed to those derived from a secret. The OwnCertificates entry in a secret file
-// refers to them.
+// with, as opposed to those derived from a shared secret. In the file that lists a host's secrets,
+// the placeholder [OwnCertificates] stands for the HostCredentials.
 type HostCredentials struct {
 	Source    *Source
 	GossipKey []byte
 }
 
-// NewKeyring derives the keys from the secrets and creates a host certificate. The host argument is
-// the IP address or DNS name that other hosts connect to. The HostCredentials are needed only if
-// the secrets include OwnCertificates.
+// NewKeyring returns a Keyring with the gossip keys and certificates derived from the given
+// secrets. It issues this host's certificate for the given IP address or DNS name, which must be
+// the one that other hosts connect to. The HostCredentials are used only if one of the secrets is
+// the placeholder [OwnCertificates].
 func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)

@@ -85,8 +85,8 @@ var (
 	lastTime  = time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC)
 )
 
-// authority returns the CA derived from the secret, whose key and subject are identical on all
-// hosts. It uses Ed25519 because crypto/ecdsa cannot derive a key from a seed.
+// authority derives a certificate authority (CA) from the secret. The CA's key and subject are
+// identical on all hosts. The key is Ed25519 because crypto/ecdsa cannot derive a key from a seed.
 func (s Secret) authority() (*x509.Certificate, ed25519.PrivateKey, error) {
 	key := ed25519.NewKeyFromSeed(s.derive("certificate authority"))
 	template := &x509.Certificate{

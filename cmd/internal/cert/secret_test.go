@@ -34,9 +34,10 @@ func TestDerivationNeverChanges(t *testing.T) {
 	}
 }
 
-// TestHostsOneRoundApartAcceptEachOther checks that during a secret rotation, two hosts accept each
-// other if and only if they are at most one round of the rotation apart. It covers two rotations:
-// one starts from an old secret, and the other from the hosts' own certificates.
+// TestHostsOneRoundApartAcceptEachOther checks which hosts can connect during a secret rotation. A
+// rotation has three rounds: add the new secret, move it to the front, and remove the old one. Two
+// hosts must accept each other if and only if they are at most one round apart. The test also
+// covers a migration from certificate files to a secret, which uses the same rounds.
 func TestHostsOneRoundApartAcceptEachOther(t *testing.T) {
 	kit := newKit(t)
 	kit.clock = time.Now()

@@ -223,8 +223,8 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 }
 
 // warnOfExpiry logs a warning if the certificate expires soon, or an error if it has expired. It
-// logs at most once per warnInterval, except for the first error. The caller must hold s.mu, unless
-// s is not shared yet.
+// logs at most once per warnInterval, but a recent warning does not delay the first error. The
+// caller must hold s.mu, unless s is not shared yet.
 func (s *Source) warnOfExpiry() {
 	now, end := s.now(), s.current.cert.Leaf.NotAfter
 	hasEnded := now.After(end)

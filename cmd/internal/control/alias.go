@@ -6,8 +6,8 @@ import (
 	"github.com/lockfs/lockfs/fs"
 )
 
-// IsAlias reports whether a path in a mount is an alias, such as a@ex. Such a name is an alias only
-// if the mount view supports aliases and no real file has that name.
+// IsAlias reports whether a path in a mount is an alias, such as a@ex. The suffix alone is not
+// enough: the mount view must support aliases, and no real file may have that name.
 func IsAlias(path string) bool {
 	dir, name := filepath.Split(path)
 	if fs.Resource(name) == name {
@@ -31,8 +31,8 @@ func IsLockFile(path string) bool {
 	return err == nil && fs.IsLockFile(st.Ino)
 }
 
-// resourceOf returns rel, a file's path in the tree, without its alias suffix (such as @ex) if it
-// has one. The path argument is the same file's path in the mount.
+// resourceOf strips any alias suffix, such as @ex, from a file's path in the tree (rel). It needs
+// the file's path in the mount (path) to tell whether the name is an alias.
 func resourceOf(path, rel string) string {
 	if !IsAlias(path) {
 		return rel

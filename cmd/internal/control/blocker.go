@@ -40,8 +40,9 @@ func (m Mount) DescribeBlocker(path string, hasTimedOut bool) string {
 	return ""
 }
 
-// isInUse reports whether another host holds the lock on path, or any lock is listed at or below
-// path.
+// isInUse reports whether there is any sign of a lock on path. That is the case if the daemon
+// reports that an EX request would wait for another host or a lock delay, or if .lockfs/held lists
+// a lock at or below path.
 func isInUse(path string) bool {
 	if computedAttribute(path, "obstacles") != "" {
 		return true
@@ -54,8 +55,9 @@ func isInUse(path string) bool {
 	return len(held) > 0
 }
 
-// ProbeBlocker is like DescribeBlocker, but also contacts the hosts that have the lock cached,
-// because gossip takes seconds to detect a failure. It may block for a second.
+// ProbeBlocker is like DescribeBlocker, but also checks that the hosts that have the lock cached
+// still respond. It contacts them directly, because gossip takes seconds to detect a failure. It
+// may block for a second.
 func (m Mount) ProbeBlocker(path string) string {
 	if obstacle := m.DescribeBlocker(path, false); obstacle != "" {
 		return obstacle

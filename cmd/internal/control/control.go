@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
-// Command sends a command to the daemon through .lockfs/control and returns the response. op names
-// the user's command in errors.
+// Command sends a request line to the daemon through .lockfs/control and returns the response.
+// Errors are labeled with op, the name of the lockfs subcommand that the user ran.
 func (m Mount) Command(op, line string) (answer string, err error) {
 	return m.query(op, "control", line)
 }
@@ -79,8 +79,8 @@ func (m Mount) History(op string, since time.Time, path string) (lines []string,
 	return strings.Split(strings.TrimSuffix(answer, "\n"), "\n"), nil
 }
 
-// privateFileError returns the error for a failure to open a control file that is restricted to
-// root and the daemon's user.
+// privateFileError wraps an error from opening a control file that only root and the daemon's user
+// may open. If permission was denied, the returned error explains why.
 func (m Mount) privateFileError(op string, err error) error {
 	e := &exit.Error{Op: op, Path: m.Point, Err: err}
 	if errors.Is(err, unix.EACCES) {
@@ -93,7 +93,8 @@ func (m Mount) privateFileError(op string, err error) error {
 	return e
 }
 
-// OpenSnapshot opens a snapshot of the whole state. It can be read only once, sequentially.
+// OpenSnapshot opens a snapshot of the whole state. The returned file can be read only once,
+// sequentially.
 func (m Mount) OpenSnapshot(op string) (*os.File, error) {
 	f, err := os.Open(m.ControlPath("snapshot"))
 	if err != nil {

@@ -31,8 +31,8 @@ func (l Lock) DescribeUser() string {
 }
 
 // IsSameLock reports whether the given lock, which comes from a later listing, is the same lock as
-// l. It cannot compare entry names, because they identify the process, and a hold or a keyed lock
-// can move from one process to another.
+// l. Comparing their file names in .lockfs/held would not work. Those names identify the holding
+// process, and a hold or a keyed lock can move from one process to another.
 func (l Lock) IsSameLock(other Lock) bool {
 	isSame := func(key string) bool { return l.Fields.Get(key) == other.Fields.Get(key) }
 	switch {

@@ -53,8 +53,8 @@ func (d openListing) open(name string, flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// appendLocks appends the locks listed in the directory to the given slice. If the below argument
-// is true, it includes subdirectories recursively.
+// appendLocks appends the locks listed in the directory to the given slice. The boolean selects
+// whether to descend into subdirectories.
 func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 	entries, err := d.file.ReadDir(-1)
 	if err != nil {
@@ -168,8 +168,8 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	return l, true
 }
 
-// copyOrShare returns a string equal to text, without keeping the original's memory alive. If the
-// text is a prefix of the given path, the result shares the path's memory. Otherwise it is a copy.
+// copyOrShare returns a string that is equal to text but does not keep text's memory alive. If text
+// is a prefix of path, the result is a substring of path. Otherwise it is a copy.
 func copyOrShare(path, text string) string {
 	if strings.HasPrefix(path, text) {
 		return path[:len(text)]

@@ -39,7 +39,8 @@ func (l Lock) HolderName() string {
 	return name
 }
 
-// AllFields returns the fields encoded in the entry's name, followed by those in its contents.
+// AllFields returns every field of the lock's file in .lockfs/held or .lockfs/waiting. The fields
+// encoded in the file's name come first, followed by those in its contents.
 func (l Lock) AllFields() Fields {
 	all := Fields{{"path", l.Path}, {"state", l.State()}, {"mode", l.Mode.String()}, {"host", l.Host}, {"pid", strconv.Itoa(l.PID)}}
 	if l.UID != "" {
@@ -79,9 +80,13 @@ func (l Lock) ModeText() string {
 	return l.Mode.String() + " " + l.Range
 }
 
-// parseEntry parses the name of an entry: EX@host1:4711, 001.EX@host2:99 for a waiting request,
-// PR.0-99@host1:4711 for a byte range, EX@host1:0#7 for a process in another PID namespace. A
-// second entry with the same name ends in #2.
+// parseEntry parses the name of a file in .lockfs/held or .lockfs/waiting. The forms are:
+//
+//	EX@host1:4711       a lock held by process 4711 on host1
+//	001.EX@host2:99     a waiting request, with its position in the queue
+//	PR.0-99@host1:4711  a byte-range lock
+//	EX@host1:0#7        a lock held from another PID namespace; 7 is the Lock.PseudoPID
+//	EX@host1:4711#2     the second of two files that would otherwise have the same name
 func parseEntry(name string) (l Lock, ok bool) {
 	if place, rest, found := strings.Cut(name, "."); found && len(place) >= 3 && strings.Trim(place, "0123456789") == "" {
 		l.QueuePosition, _ = strconv.Atoi(place)

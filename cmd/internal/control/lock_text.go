@@ -39,9 +39,9 @@ func (l Lock) StateText() string {
 	return "orphan"
 }
 
-// Command returns the holder's command line or, if the caller may not see it, the holder's job or
-// program name. If none of these is available, it returns "in another PID namespace" for a process
-// in such a namespace, and "-" otherwise.
+// Command returns the holder's command line. If the caller may not see that, Command falls back to
+// the name of the command that `lockfs run` is running, and then to the process name. If all three
+// are unknown, it returns "-", or a note that the holder is in another PID namespace.
 func (l Lock) Command() string {
 	for _, key := range []string{"command", "job", "comm"} {
 		if c := l.Fields.Get(key); c != "" {

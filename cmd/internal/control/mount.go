@@ -26,11 +26,11 @@ func (m Mount) ControlPath(elem ...string) string {
 func (m Mount) PathInMount(path string) string { return filepath.Join(m.Point, path) }
 
 // Find returns the mount that contains path, and the corresponding path in the tree. The root's
-// tree path is "", and an alias such as a@ex resolves to its file.
+// tree path is "", and an alias such as a@ex resolves to its file. Find fails if the mount shows
+// only a subdirectory of the tree, as it may in a container.
 //
-// An empty path selects LOCKFS_MOUNT if that is set, otherwise the mount that contains the working
-// directory, and otherwise the only daemon on this host. Find fails if only part of the tree is
-// mounted.
+// If path is empty, Find uses the first of these that exists: the mount named by LOCKFS_MOUNT, the
+// mount that contains the working directory, or a mount of this host's only daemon.
 func Find(op, path string) (Mount, string, error) {
 	m, rel, err := Locate(op, path)
 	if err == nil && m.Root != "/" {
@@ -147,7 +147,8 @@ func PreferUnrestricted(op string, mounts []Mount) Mount {
 	return mounts[0]
 }
 
-// haveOneDaemon reports whether one daemon serves all the mounts, which may have different views.
+// haveOneDaemon reports whether the same daemon serves all the given mounts. Their mount views need
+// not be the same.
 func haveOneDaemon(op string, mounts []Mount) bool {
 	first := ""
 	for _, m := range mounts {

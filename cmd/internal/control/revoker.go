@@ -6,13 +6,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Revoker revokes held locks by unlinking their entries in .lockfs/held. It keeps the most
-// recently used directory open, because path lookups there are expensive (see openListing). The
-// zero value is ready to use.
+// A Revoker revokes held locks by unlinking their files in .lockfs/held. The kernel caches no names
+// in .lockfs/held, so resolving a full path is expensive. A Revoker therefore keeps the most
+// recently used directory open. The zero value is ready to use.
 type Revoker struct{ dir *os.File }
 
-// Revoke revokes one lock. It returns an error matching os.ErrNotExist if the lock's entry is
-// already gone.
+// Revoke revokes one lock by unlinking its file in .lockfs/held. If that file is already gone, the
+// error matches os.ErrNotExist.
 func (r *Revoker) Revoke(l Lock) (err error) {
 	if r.dir == nil || r.dir.Name() != l.dir {
 		r.Close()

@@ -18,8 +18,9 @@ func AwaitedEnvironment() []string { return append(os.Environ(), awaitedEnv+"=1"
 // for.
 const WaitingPrefix = "waiting: "
 
-// IsAwaited reports whether this process was started with AwaitedEnvironment. The first call
-// removes the variable, so that child processes do not inherit it.
+// IsAwaited reports whether this process's parent is waiting for it to start. The parent indicates
+// this with an environment variable (see [AwaitedEnvironment]). The first call removes the
+// variable, so that child processes do not inherit it.
 var IsAwaited = sync.OnceValue(func() bool {
 	is := os.Getenv(awaitedEnv) != ""
 	os.Unsetenv(awaitedEnv)

@@ -22,9 +22,9 @@ func (d *daemon) setLimits() error {
 	return nil
 }
 
-// setPendingLimits is called after every applied log entry. It proposes any deferred per-user
-// limits as soon as the format level supports them. The goroutine that it starts exits within
-// --op-timeout.
+// setPendingLimits proposes the per-user limits that setLimits had to defer because the format
+// level was too low. It is called after every applied log entry, and does nothing until the level
+// supports them. It makes the proposal in a new goroutine, which exits within --op-timeout.
 func (d *daemon) setPendingLimits(uint64, []state.Change, []any) {
 	if d.hasPendingUserLimits.Load() && d.host.View().HasUserLimits() && d.hasPendingUserLimits.Swap(false) {
 		go func() {

@@ -13,7 +13,7 @@ import (
 )
 
 // loadClusterConfig loads the secrets and certificates, and sets d.clusterConfig. If the host has
-// its own certificate file, it is watched for changes until ctx is done.
+// its own certificate file, a goroutine watches that file for changes until ctx is done.
 func (d *daemon) loadClusterConfig(ctx context.Context) error {
 	c, err := d.o.LoadCredentials(d.log)
 	if err != nil {

@@ -78,8 +78,9 @@ type daemon struct {
 	isTreeFull           atomic.Bool // see warnOfFullTree
 }
 
-// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. Without this
-// slack, benchmark workload W8 reaches only 87% of the throughput and uses 33% more CPU time per
+// monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. The slack makes
+// the thread wake less often, which saves CPU time. Without it, the benchmark in which a lock
+// bounces between two hosts (W8) loses 13% of its throughput and uses 33% more CPU time per
 // operation.
 const monitorSlack = time.Millisecond
 

@@ -44,8 +44,10 @@ func (d *daemon) openSession(ctx context.Context) error {
 	return err
 }
 
-// denyKeyedLocksAtStart briefly mounts the tree, only so that holders of keyed locks learn that
-// their locks are gone. These mounts grant no locks.
+// denyKeyedLocksAtStart tells the holders of keyed locks that their locks are gone. It is called
+// when the daemon cannot start because its cluster has lost log entries or was replaced. The
+// holders poll their keys through a mount, so it creates the mounts and waits long enough for one
+// poll. The mounts grant no locks.
 func (d *daemon) denyKeyedLocksAtStart(shared *fs.HostMounts) {
 	// Drain first, because a replaced cluster may still have a quorum and open a session for this
 	// host.

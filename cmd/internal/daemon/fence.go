@@ -40,8 +40,8 @@ func (d *daemon) prepareFencing(sessionTTL time.Duration) error {
 	return e
 }
 
-// findSessionTTL returns the TTL of the host's existing session, which a reload keeps, or
-// --session-ttl if that is shorter.
+// findSessionTTL returns the shorter of --session-ttl and the TTL of the host's existing session.
+// The existing session matters because it keeps its TTL across a reload.
 func (d *daemon) findSessionTTL(v *state.View, host string) time.Duration {
 	ttl := d.o.SessionTTL
 	for s := range v.Sessions() {
@@ -106,12 +106,13 @@ func (d *daemon) fenceCapability() string {
 	return d.fence.Status().Capability
 }
 
-// maintenanceRequest notifies a daemon that guard.SetMaintenance was called. The daemon echoes it
-// as its response.
+// A maintenanceRequest notifies a daemon that guard.SetMaintenance has disarmed or rearmed the
+// watchdog. The daemon responds by sending the request back.
 type maintenanceRequest struct{ IsDisarmed bool }
 
-// noteMaintenance rereads whether the watchdog is disarmed for maintenance, in which case locks
-// with a reset fence are refused. It then tells the other hosts which fences this host now
+// noteMaintenance handles a notification that the watchdog was disarmed for maintenance, or
+// rearmed. While the watchdog is disarmed, this host refuses locks that have a reset fence.
+// noteMaintenance reads the new setting from disk, and tells the other hosts which fences this host
 // supports.
 func (d *daemon) noteMaintenance(r *maintenanceRequest) {
 	d.fence.ReadMaintenance()
@@ -165,8 +166,9 @@ or not running.`,
 	return cmd
 }
 
-// maintenanceTimeout limits the wait for the daemon's response. A daemon that is suspended still
-// reads the request when it resumes.
+// maintenanceTimeout limits how long `lockfs watchdog` waits for the daemon to acknowledge a
+// maintenanceRequest. Giving up is harmless, because a suspended daemon still reads the request
+// when it resumes.
 const maintenanceTimeout = 2 * time.Second
 
 func sendMaintenance(dir string, r *maintenanceRequest) error {

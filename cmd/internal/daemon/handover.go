@@ -15,9 +15,9 @@ import (
 // has failed to take over.
 const successorExitTimeout = 10 * time.Second
 
-// handleHandoverRequest hands over to the new daemon on connection c. If that fails during a
-// `lockfs reload` and the new daemon does not exit, it is killed, so that the command does not wait
-// forever.
+// handleHandoverRequest hands over to the new daemon that sent the request. If the handover fails,
+// the new daemon should exit. If it does not, and `lockfs reload` started it, this daemon kills it.
+// Otherwise `lockfs reload` would wait forever.
 func (d *daemon) handleHandoverRequest(c *socket.Conn, r *takeover.Request) {
 	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
 	if openErr == nil {
@@ -36,8 +36,8 @@ func (d *daemon) handleHandoverRequest(c *socket.Conn, r *takeover.Request) {
 	}
 }
 
-// describeForHandover returns the parts of this daemon that a handover needs. The node and the host
-// must have been started.
+// describeForHandover returns the parts of this daemon that a handover needs. Both d.node and
+// d.host must have been started.
 func (d *daemon) describeForHandover() takeover.Daemon {
 	return takeover.Daemon{
 		Host: d.host, Node: d.node, Fence: d.fence, Log: d.log, Options: d.o, Version: Version, Secrets: d.clusterConfig.Secrets,

@@ -16,16 +16,20 @@ import (
 // newer container and waits to be stopped. Its value is an idleDaemon in JSON.
 const idleEnv = "LOCKFS_IDLE"
 
-// idleDaemon holds the information that an idle process (see idleEnv) needs in order to become a
-// daemon again.
+// idleDaemon holds what a former daemon needs in order to become a daemon again. A daemon that has
+// handed over to one in a newer container stays alive as an idle process, in case it has to take
+// over again.
 type idleDaemon struct {
 	DataDir, Instance string
 	Args              []string
 }
 
-// becomeIdle re-executes this program as an idle process. The exec closes all descriptors, so that
-// this process cannot keep the mounts alive after the new daemon exits. becomeIdle returns only if
-// the exec fails, or if a signal is already pending, in which case it returns nil.
+// becomeIdle turns this daemon, which has handed over to one in a newer container, into a process
+// that only waits (see WaitIdle). It does so by re-executing the program. The exec closes all
+// descriptors, so that this process cannot keep the mounts alive after the new daemon exits.
+//
+// On success, becomeIdle does not return. If a termination signal is already pending, it skips the
+// exec and returns nil.
 func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	d.log.Info("a newer container is serving the mounts; this one is idle until SIGTERM, or until that one exits")
 	run, err := json.Marshal(idleDaemon{DataDir: d.o.DataDir, Instance: d.o.Instance, Args: os.Args})
@@ -35,8 +39,9 @@ func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	return replaceProcess(signals, []string{"lockfs", "idle"}, append(os.Environ(), idleEnv+"="+string(run)))
 }
 
-// replaceProcess re-executes this program with the given arguments and environment. If a signal is
-// already pending, it returns nil instead.
+// replaceProcess re-executes this program with the given arguments and environment. A signal that
+// is already waiting in the channel would be lost in the exec. In that case replaceProcess skips
+// the exec and returns nil, so that the caller can exit.
 func replaceProcess(signals chan os.Signal, args, environment []string) error {
 	// Restore the default action, so that a signal during the exec terminates the process and is
 	// not lost.
@@ -49,12 +54,13 @@ func replaceProcess(signals chan os.Signal, args, environment []string) error {
 	return fmt.Errorf("run %s: %w", args, unix.Exec("/proc/self/exe", args, environment))
 }
 
-// IsIdle reports whether this process is a former daemon that should call WaitIdle.
+// IsIdle reports whether this process is a former daemon that re-executed itself after handing over
+// to a daemon in a newer container. Such a process must call [WaitIdle].
 func IsIdle() bool { return os.Getenv(idleEnv) != "" }
 
-// WaitIdle runs in a former daemon that has handed over to a newer container, and waits for SIGTERM
-// or SIGINT. If the new daemon is told to stop first, this process re-executes itself as a daemon
-// and takes the mounts back.
+// WaitIdle blocks until SIGTERM or SIGINT arrives. It is called by a former daemon that has handed
+// its mounts over to a daemon in a newer container. If that daemon is told to stop in the meantime,
+// this process re-executes itself as a daemon and serves the mounts again.
 func WaitIdle() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)
@@ -80,9 +86,9 @@ func WaitIdle() error {
 	}
 }
 
-// standBy tells the serving daemon that this process can take the mounts back, and blocks until
-// that daemon responds or disconnects. It reports whether the daemon has asked this process to take
-// over.
+// standBy offers this process, a former daemon, as a replacement for the running daemon. It blocks
+// until the running daemon accepts the offer or disconnects, and reports whether the offer was
+// accepted.
 func (r idleDaemon) standBy() bool {
 	c, err := socket.Dial(r.DataDir)
 	if err != nil {

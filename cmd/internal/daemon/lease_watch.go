@@ -16,13 +16,15 @@ type leaseWatch struct {
 	renewals map[uint64]renewal // by session
 }
 
-// A renewal records when a session's latest renewal was first seen.
+// A renewal identifies a session's latest renewal in the log, and records when leaseWatch.leases
+// first saw it.
 type renewal struct {
 	index  uint64 // the renewal's log index
 	seenAt time.Time
 }
 
-// leases returns the estimated remaining lease, by session ID.
+// leases estimates how much time is left on the lease of each session. The result is keyed by
+// session ID.
 func (w *leaseWatch) leases(v *state.View, now time.Time) map[uint64]time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()

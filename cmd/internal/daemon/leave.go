@@ -18,7 +18,8 @@ type leaveRequest struct {
 }
 
 // requestLeave passes a leave command to the goroutine that runs serve, and waits for the result.
-// Leaving shuts the daemon down, so requestLeave first rejects commands that are certain to fail.
+// That goroutine shuts the daemon down even if leaving then fails. requestLeave therefore first
+// rejects a command that is certain to fail.
 func (d *daemon) requestLeave(ctx context.Context) error {
 	isOtherPermanent := func(h cluster.HostStatus) bool { return h.ID != d.node.Identity().Host && !h.Transient }
 	if !slices.ContainsFunc(d.node.Hosts(), isOtherPermanent) {
@@ -78,9 +79,9 @@ func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	return err
 }
 
-// removeHost removes another host from the cluster, and frees the `lockfs run --slots` slots that
-// the host still holds. It frees them even if the host was already removed. The response has one
-// line for each freed slot.
+// removeHost removes the named host, which must not be this one, from the cluster. It also frees
+// any slots that the named host still holds from `lockfs run --slots`, even if that host was
+// removed earlier. The response has one line for each freed slot.
 func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answer string, err error) {
 	if name == d.node.Name() {
 		return "", errors.New("this is the host itself; run lockfs leave without a name")
@@ -105,7 +106,8 @@ func (d *daemon) removeHost(ctx context.Context, name string, force bool) (answe
 	return answer, nil
 }
 
-// freeSlots frees the persistent slots that a host has left behind, and logs each one.
+// freeSlots removes the named host's orphan locks on slots. It logs and returns the path of each
+// freed slot.
 func (d *daemon) freeSlots(ctx context.Context, host string) (paths []string, err error) {
 	paths, err = d.host.FreeSlots(ctx, host)
 	for _, path := range paths {

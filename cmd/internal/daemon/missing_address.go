@@ -11,8 +11,9 @@ import (
 
 // A machine may get its addresses late during boot, and may lose one while the daemon is running.
 
-// addressProblem returns a message if the machine no longer has the --bind address, and ""
-// otherwise. The message is public, so it must not name any file.
+// addressProblem returns a message if the machine has lost the --bind address, and "" otherwise.
+// Anyone who can connect to the --http address can read the message, so it must not reveal any file
+// paths.
 func (d *daemon) addressProblem() string {
 	if !settings.LacksAddress(d.o.Bind) {
 		return ""
@@ -22,7 +23,8 @@ func (d *daemon) addressProblem() string {
 }
 
 const (
-	// addressTimeout is how long a daemon waits for an address, unless it runs as a service.
+	// addressTimeout is how long a starting daemon waits for the machine to get the address that
+	// the daemon needs. A daemon that runs as a systemd service waits forever.
 	addressTimeout  = 5 * time.Second
 	addressInterval = 250 * time.Millisecond
 )

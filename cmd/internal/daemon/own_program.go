@@ -19,8 +19,8 @@ var ownProgram = sync.OnceValues(func() (string, error) {
 	return strings.TrimSuffix(path, " (deleted)"), err
 })
 
-// isOwnProgram reports whether path is this process's executable. os.Args[0] alone cannot be
-// trusted.
+// isOwnProgram reports whether path is this process's executable. A path derived from os.Args[0]
+// needs this check, because the parent process can set os.Args[0] to anything.
 func isOwnProgram(path string) bool {
 	named, err := os.Stat(path)
 	own, ownErr := os.Stat("/proc/self/exe")

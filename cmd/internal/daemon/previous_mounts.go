@@ -12,13 +12,13 @@ import (
 )
 
 // previousMounts records whether any process still uses the mounts of this host's previous daemons.
-// If the mounts are unused, no process can still be working under those daemons' locks, so their
-// sessions can be closed immediately. Otherwise the sessions must be left to expire.
+// If none does, nothing can still be working under a lock that those daemons granted, so the
+// previous sessions can be closed immediately. Otherwise the sessions must be left to expire.
 type previousMounts struct {
 	areUnused bool
 	reason    string // explains areUnused, for the log
-	// record lists the previous instances, and those of their mounts that are still in use. It also
-	// holds the current boot ID and data directory.
+	// The record lists the previous daemon instances, along with any mounts that they created and
+	// that are still in use. It also holds the current boot ID and data directory.
 	record mountuse.Record
 }
 
@@ -70,9 +70,11 @@ func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) 
 }
 
 // recordWith durably records this daemon's mounts for the next daemon, together with the previous
-// mounts that were still in use at startup. The runs argument lists the IDs of daemon instances. It
-// must include an instance only if the record covers all of that instance's mounts that may be in
-// use.
+// mounts that were still in use at startup.
+//
+// It also records the given instance IDs. The next daemon assumes that the record lists every mount
+// of these instances that may be in use. The caller must omit any instance for which that is not
+// true.
 func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
 	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
 	record, err := json.Marshal(e.record)
@@ -82,9 +84,9 @@ func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []m
 	return node.SaveMounts(record)
 }
 
-// recordMount records a new mount before any process can open a file in it, so that the next daemon
-// on this host can check whether the mount is still in use. The boolean argument is true if the
-// mount has the allow_other option.
+// recordMount records a new mount, so that the next daemon on this host can check whether the mount
+// is still in use. It must be called before any process can open a file in the mount. Pass true if
+// the mount has the allow_other option.
 func (d *daemon) recordMount(mountPoint string, others bool) error {
 	m, err := mountuse.MountOf(mountPoint)
 	if err != nil {

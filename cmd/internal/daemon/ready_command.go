@@ -27,9 +27,12 @@ type readyRequest struct{ Instance string }
 // readyResponse answers a readyRequest. Reason is empty if the daemon is ready.
 type readyResponse struct{ Reason, Warning string }
 
-// handleReady reports whether this host can grant locks. If the request names an instance that has
-// already handed over, that instance counts as ready only if it could take the mounts back. This is
-// because a service manager may stop the serving instance as soon as the named one is ready.
+// handleReady reports whether this host can grant locks.
+//
+// The request may ask about one container's daemon, by its --instance ID. If that daemon has
+// already handed over to this one, it counts as ready only if it is able to take over again.
+// Otherwise a service manager might stop this daemon on seeing that the other is ready, and nothing
+// would serve the mounts.
 func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
 		return readyResponse{Reason: err.Error()}

@@ -81,7 +81,8 @@ func (d *daemon) handleSocket(c *socket.Conn) {
 }
 
 // queryDaemon sends a request to the daemon that uses the data directory dir, and decodes the
-// response into the last argument. It returns socket.ErrNoDaemon if no daemon is running.
+// response into the value that answer points to. It returns socket.ErrNoDaemon if no daemon is
+// running.
 func queryDaemon(dir string, r request, answer any) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

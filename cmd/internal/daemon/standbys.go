@@ -9,34 +9,39 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// standbyRequest is sent by a former daemon that has handed over (see idleEnv), to register as able
-// to take the mounts back. The registration lasts as long as the connection.
+// A standbyRequest offers a former daemon as a replacement for the running one. The sender has
+// handed over to a daemon in a newer container, but can serve the mounts again if that daemon
+// stops. The offer stands as long as the connection is open.
 type standbyRequest struct{ Instance string }
 
-// standbyCall tells a former daemon, which is idle in an older container, to take the mounts back.
+// A standbyCall asks a former daemon to serve the mounts again, because the running daemon is about
+// to stop. It is the response to a standbyRequest.
 type standbyCall struct{ TakeOver bool }
 
 const (
-	// standbyDelay is how long the previous daemon may take to become idle and reconnect.
+	// standbyDelay is how long a daemon waits for its predecessor in another container to connect
+	// after a handover. The predecessor connects to offer itself as a replacement (see standbys).
 	standbyDelay = 5 * time.Second
 	// handBackTimeout is how long a daemon that was told to stop waits for a former daemon to take
 	// the mounts back.
 	handBackTimeout = 10 * time.Second
 )
 
-// standbys tracks the former daemons that could take the mounts back. Each is an idle process in an
-// older container, and stays connected to this daemon.
+// standbys tracks the former daemons that can replace this one. When a daemon hands over to one in
+// a newer container, its own container keeps running. The former daemon stays connected to the
+// running one, so that it can serve the mounts again if the running one is told to stop.
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
-	// expected is closed once the previous daemon has connected or standbyDelay has passed. It is
-	// nil if the previous daemon is not expected to connect.
+	// The expected channel is closed once the previous daemon has connected to offer itself as a
+	// replacement, or standbyDelay has passed. It is nil if no such connection is expected.
 	expected    chan struct{}
 	markArrived func() // closes expected
 }
 
-// expect records that the previous daemon has just handed over, and is about to connect and offer
-// to take the mounts back. The find method waits for that connection, for up to standbyDelay.
+// expect makes calls to s.find wait for the previous daemon to connect, for up to standbyDelay. It
+// is called right after a handover between containers, when the previous daemon has yet to offer
+// itself as a replacement for this one.
 func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +50,8 @@ func (s *standbys) expect() {
 	time.AfterFunc(standbyDelay, s.markArrived)
 }
 
-// serve keeps a former daemon registered as able to take the mounts back, until it disconnects.
+// serve handles a former daemon's offer to replace this daemon. It keeps the offer registered, and
+// blocks, until the former daemon disconnects.
 func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 	_ = c.SetDeadline(time.Time{}) // if this fails, so does Receive
 	s.mu.Lock()
@@ -85,9 +91,10 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// handBack is called when this daemon has been told to stop. It asks a former daemon, which is idle
-// in an older container, to take the mounts back, and reports whether that succeeded. A second
-// signal aborts the wait, and is put back into the signals channel.
+// handBack asks a former daemon to take over from this one, and reports whether it did. It is
+// called after a signal has told this daemon to stop. A former daemon is available if it handed
+// over from an older container that is still running. Another signal aborts the wait, and is put
+// back into the signals channel.
 func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false

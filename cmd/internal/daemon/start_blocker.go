@@ -18,7 +18,7 @@ type startBlocker struct {
 	logAttrs []any  // key-value pairs for the log
 }
 
-// String returns the message for the user, followed by those log attributes that describe other
+// String returns the message for the user. It appends the entries of o.logAttrs that describe other
 // hosts.
 func (o startBlocker) String() string {
 	text := o.text
@@ -34,8 +34,8 @@ func (o startBlocker) String() string {
 // specified by --join.
 const wrongClusterPrefix = "this host is not in the cluster of its --join: "
 
-// joinGoal describes the cluster that a new host is waiting to join. Without a configured cluster
-// ID, it adds advice on creating one.
+// joinGoal describes the cluster that a new host is waiting to join. If no cluster ID is
+// configured, the description also says how to create a cluster.
 func joinGoal(o *settings.Options) string {
 	if o.ClusterID != "" {
 		return "the cluster " + o.ClusterID

@@ -22,8 +22,7 @@ var logLocation = map[bool]string{true: "disk", false: "memory"}
 // receives the log through a relay.
 var logSource = map[bool]string{true: "relay", false: "leader"}
 
-// diskState holds the values of a host's "disk" status field. The map key is true if the host's
-// disk is full.
+// diskState maps whether a host's disk is full to the text of its "disk" status field.
 var diskState = map[bool]string{true: "full"}
 
 // flagValue gives the value of a boolean field such as "witness": "1" for true, and "" for false.

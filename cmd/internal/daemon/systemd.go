@@ -17,8 +17,8 @@ import (
 )
 
 // isService reports whether this daemon runs as a systemd service whose main process changes with
-// each reload. That is not the case with --take-over=if-running, where each container is a separate
-// service.
+// each reload. It returns false with --take-over=if-running. That setting is for containers, where
+// the new daemon starts in another container and so belongs to a separate service.
 func (d *daemon) isService() bool {
 	return systemd.IsListening() && d.o.TakeOver != settings.TakeOverIfRunning
 }
@@ -102,8 +102,8 @@ func (d *daemon) servingStatus() string {
 	return "serving"
 }
 
-// isInOtherCgroup reports whether a process is known to be in different cgroups than this one, and
-// therefore outside its service.
+// isInOtherCgroup reports whether the given process is known to be in a different cgroup than this
+// daemon. If so, that process is not part of this daemon's systemd service.
 func isInOtherCgroup(pid int) bool {
 	own, ownErr := os.ReadFile("/proc/self/cgroup")
 	other, otherErr := os.ReadFile(fmt.Sprintf("/proc/%d/cgroup", pid))

@@ -86,8 +86,9 @@ func launchSuccessor() error {
 	}
 }
 
-// dismissLauncher tells this process's launcher (see launchSuccessor), if any, to exit, and waits
-// until it has. The service manager is then this process's parent.
+// dismissLauncher tells this daemon's launcher to exit, and waits until it has. The launcher is the
+// intermediate process that starts a new daemon during a reload under systemd. When it exits, this
+// daemon is reparented to systemd. dismissLauncher does nothing if there is no launcher.
 func dismissLauncher(pid int) error {
 	if pid == 0 || os.Getppid() != pid {
 		return nil

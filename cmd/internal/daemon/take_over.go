@@ -151,8 +151,9 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	return a, s, c.Send(takeover.Report{})
 }
 
-// checkSettings returns an error if this process could not replace the running daemon, given that
-// daemon's PID, response and state. It also prepares fencing.
+// checkSettings returns an error if this process's settings prevent it from replacing the running
+// daemon. It is given that daemon's PID, its response to the handover request, and its view of the
+// state. If the checks pass, checkSettings also creates d.fence and checks the watchdog.
 func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Response, v *state.View) error {
 	if err := d.o.CheckPorts(pid); err != nil {
 		return err
@@ -222,8 +223,8 @@ func (d *daemon) serveImportedMounts() {
 	d.host.FinishReload()
 }
 
-// keepSessionSettings keeps the name and TTL that the session was opened with, and adds a warning
-// if the new settings differ.
+// keepSessionSettings makes a reloaded daemon keep the host name and TTL of the existing session.
+// If the new settings ask for different values, it adds a warning to d.reloadWarnings.
 func (d *daemon) keepSessionSettings() {
 	if name := d.host.Name(); name != d.o.Name {
 		d.reloadWarnings = append(d.reloadWarnings,
@@ -237,9 +238,9 @@ func (d *daemon) keepSessionSettings() {
 	}
 }
 
-// reopenLog opens the log once the old daemon has closed it. Until then, requests that need the
-// cluster wait. An error here loses all locks, so reopenLog fails only if the log is unusable, and
-// turns other problems into warnings.
+// reopenLog opens this host's copy of the replicated log, once the old daemon has closed it. Until
+// then, requests that need the cluster wait. If reopenLog fails, the host loses all its locks. It
+// therefore fails only if the log is unusable, and turns other problems into warnings.
 func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {

@@ -36,8 +36,8 @@ func (d *daemon) warnOfMountPoint(dir string) {
 	}
 }
 
-// The daemon warns when the tree's usage of a limit reaches fullPercent. It does not warn again
-// until usage has dropped below emptyPercent.
+// The daemon warns when the tree reaches fullPercent of its limit on files or bytes. It does not
+// warn again until the tree has shrunk below emptyPercent of both limits.
 const fullPercent, emptyPercent = 75, 70
 
 // warnOfFullTree logs a warning when the tree nears its size limits. It is called after every

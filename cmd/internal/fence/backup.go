@@ -34,9 +34,10 @@ func (c *Client) runGuardBackup() {
 	}
 }
 
-// stopOverdueHolders stops the fenced holders if the lease is about to expire, and returns the boot
-// time at which to check again. SIGSTOP is enough, because a stopped process cannot write. The
-// guard, or its replacement, then kills the holders and reports the kills.
+// stopOverdueHolders sends SIGSTOP to the fenced holders if the lease is about to expire. It
+// returns when to check again, as a reading of the boottime clock. SIGSTOP is enough, because a
+// stopped process cannot write. The guard, or its replacement, then kills the holders and reports
+// the kills.
 func (c *Client) stopOverdueHolders() (next time.Duration) {
 	isServing := c.config.IsServing()
 	c.mu.Lock()

@@ -89,8 +89,8 @@ func (c *Client) checkFenceSupported(fence state.Fence) error {
 	return nil
 }
 
-// ReadMaintenance rereads from disk whether the watchdog is disarmed for maintenance. Call it after
-// guard.SetMaintenance.
+// ReadMaintenance checks on disk whether the watchdog is disarmed for maintenance, and updates the
+// client accordingly. Call it after guard.SetMaintenance.
 func (c *Client) ReadMaintenance() {
 	isDisarmed := guard.IsDisarmed(c.config.DataDir)
 	c.mu.Lock()
@@ -142,8 +142,9 @@ func (c *Client) CheckWatchdog(sessionTTL time.Duration) error {
 	return nil
 }
 
-// checkDevice asks the guard to check the watchdog device, and returns the device's timeout. The
-// guard must do the check, because it may already have the device open for a running daemon.
+// checkDevice asks the guard to check the watchdog device, and returns the device's timeout. Only
+// one process at a time can open the device, and the guard may already have it open on behalf of a
+// running daemon. The guard must therefore do the check.
 func (c *Client) checkDevice(wanted time.Duration) (timeout time.Duration, err error) {
 	var a guard.Response
 	for range 3 { // retry, because a guard that is exiting does not respond

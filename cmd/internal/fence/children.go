@@ -13,14 +13,20 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// A childLister lists the children of processes. /proc has a separate children file for each
-// thread, and each of a thousand threads may close a lock, so rereading them all on every close
-// would be too slow. The lister therefore briefly caches the list for a process with many threads,
-// and updates it by checking only the PIDs that the kernel has allocated since.
+// A childLister lists the children of processes. The list is needed whenever a process closes a
+// fenced lock's descriptor, because its children may have inherited the lock.
+//
+// /proc lists children in a separate file for each thread. If a process has a thousand threads that
+// each close a lock, reading a thousand files per close would be too slow. For a process with many
+// threads, the lister therefore caches the list briefly. It updates the list by checking only the
+// PIDs that the kernel has allocated since.
 type childLister struct {
-	// mu is held while reading the children files, because hundreds of concurrent reads would
-	// starve lease renewal of CPU. /proc/PID/stat must not be read while holding mu. That read
-	// waits for any execve(2) in the process, and the execve may be closing a lock, which needs mu.
+	// mu is held while reading /proc/PID/task/TID/children, because hundreds of concurrent reads
+	// would leave too little CPU time for renewing the lease.
+	//
+	// Reading /proc/PID/stat while holding mu could deadlock. The read waits for any execve(2) in
+	// that process. The execve may be closing a lock's descriptor, and the daemon needs mu to
+	// handle that close.
 	mu    sync.Mutex
 	lists map[int]childList
 }
@@ -35,15 +41,16 @@ const (
 	// fewThreads is the largest number of threads for which rereading a process's children is as
 	// cheap as updating a cached list.
 	fewThreads = 32
-	// childListTTL is how long a list is cached. It is too short for the kernel to cycle through
-	// all PIDs, so no PID is reused in the meantime.
+	// childListTTL is how long the list of a process's children is cached. The kernel cannot cycle
+	// through all PIDs in so short a time, so no PID is reused while the list is cached.
 	childListTTL = 250 * time.Millisecond
-	// maxNewPIDs limits how many newly allocated PIDs are checked to update a cached list. If there
-	// are more, the list is reread.
+	// maxNewPIDs limits the cost of updating the cached list of a process's children. An update
+	// checks the parent of each newly allocated PID. If there are more new PIDs than this, the list
+	// is reread from /proc instead.
 	maxNewPIDs = 4096
-	// unfinishedForks is the number of PIDs below childList.lastPID that are also checked when a
-	// list is updated. They are needed because a child gets its PID before it appears in its
-	// parent's children file.
+	// unfinishedForks is how many older PIDs are rechecked when a cached list of children is
+	// updated. A child gets its PID before /proc lists it as a child. The cached list may therefore
+	// lack a child whose PID is just below childList.lastPID.
 	unfinishedForks = 64
 )
 
@@ -62,8 +69,9 @@ func (l *childLister) list(pid uint32) []int {
 }
 
 // read returns a process's children, from the cache if possible. A cached list may lack the newest
-// children, so the caller must add them by passing the lastPID result to childList.complete. That
-// result is 0 if the list was freshly read.
+// children. In that case read also returns the last PID that the kernel has allocated, which the
+// caller must pass to childList.complete to find them. For a freshly read list, it returns 0
+// instead of that PID.
 func (l *childLister) read(parent *kill.Process, now time.Duration) (known childList, lastPID int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -86,8 +94,8 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	return l.lists[parent.PID], 0
 }
 
-// complete returns the cached PIDs, plus the PIDs of any children that were forked after the list
-// was read. It checks new PIDs up to lastPID.
+// complete returns the PIDs of a process's children, including any that were forked after c was
+// read. It finds those by checking the parent of each new PID up to lastPID.
 func (c childList) complete(parent uint32, lastPID int) []int {
 	pids := slices.Clone(c.pids)
 	for pid := max(c.lastPID-unfinishedForks, 1); pid <= lastPID; pid++ {

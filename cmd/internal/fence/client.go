@@ -21,9 +21,9 @@ type Config struct {
 	LogFormat string  // the guard's log format: text or json
 	Logger    *slog.Logger
 
-	// IsServing reports whether this daemon process is responsible for the holders. It returns
-	// false before the process has taken over in a reload and after it has handed over, because
-	// another daemon process renews the holders' lease at those times.
+	// IsServing reports whether this daemon process is responsible for the holders of fenced locks.
+	// Only the process that renews the lease is. During a reload, IsServing therefore returns false
+	// in the new daemon until it takes over, and in the old daemon once it has handed over.
 	IsServing func() bool
 }
 
@@ -75,8 +75,9 @@ func NewClient(config Config) *Client {
 	}
 }
 
-// Start starts the goroutines that talk to the guard and that stop the holders if the guard fails.
-// The host argument is the name of this host.
+// Start starts the client's two goroutines, given this host's name and session TTL. One goroutine
+// talks to the guard. The other sends SIGSTOP to the holders of fenced locks if the guard fails to
+// kill them in time.
 func (c *Client) Start(host string, sessionTTL time.Duration) {
 	for _, dir := range c.MissingCgroups() {
 		c.config.Logger.Warn(missingCgroupWarning, "cgroup", dir)
@@ -139,7 +140,8 @@ func (c *Client) describe(h *holder) guard.Holder {
 	return g
 }
 
-// countResetHolders returns how many holders need the watchdog. The caller must hold c.mu.
+// countResetHolders returns the number of holders whose lock has a reset fence. The caller must
+// hold c.mu.
 func (c *Client) countResetHolders() (n int) {
 	for _, h := range c.holders {
 		if h.Fence == state.FenceReset {
@@ -249,8 +251,8 @@ func (c *Client) Kill(id uint64, reason string, deadline time.Duration) (dead <-
 	return alreadyDead
 }
 
-// kill asks the guard to terminate a holder. A repeated call keeps the first reason and the earlier
-// deadline. The caller must hold c.mu.
+// kill asks the guard to terminate a holder. If it is called again for the same holder, the
+// original reason is kept, and whichever deadline is earlier applies. The caller must hold c.mu.
 func (c *Client) kill(h *holder, reason string, deadline time.Duration) (dead <-chan struct{}) {
 	if h.kill != nil {
 		reason, deadline = h.kill.Reason, min(deadline, h.kill.Deadline)

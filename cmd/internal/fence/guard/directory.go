@@ -139,7 +139,8 @@ func bootID() string {
 	return strings.TrimSpace(string(id))
 }
 
-// A recordWriter stores the current Reset in the "armed" file, in the background. If the disk is
+// A recordWriter saves the reason why the watchdog may reset the machine, so that it can be
+// reported after the reboot. It writes the file named "armed" in the background. If the disk is
 // slow, it skips intermediate updates and writes only the latest one.
 type recordWriter struct {
 	dir       directory

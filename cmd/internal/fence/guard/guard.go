@@ -36,7 +36,8 @@ type guard struct {
 	isExiting       bool
 }
 
-// A holder is a registered Holder, together with the processes and cgroups to kill for it.
+// A holder is the guard's state for one holder of a fenced lock. It extends the daemon's
+// description (Holder) with the processes and cgroups that the guard would have to kill.
 type holder struct {
 	Holder
 	lease   *Lease
@@ -60,8 +61,8 @@ type groupKey struct {
 // ReasonNotRenewed is the reason given for killing holders because their lease is about to expire.
 const ReasonNotRenewed = "the session was not renewed in time"
 
-// KillMargin returns the safety margin for a given session TTL. This is the time that the guard
-// allows itself to wake up and then kill holders or close the watchdog.
+// KillMargin returns how far ahead of a deadline the guard acts, for a given session TTL. The
+// margin gives the guard time to wake up, and then to kill holders or stop feeding the watchdog.
 func KillMargin(ttl time.Duration) time.Duration { return min(ttl/40, time.Second) }
 
 func (h *holder) groupKey() groupKey {

@@ -18,10 +18,12 @@ import (
 // kill is waiting for a scan.
 const trackInterval = 50 * time.Millisecond
 
-// An heirSearch looks for the heirs of one holder: processes that have its descriptor but do not
-// descend from its known processes. /proc shows which file a descriptor refers to, but not whether
-// it carries the lock. Any process that has the file open therefore counts as an heir, unless it is
-// shown to be a bystander that opened the file separately.
+// An heirSearch looks for the heirs of one holder that the guard cannot find by walking down from
+// the holder's known processes.
+//
+// /proc shows which file a descriptor refers to, but not whether the descriptor carries the lock.
+// Any process that has the file open therefore counts as an heir, unless there is proof that it
+// opened the file separately. Such a process is called a bystander.
 type heirSearch struct {
 	holder  *holder
 	file    process.File
@@ -34,7 +36,9 @@ type heirSearch struct {
 	bystanders []process.Reference // descriptors for the file that do not carry the lock
 }
 
-// An heirTracker runs the heir searches for all holders whose daemon has exited.
+// An heirTracker scans /proc for the heirs of holders whose daemon has exited. Normally the daemon
+// reports heirs to the guard. Without a daemon, the guard must find them itself in order to kill
+// them.
 type heirTracker struct {
 	searches map[*holder]*heirSearch
 	examined map[uint32]bool // PIDs already checked; once is enough, as inheritance happens at fork
@@ -61,8 +65,9 @@ func (g *guard) hasHoldersWithoutDaemon() bool {
 	return false
 }
 
-// track repeatedly scans /proc for heirs until every holder either has a daemon again or is gone.
-// Each scan is called a pass.
+// track repeatedly scans /proc for heirs while any holder's daemon is disconnected from the guard.
+// It returns once each such holder is gone, or a daemon has connected for its session. Each scan is
+// called a pass.
 func (g *guard) track() {
 	var t heirTracker
 	for {
@@ -103,9 +108,10 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 	}
 }
 
-// awaitPass waits for a complete new scan of /proc (see track) if the holder has no daemon, so that
-// its latest heirs are known. Inspecting a process that is in execve(2) can hang, so the wait is
-// limited to attemptTimeout.
+// awaitPass waits for a complete new scan of /proc, so that the guard knows the holder's latest
+// heirs. It returns immediately if the holder's daemon is connected, because the daemon then
+// reports the heirs. Inspecting a process that is in execve(2) can hang, so the wait is limited to
+// attemptTimeout.
 func (g *guard) awaitPass(h *holder) {
 	g.mu.Lock()
 	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.hasDaemon(h.lease)
@@ -141,9 +147,10 @@ func (t *heirTracker) syncSearches(g *guard) {
 	}
 }
 
-// findMembers updates, in each heirSearch, the set of processes that are already known to belong to
-// the holder. As a side effect, each process tree to be killed (see target) records its current
-// descendants, which could no longer be found once their parents exit.
+// findMembers lists each holder's known processes and their current descendants, and stores the
+// PIDs in heirSearch.members. The search for heirs can skip these processes, because the guard
+// would kill them anyway. As a side effect, each kill.Tree remembers the descendants, which would
+// otherwise be impossible to find once their parents exit.
 func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
@@ -209,9 +216,9 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs returns the PIDs of the holder's new heirs. It is given descriptors for the locked file
-// that were found in processes not yet known to belong to the holder. For each one, it decides
-// whether the process inherited the descriptor or opened the file separately.
+// pickHeirs returns the PIDs of the holder's new heirs. It is given the descriptors that other
+// processes have for the locked file. For each descriptor, it decides whether the process inherited
+// it from the holder or opened the file separately.
 func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
@@ -234,11 +241,12 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	return pids
 }
 
-// isBystander reports whether a process's start time proves that its descriptor does not carry the
-// lock. This is so if the process started before the holder opened the file. It is also so if the
-// process already existed at the first scan for this holder's heirs, and its descriptor matches
-// none of those that the holder had then. The second rule applies only if that scan found at least
-// one descriptor of the holder.
+// isBystander reports whether r, a descriptor for the locked file, was certainly not inherited from
+// the holder. Either of the following proves that:
+//
+//   - The descriptor's process started before the holder opened the file.
+//   - The process already existed at the first scan for this holder's heirs. That scan found at
+//     least one descriptor in the holder's own processes, and r matches none of them.
 func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

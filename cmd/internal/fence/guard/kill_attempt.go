@@ -35,8 +35,8 @@ func (g *guard) startKillAttempts(h *holder) (all []*killAttempt) {
 	return all
 }
 
-// killDueTargets kills, in one batch, all process trees and cgroups that are due. It waits for them
-// to die in a separate goroutine, because more may become due in the meantime.
+// killDueTargets kills all the process trees and cgroups in g.dueTargets in one batch. A separate
+// goroutine waits for them to die, so that the next batch is not delayed.
 func (g *guard) killDueTargets() {
 	g.mu.Lock()
 	targets, spared := g.dueTargets, g.listPeers()

@@ -40,11 +40,13 @@ type Hello struct {
 	Holders      []Holder // holders that already have their locks; the guard may know them
 	Kills        []Kill   // kills that have not finished
 
-	// Watchdog is set if a previous guard may have left the device running for this daemon.
+	// Watchdog is set if a previous guard may have armed the watchdog on this daemon's behalf and
+	// left it running.
 	Watchdog *Watchdog
 }
 
-// A Holder describes everything that must be dead before a fenced lock is granted to someone else.
+// A Holder describes the holder of a fenced lock to the guard. It lists the processes and cgroups
+// that must be dead before the lock is granted to someone else.
 type Holder struct {
 	ID      uint64
 	Session uint64
@@ -59,7 +61,7 @@ type Holder struct {
 	File   process.File
 	Opened time.Duration
 
-	// The remaining fields describe the holder in the log and the history.
+	// The remaining fields are only for describing the holder in log messages and in the history.
 	Host, Comm, Path string
 	PID              uint32
 	Mode             queue.Mode
@@ -98,8 +100,8 @@ type WatchdogCheck struct {
 	Wanted time.Duration
 }
 
-// A Message is sent by the guard to a connected daemon or command. Exactly one field is set. The
-// field names are part of the wire format, which is why they differ from the names of their types.
+// A Message is sent by the guard to a connected daemon or lockfs command. Exactly one field is set.
+// The field names are part of the wire format, so they must not be renamed to match their types.
 type Message struct {
 	Answer *Response
 	Ending *Termination

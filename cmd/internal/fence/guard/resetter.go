@@ -15,15 +15,21 @@ import (
 // maintenance.
 var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lockfs watchdog arm")
 
-// A resetter runs the watchdog while there are holders that need it.
+// A resetter operates the watchdog while any holder has a reset fence. If such a holder is still
+// alive when its lock may be granted to someone else, the machine must have been reset by then.
+// That moment is the deadline.
 //
-//	────── feeds ──────┬─ margin ─┬── timeout, delay ──┤ the lock may pass on
-//	                   └ closes   └ too late to close
+// The resetter feeds the watchdog until the deadline is near, and then closes the device, which
+// leaves the watchdog running:
 //
-// The kernel feeds a watchdog one last time when it is closed, including when its process dies. A
-// late close would thus postpone the reset past the deadline, so the resetter closes the device
-// early; after that, nothing can delay the reset. If the holder dies in time, the resetter reopens
-// the device to stop it.
+//	              close the    last safe time
+//	              device       to close it                    deadline
+//	── keep feeding ──┼── margin ──┼── Watchdog.Timeout + Delay ──┤
+//
+// The kernel feeds a watchdog one last time when its device is closed, even if the close is due to
+// the guard's death. A late close would thus postpone the reset past the deadline. Once the device
+// is closed, nothing can delay the reset. If the holder dies in time, the resetter reopens the
+// device and stops the watchdog.
 type resetter struct {
 	log    *slog.Logger
 	open   func(path string) (device, error)
@@ -60,8 +66,8 @@ type resetDue struct {
 	holder     *holder
 }
 
-// check calls watchdog.Check, unless the guard has already armed the device. In that case it
-// returns the current timeout.
+// check verifies that a watchdog device is usable for fencing, and returns its timeout. If the
+// guard has already armed that device, check skips watchdog.Check and returns the timeout in use.
 func (r *resetter) check(c WatchdogCheck) (time.Duration, error) {
 	if r.isRunning && r.settings.Device == c.Device {
 		return r.settings.Timeout, nil
@@ -69,7 +75,8 @@ func (r *resetter) check(c WatchdogCheck) (time.Duration, error) {
 	return watchdog.Check(c.Device, c.Wanted)
 }
 
-// arm starts the watchdog for a new holder, unless it is already running.
+// arm makes sure that the watchdog is running. It is called for each new holder that has a reset
+// fence.
 func (r *resetter) arm(w Watchdog) error {
 	switch {
 	case r.isDisarmed:
@@ -93,9 +100,12 @@ func (r *resetter) inherit(w Watchdog) {
 	}
 }
 
-// update feeds, closes or stops the watchdog, depending on how close the given deadline is. The
-// deadline is nil if no holder needs the watchdog. update returns the time at which it must be
-// called again.
+// update does what the watchdog needs, given the deadline by which the machine must be reset. It
+// returns the time at which it must be called again.
+//
+// While the deadline is far off, update feeds the watchdog. When the deadline is near, update
+// closes the device, which leaves the watchdog counting down. A nil deadline means that no holder
+// needs the watchdog, so update stops it.
 func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
 	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
 		if err := r.stop(); err != nil {
@@ -130,7 +140,7 @@ func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration)
 	return boottime.Never
 }
 
-// feed feeds the device, opening it first if necessary.
+// feed restarts the watchdog's countdown, opening the device first if necessary.
 func (r *resetter) feed() error {
 	if r.device != nil {
 		return r.device.Feed()
@@ -165,8 +175,9 @@ func (r *resetter) stop() (err error) {
 	return err
 }
 
-// armedReason is recorded while the watchdog is being fed normally. It explains a reset that the
-// guard did not see coming.
+// armedReason is the explanation for a reset that happens without warning. The guard would have no
+// chance to record a reason then, so it writes this one to disk in advance, while it is still
+// feeding the watchdog.
 const armedReason = "the guard did not feed the watchdog while the lock was held: it was killed or stopped, or the machine failed"
 
 func (r *resetter) noteArmed(h *holder) {

@@ -36,10 +36,14 @@ func (d *modelDevice) Stop() error {
 	return nil
 }
 
-// This test checks three properties. While a holder is alive, the reset is never postponed past its
-// deadline, however late the guard wakes up. A guard that wakes up on time gives the holder a full
-// timeout to die, and closes the device so that the guard's own death cannot delay the reset. Once
-// the holder is dead, the device is stopped.
+// This test checks how the guard operates the watchdog, given a deadline by which a holder must be
+// dead:
+//
+//   - While the holder is alive, the watchdog resets the machine by the deadline, however late the
+//     guard wakes up.
+//   - A guard that wakes up on time gives the holder a full watchdog timeout to die. It also closes
+//     the device, leaving the watchdog running, so that its own death cannot delay the reset.
+//   - Once the holder is dead, the guard stops the watchdog.
 func TestResetIsNeitherLateNorEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond

@@ -26,15 +26,17 @@ type target struct {
 	isClosed bool
 }
 
-// A targetKey identifies a target. Exactly one field is set.
+// A targetKey identifies a process or a cgroup that the guard may have to kill. Exactly one field
+// is set.
 type targetKey struct {
 	pid    int
 	cgroup string
 }
 
-// addProcesses adds the processes that currently have these PIDs to those that are killed for a
-// holder, and drops any that have exited. Nothing is dropped from a holder that is being
-// terminated, because its kill attempts still use those entries.
+// addProcesses adds the processes that currently have the given PIDs to a holder, so that they are
+// killed along with it. It also drops the holder's existing processes that have exited. Nothing is
+// dropped while the holder is being terminated, because the attempts to kill it still refer to
+// those processes.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	h.hasNewHeirs = true
 	for t := range h.targets {
@@ -77,7 +79,8 @@ func (g *guard) findProcess(pid int) (*target, error) {
 	return g.targets[key], nil
 }
 
-// setCgroups updates the cgroups that are killed for a holder to match h.Cgroups.
+// setCgroups brings the cgroups in h.targets into line with h.Cgroups. The guard kills these
+// cgroups when it terminates the holder.
 func (g *guard) setCgroups(h *holder) {
 	for t := range h.targets {
 		if t.process == nil && !slices.Contains(h.Cgroups, t.key.cgroup) {
@@ -127,8 +130,9 @@ func (t *target) useTree(use func()) {
 	}
 }
 
-// listMembers returns the PIDs in a target's process tree. The tree remembers these processes, so
-// it still finds them after their parents exit.
+// listMembers returns the PIDs of the processes that killing t would kill. The given PIDs and their
+// descendants are excluded. Each process found is remembered in t.tree, so that later calls include
+// it even after its parent exits.
 func (t *target) listMembers(spared []int) (pids []int) {
 	t.useTree(func() {
 		t.tree.Spared = spared

@@ -41,9 +41,11 @@ func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	go g.awaitDeath(h, g.startKillAttempts(h))
 }
 
-// awaitDeath keeps killing a holder's processes and running its fence commands until both succeed.
-// It gives up once it has tried for a session TTL and the holder's deadline has passed, unless the
-// watchdog is about to reset the machine.
+// awaitDeath kills a holder's processes and runs its --fence-command commands. It retries until the
+// processes are dead and every command has succeeded.
+//
+// It gives up after a session TTL, but not before the lock may be granted to someone else (see
+// holder.deadBy). It never gives up if the watchdog is about to reset the machine.
 func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Termination{ID: h.ID, HasKilled: len(commands) > 0}
@@ -81,8 +83,8 @@ func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	}
 }
 
-// awaitAttempts waits for a holder's kill attempts. If they succeed, it also kills and waits for
-// any heirs that were found in the meantime.
+// awaitAttempts waits for the given attempts to kill a holder's processes. If they succeed, it also
+// kills any heirs that were found in the meantime, and waits for those to die.
 func (g *guard) awaitAttempts(h *holder, attempts []*killAttempt) (survivors []string, hasKilled bool) {
 	for {
 		for _, a := range attempts {
@@ -116,8 +118,8 @@ func (g *guard) logSurvivors(h *holder) {
 	g.log.Error(message, "path", h.Path, "pid", h.PID, "comm", h.Comm, "why", h.reason, "alive", strings.Join(h.survivors, ", "))
 }
 
-// finish removes a terminated holder, and notifies the connected daemons and commands. If anything
-// was killed, it also logs the kill and adds it to the history.
+// finish removes a terminated holder, and notifies every process that is connected to the guard. If
+// anything was killed, it also logs the kill and adds it to the history.
 func (g *guard) finish(h *holder, e Termination) {
 	g.remove(h)
 	g.notifyPeers(e)
