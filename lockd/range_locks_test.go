@@ -128,8 +128,9 @@ func TestInterruptedRangeRequestKeepsTimelyGrant(t *testing.T) {
 	})
 }
 
-// TestRangeGrantedBeforeWithdrawal grants a range while its cancellation is stuck behind a
-// partition. The caller sees the grant, so it must keep the range.
+// TestRangeGrantedBeforeWithdrawal cancels a byte-range request during a partition, so that the
+// request is granted before the cancellation reaches the log. The caller sees the grant, so the
+// range must stay locked.
 func TestRangeGrantedBeforeWithdrawal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

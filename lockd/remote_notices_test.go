@@ -240,9 +240,9 @@ func TestClosingDuplicateSessionSendsNoHostLeft(t *testing.T) {
 	})
 }
 
-// TestDuplicateSessionsCauseOneHostJoined applies several of one daemon's attempts to open a
-// session, as can happen after a network failure. Only the first is announced, but a new daemon
-// instance is announced again.
+// TestDuplicateSessionsCauseOneHostJoined opens several sessions for the same daemon instance, as
+// retries can after a network failure. Subscribers must get only one host-joined notice for that
+// instance. A session from a new instance must cause another notice.
 func TestDuplicateSessionsCauseOneHostJoined(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(notice.Filter{})

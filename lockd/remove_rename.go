@@ -15,13 +15,14 @@ import (
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
 
-// Remove removes a name. It returns ErrBusy if a local process holds or awaits a lock on the node,
-// or a process on another host is using one. Locks that other hosts only cache are recalled, which
-// may take up to a second. A non-empty directory always fails with state.NotEmpty, whatever is
-// locked below it.
+// Remove removes a name from a directory. It returns ErrBusy if a process on any host is using a
+// lock on the node, or if a local process is waiting for one. Locks that other hosts have merely
+// cached are recalled, which may take up to a second. Removing a non-empty directory always fails
+// with state.NotEmpty, whatever is locked below it.
 //
-// With op.Posix, local locks on a file are ignored. From format level 2, so are remote locks that
-// have Lock.OutlivesName set. op.Posix has no effect where [state.View.LocksProtectName] is true.
+// If op.Posix is set, local locks do not prevent the removal of a file. At format level 2 and
+// above, the same is true of remote locks that have Lock.OutlivesName set. op.Posix is ignored if
+// [state.View.LocksProtectName] is true for the node.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r removalTargets
 	v := h.View()
@@ -41,12 +42,14 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	return res, err
 }
 
-// Rename moves a name, replacing the target if it exists. The conditions of Remove apply to the
-// target, and to the source and everything below it.
+// Rename moves a name, replacing the target if it exists. Like Remove, it returns ErrBusy if a lock
+// is in use on the target, the source, or anything below the source.
 //
-// With op.Posix, local locks move with the source. Rename then returns ErrBusy if a lock on a
-// destination directory conflicts with them, or if the source is a locked directory. A fenced node
-// cannot move below a directory that is locked in PR, PW or EX.
+// If op.Posix is set, local locks move with the source instead. Rename still returns ErrBusy if the
+// source is a locked directory, or if the moved locks would conflict with a lock on a directory
+// above their new location.
+//
+// A fenced node cannot be moved below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r removalTargets
 	v := h.View()
@@ -99,10 +102,12 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 	return false
 }
 
-// lockForMove prepares to move ino into dir, along with the locks on and below ino. Those locks
-// need intents on dir and its ancestors before the move. lockForMove therefore takes CW on dir with
-// a try-lock, and holds it until unlock is called. It returns ErrBusy if the try-lock fails. If
-// there are no locks or requests to move, it instead blocks new locks on ino (see Host.pin).
+// lockForMove prepares to move ino into dir, together with the locks on and below ino. The caller
+// must call unlock after the move.
+//
+// If there are no locks or requests to move, lockForMove just blocks new locks on ino (see
+// Host.pin). Otherwise the moved locks will need intents on dir and its ancestors, so it try-locks
+// dir in CW mode. It returns ErrBusy if the try-lock fails.
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -119,8 +124,8 @@ type removalTargets struct {
 	inos []uint64 // resources whose locks on other hosts are recalled
 	pins []uint64 // the subset that must not be locked on this host
 
-	// mayGainFence is set if the nodes are being moved into a fenced directory. New locks on them
-	// must then be blocked for as long as the command could still be applied.
+	// mayGainFence is set for a rename into a fenced directory. New locks on the affected nodes
+	// must then stay blocked until the rename has been applied or is certain not to be.
 	mayGainFence bool
 }
 
@@ -131,9 +136,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 	}
 }
 
-// proposeWithRecalls executes a removal or rename, and retries while other hosts' locks are being
-// recalled. Meanwhile it blocks new local locks on the affected nodes (see Host.pin). That
-// protection is lost with the session, so after a loss it starts over in the next session.
+// proposeWithRecalls executes a removal or rename, retrying while other hosts' locks are being
+// recalled. Meanwhile it blocks new local locks on the nodes in r.pins (see Host.pin). Losing the
+// session unblocks those locks, so the operation then starts over in the next session.
 func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
@@ -143,9 +148,9 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 	}
 }
 
-// proposeInSession blocks new local locks on the affected nodes, and retries the command within one
-// session for up to maxRecallWait. It returns errSessionLost if the session is lost during a
-// recall.
+// proposeInSession proposes a removal or rename, and blocks new local locks on r.pins meanwhile.
+// While other hosts' locks are being recalled, it retries for up to maxRecallWait. It returns
+// errSessionLost if the session is lost during a recall.
 func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
@@ -161,7 +166,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	}()
 
 	deadline, pause := time.Now().Add(maxRecallWait), time.Millisecond
-	// Retries are tied to one session. The first attempt is not, so it can wait for a new one.
+	// The session in which retries must be applied. It is 0 (any session) for the first attempt,
+	// which can therefore wait for a new session to open.
 	var only uint64
 	for {
 		// Start watching before proposing, so that a fast response is not missed.
@@ -218,7 +224,8 @@ func (h *Host) watchRecalls(inos []uint64) *recallWatch {
 	return w
 }
 
-// finish records the response and wakes the waiter. The caller must hold the host's mutex.
+// finish records the outcome of the recall, and wakes the removal or rename that is waiting for it.
+// The caller must hold the host's mutex.
 func (w *recallWatch) finish(err error) {
 	w.err = err
 	close(w.done)
@@ -231,9 +238,9 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// handleRecallResponse wakes the removals and renames that are waiting for a recall of c's
-// resource. The change is another host's response: that host has lowered its lock, allowed the
-// removal, or refused the recall.
+// handleRecallResponse handles a change c that is another host's response to a recall. That host
+// has lowered its lock, allowed the removal, or refused the recall. The removals and renames that
+// are waiting for this response are woken up.
 func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return

@@ -139,8 +139,9 @@ func TestRemovalOfFileLockedOnThisHost(t *testing.T) {
 	})
 }
 
-// TestLocksOfOtherHostOutliveName removes a file that another host has locked with OutlivesName.
-// The removal needs that host's consent, but does not wait for the lock's release.
+// TestLocksOfOtherHostOutliveName removes a file that another host has locked. The removal must
+// succeed once all remaining locks have OutlivesName set, which lets a lock survive the unlinking
+// of its file. The other host must reply to the recall, but need not release those locks.
 func TestLocksOfOtherHostOutliveName(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/x")
@@ -212,9 +213,10 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 	})
 }
 
-// TestLockIsLostWhenMovedBelowConflictingLock moves a locked file without first taking intents on
-// the destination, as happens if the caller of the rename has given up. Another host has a
-// conflicting lock on the destination, so the file's lock must be lost.
+// TestLockIsLostWhenMovedBelowConflictingLock moves a locked file into a directory on which another
+// host has a conflicting lock. The file's lock must be lost. Rename normally prevents this by
+// taking intents on the destination, but they may be gone if the rename is applied after its caller
+// has given up.
 func TestLockIsLostWhenMovedBelowConflictingLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")
@@ -268,8 +270,9 @@ func TestMovedBelowOwnLock(t *testing.T) {
 	})
 }
 
-// TestRemoveInAnotherSession loses the session while a removal is waiting for a recall. A local
-// process that gets the lock in the next session must keep it.
+// TestRemoveInAnotherSession expires the host's session while a removal is waiting for a recall. A
+// local process then locks the file in the next session. The removal must fail, rather than delete
+// the file and take that lock away.
 func TestRemoveInAnotherSession(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino, dir := r.make("/d/a"), r.make("/d/")
@@ -314,8 +317,9 @@ func TestPinnedRequestsQueue(t *testing.T) {
 	})
 }
 
-// TestRemoteWaiterIsGrantedWhenSessionEnds checks that another host's request is granted when the
-// holder's session ends, and not when its lease expires.
+// TestRemoteWaiterIsGrantedWhenSessionEnds partitions a holder's host while another host is waiting
+// for the lock. The request must keep waiting when the holder's lease expires, and be granted only
+// when the holder's session ends.
 func TestRemoteWaiterIsGrantedWhenSessionEnds(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -13,13 +13,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// unsentReport is a report of one lock or wait that is still being built.
+// unsentReport is a report under construction. It describes either one lock or one wait.
 type unsentReport struct {
 	report   *statepb.Reported
 	replaces uint64 // ID of the report of the lock's previous grant, or 0
 	lock     *Lock
-	// opener is the process that opened the lock's descriptor, if another thread requested the
-	// lock.
+	// opener is the process that opened the lock's descriptor. It is 0 if the same thread opened
+	// the descriptor and requested the lock.
 	opener uint32
 
 	wait    *waitReport
@@ -41,8 +41,8 @@ func (rp *reporter) reportAgain(l *Lock) {
 	}
 }
 
-// newLockReport starts the report of a held lock. Each grant gets a new report ID. base is the
-// result of bootWallTime.
+// newLockReport returns a partial report of a held lock, for addProcesses to complete. Each grant
+// gets a new report ID. The base argument is the wall-clock time at which the machine booted.
 func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	var old uint64
 	if l.rare == nil || !l.rare.keepsReportID {
@@ -57,8 +57,9 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}}
 }
 
-// indexOpenFile records the device number of the file that a reported lock's descriptor refers to.
-// If that file is not the resource itself, as with an alias, it also indexes the lock by that file.
+// indexOpenFile makes a reported lock findable by the file that its descriptor is open on. It
+// records the file's device, because files on other file systems may have the same inode number. If
+// the file is not the resource itself, as with an alias, the lock is also added to byOtherFile.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
 	if l.File.Ino != l.entry.Ino {
@@ -66,8 +67,8 @@ func (rp *reporter) indexOpenFile(l *Lock) {
 	}
 }
 
-// newWaitReport starts the report of a waiting lock or byte-range request. base is the result of
-// bootWallTime.
+// newWaitReport returns a partial report of a wait for a lock or a byte range, for addProcesses to
+// complete. The base argument is the wall-clock time at which the machine booted.
 func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	r := &statepb.Reported{Id: t.id, Since: base.Add(time.Duration(t.since)).UnixNano()}
 	x := unsentReport{wait: t, report: r}
@@ -104,9 +105,9 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	return x
 }
 
-// hasMoved reports whether a wait's queue position differs from the one last reported. For example,
-// the request may have been moved back to an ancestor directory's queue, and later rejoined its own
-// queue behind other requests.
+// hasMoved reports whether a wait's queue position has changed since it was last reported. For
+// example, to avoid a deadlock, a request may give up its intent on a directory and wait in that
+// directory's queue. When it returns to its original queue, other requests may be ahead of it.
 func (rp *reporter) hasMoved(t *waitReport) bool {
 	first, rank := rp.table.Place(&t.lock.entry)
 	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
@@ -149,8 +150,8 @@ func (rp *reporter) addProcesses(list []unsentReport) {
 	}
 }
 
-// noteOwners records which process requested each lock in the list and which opened its descriptor,
-// as found by addProcesses. It also indexes the lock by those processes.
+// noteOwners records the two processes that addProcesses found for each lock in the list: the one
+// that requested the lock, and the one that opened its descriptor. It indexes each lock under both.
 func (rp *reporter) noteOwners(list []unsentReport) {
 	rp.mu.Lock()
 	defer rp.mu.Unlock()

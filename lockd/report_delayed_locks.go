@@ -17,55 +17,58 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A wait's report has two lists of locks whose release the wait delays: inherited locks and
-// ancestors' locks. maxDelayedLocks limits each list, and delayedLockBudget limits the total in all
-// of a host's reports.
+// A waiting process can delay the release of locks that it inherited, and of locks that its
+// ancestors hold. Its report has one list for each kind. maxDelayedLocks limits the length of each
+// list, and delayedLockBudget limits the combined length of all such lists on a host.
 const (
 	fewDelayedLocks   = 16 // this many locks per list are not charged to the budget
 	maxDelayedLocks   = 4096
 	delayedLockBudget = 1 << 17
 )
 
-// reportCrowdSize is the number of locks from which a file counts as a crowd when a wait's report
-// is built. Without this limit, the search for inherited locks would check every waiting reader
-// against the descriptors of all other readers. For a file with fewer locks, process.Owner checks
-// every process that opened the file, even without CompareWithAll.
+// reportCrowdSize is the minimum number of locks that makes a file a crowd when a wait's report is
+// built. Without this threshold, the search for inherited locks would compare every waiting reader
+// with the descriptors of all other readers. A file with fewer locks needs no special handling,
+// because process.Owner always checks that many openers.
 const reportCrowdSize = 9
 
 // maxInspectTime limits the time spent reading /proc for one user's waits in a batch of reports,
-// because all other users' reports are delayed meanwhile. The limit is checked between waits, so
-// the last one may exceed it.
+// because all other users' reports are delayed meanwhile. The limit is checked only between waits,
+// so it can be exceeded by the time that one wait takes.
 const maxInspectTime = 100 * time.Millisecond
 
-// delayedLocks describes the locks whose release a waiting process delays. It lists the reported
-// locks that the process has inherited, sorted by ID. It also lists the process's ancestors, whose
-// locks are looked up later. The slices are shared between waits.
+// delayedLocks describes the locks that may stay held for as long as a process is waiting. These
+// are the reported locks that the process has inherited, sorted by ID, and the locks of its
+// ancestors. Only the ancestors' PIDs are stored here; their locks are looked up later. Several
+// waits may share the same slices.
 type delayedLocks struct {
 	inherited         []*statepb.ReportKey
 	ancestors         []uint32
 	comparisonDeficit int // nonzero if the rate limit left inherited incomplete
-	// isDetached is set if it took a full scan of a crowd to find the inherited locks.
+	// isDetached is set if the waiting process may be a detached heir, because its inherited locks
+	// were found by a full scan of a crowd.
 	isDetached bool
 }
 
-// delayBudget limits the size of a host's wait reports, which list the locks whose release each
-// waiting process delays. It counts the listed locks in total and per user, except for the first
-// fewDelayedLocks in each list. It is guarded by core.mu.
+// delayBudget limits the combined size of a host's wait reports. Each report lists the locks that
+// its process has inherited and those that the process's ancestors hold. The budget counts these
+// entries in total and per user. Each list gets fewDelayedLocks entries for free. A delayBudget is
+// guarded by core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
 }
 
-// delayShare records how many locks one wait has charged to a delayBudget, so that they can be
-// refunded.
+// delayShare records how many of the locks listed in one wait's report count against the host's
+// limit on such entries (see delayBudget).
 type delayShare struct {
 	uid   uint32
 	locks int32
 }
 
-// take returns as many of the given locks as the budget allows, preferring those on ino, and
-// records the charge in the share argument. One user can use at most half of the budget that other
-// users leave unused.
+// take selects as many of the given locks as the budget allows a wait's report to list, preferring
+// those on ino. It adds their cost to both b and the wait's share. One user can use at most half of
+// the budget that other users leave unused.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -87,7 +90,8 @@ func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino ui
 	return keys
 }
 
-// refund returns a wait's share to the budget.
+// refund stops counting the locks listed in one wait's report against b. It undoes all calls to
+// take for that wait.
 func (b *delayBudget) refund(share *delayShare) {
 	if share.locks == 0 {
 		return
@@ -100,9 +104,9 @@ func (b *delayBudget) refund(share *delayShare) {
 	share.locks = 0
 }
 
-// addDelayedLocks lists in a wait's report the locks whose release the waiting process delays, as
-// far as the budget allows. Inherited locks go into the Holds field, and the locks of the process's
-// ancestors into Stalls.
+// addDelayedLocks adds to a wait's report the locks that may stay held for as long as the process
+// is waiting. Inherited locks go in the Holds field, and the locks of the process's ancestors go in
+// Stalls. Both lists may be truncated to limit the size of the host's reports; see delayBudget.
 func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	rp.mu.AssertHeld()
 	r, share := x.report, &x.wait.share
@@ -159,8 +163,8 @@ func (rp *reporter) ancestorLockKeys(pids []uint32) (keys []*statepb.ReportKey) 
 	return sortKeys(keys)
 }
 
-// ancestorInterval is the minimum time before a wait is reported again because an ancestor has
-// acquired a lock.
+// A wait is reported again when an ancestor of its process acquires a lock, but at most once per
+// ancestorInterval.
 const ancestorInterval = time.Second
 
 // hasNewAncestorLocks reports whether an ancestor of the waiting process has acquired a lock since
@@ -180,9 +184,11 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	return false
 }
 
-// parentLockOn returns the report key of the first held lock on ino, provided that the lock has
-// been reported and was requested by one of the given parent processes. Otherwise it returns nil.
-// It is needed because ancestorLocks can miss that lock if a parent holds very many locks.
+// parentLockOn returns the report key of a parent process's lock on ino, or nil. It checks only the
+// first lock in the table's list of holders, and ignores a lock that has not been reported.
+//
+// ancestorLocks stops after maxDelayedLocks locks, so it can miss the one on ino if a parent holds
+// more than that. parentLockOn covers that case.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
 	rp.mu.AssertHeld()
 	for t := range rp.table.HeldLocks(ino) {
@@ -246,8 +252,8 @@ func sortKeys(keys []*statepb.ReportKey) []*statepb.ReportKey {
 }
 
 // processLockQuery holds the arguments of locksOfProcess, and is the cache key for its result. All
-// of a process's requests for new locks share one query, even across threads. The descriptor of
-// such a request holds no lock yet, so it does not affect the result.
+// of a process's requests for new locks share one query, even across threads and files. Their
+// descriptors hold no locks yet, so the result is the same whichever of them makes the request.
 type processLockQuery struct {
 	process   uint32       // the process, or one of its threads
 	converted process.File // for a conversion, the file of the lock to leave out
@@ -255,11 +261,13 @@ type processLockQuery struct {
 	uid       uint32       // the requesting user
 }
 
-// locksOfProcess returns the reported locks that a process holds through its descriptors. Its cost
-// depends on the process's open files, not on the number of locks on the host. For a process with
-// many descriptors, it finds only the locks that may be inherited and those that the process is
-// already known to hold. It leaves the ancestors field of the result empty. The requestFile
-// argument is passed on to process.InheritanceCache.Owner.
+// locksOfProcess returns the reported locks that a process holds through its descriptors. It leaves
+// the ancestors field of the result empty. requestFile is the file on which the process is making
+// its request, and serves only to save work; see process.InheritanceCache.Owner.
+//
+// The cost depends on the process's open files, not on the number of locks on the host. If the
+// process has many descriptors, the search is limited to locks that it may have inherited and locks
+// that are already indexed under its PID.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {
 		key  *statepb.ReportKey
@@ -300,7 +308,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	return delayedLocks{inherited: sortKeys(keys), comparisonDeficit: by.comparisonDeficit, isDetached: by.isFullScanCharged && len(keys) > 0}
 }
 
-// locksOpenOnFile yields the held locks whose descriptors are open on file.
+// locksOpenOnFile yields the held locks whose descriptors refer to the given file.
 func (rp *reporter) locksOpenOnFile(file process.File) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {

@@ -22,9 +22,10 @@ func (r *rig) namedLocks() map[uint32]int {
 	return named
 }
 
-// TestWaitReportsShareDelayedLockBudget has many threads of a child wait while its parent holds
-// many locks. Their reports may use only about half of the budget for listing those locks, which
-// leaves capacity for another user's report.
+// TestWaitReportsShareDelayedLockBudget checks that one user cannot exhaust the host's limit on
+// locks listed in wait reports. A parent holds many locks, and many threads of its child are
+// waiting, so each thread's report lists the parent's locks. Together these reports may use only
+// about half of the limit, which leaves capacity for another user's report.
 func TestWaitReportsShareDelayedLockBudget(t *testing.T) {
 	const parent, holder, child, stranger, strangersParent = 1, 2, 3, 4, 5
 	const locks, threads, budget, few = 500, 400, 1 << 17, 16
@@ -170,9 +171,9 @@ func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
 	})
 }
 
-// TestUnlistedInheritedLockCausesNoDeadlock has two heirs wait for the directory above their
-// inherited locks. The first heir's report can list only some of those locks, which must not cause
-// a false deadlock.
+// TestUnlistedInheritedLockCausesNoDeadlock checks that a truncated report does not cause a false
+// deadlock. Two heirs wait for the directory above their inherited locks. The first heir's user has
+// reached the limit on the size of reports, so that heir's report lists only some of those locks.
 func TestUnlistedInheritedLockCausesNoDeadlock(t *testing.T) {
 	const parent, stranger, first, second, threads, locks = 1, 2, 3, 4, 150, 600
 	bubble(t, func(r *rig) {

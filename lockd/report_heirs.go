@@ -36,8 +36,8 @@ func (rp *reporter) watchHeirs() {
 	}
 }
 
-// reportHeirs finds the processes that have inherited reported locks from exited ones, and reports
-// those locks again.
+// reportHeirs updates the reports of locks whose processes have exited. For each such lock, it
+// looks for an heir, and sends a new report that names the heir as the holder.
 func (rp *reporter) reportHeirs() {
 	locks := rp.locksOfExitedProcesses()
 	for l, x := range locks {

@@ -33,10 +33,10 @@ func TestHeirIsNamed(t *testing.T) {
 	})
 }
 
-// A shell has locked its descriptor with flock(1), which has exited. One of the shell's children is
-// listed as the lock's heir, while a second child waits in a cycle that includes the lock. The
-// deadlock must still be broken, but only after Config.DeadlockWait, because the first child could
-// release the lock.
+// A shell runs flock(1) to lock one of its descriptors. After flock exits, listings show one of the
+// shell's children as the holder. A second child, which has also inherited the lock, then waits in
+// a cycle that includes the lock. The first child is not waiting and could still release the lock,
+// so the deadlock must be broken only after Config.DeadlockWait.
 func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 	const shell, flock, heir, waiter, other = 1, 2, 3, 4, 5
 	hosts(t, 2, func(m *many) {

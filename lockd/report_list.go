@@ -29,9 +29,9 @@ func (u *unreportedLocks) drop(l *Lock) {
 	}
 }
 
-// takeOlder removes and returns a batch of up to maxLockReports locks to report. Both arguments are
-// times. The batch is empty if the oldest lock was granted after the first of these times.
-// Otherwise it contains the locks that were granted no later than the second.
+// takeOlder removes and returns a batch of up to maxLockReports locks to report, oldest first. It
+// returns nil unless the oldest lock's grant time is <= first. The batch includes only locks whose
+// grant time is <= before.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.First() == nil || u.First().entry.Since > first {
 		return nil
@@ -61,7 +61,7 @@ type waitReport struct {
 	// isOutdated is set if the wait has already been given a report ID but must be reported again.
 	isOutdated bool
 
-	// The queue position that was last reported.
+	// The next three fields record where the request was queued when it was last reported.
 	waitsAt            uint64 // resource at which it waits
 	isAmongConversions bool
 	rank               int64
@@ -84,9 +84,12 @@ func (t *waitReport) uid() uint32 {
 	return t.wait.uid
 }
 
-// unreportedWaits holds the waits that have not been reported yet, in one list per user. Users are
-// served round-robin, because a report can take milliseconds to build, and a deadlock cannot be
-// found until its waits are reported. The struct is guarded by core.mu.
+// unreportedWaits holds the waits that have not been reported yet, in one list per user. It is
+// guarded by core.mu.
+//
+// A report can take milliseconds to build, and a deadlock cannot be found until its waits are
+// reported. Users are therefore served round-robin, so that one user with many waits cannot delay
+// the detection of another user's deadlock.
 type unreportedWaits struct {
 	lists []*waitReportList // in round-robin order; any user may reuse an empty list
 }
@@ -102,13 +105,14 @@ func (u *unreportedWaits) add(t *waitReport) {
 	u.lists[i].add(t)
 }
 
-// hasOlder reports whether any user's first wait started at or before the given time.
+// hasOlder reports whether any user's oldest unreported wait started at or before the given time.
 func (u *unreportedWaits) hasOlder(before int64) bool {
 	return slices.ContainsFunc(u.lists, func(w *waitReportList) bool { return w.First() != nil && w.First().since <= before })
 }
 
-// take finds the next user, in round-robin order, whose first wait is due. It removes and returns
-// that wait, and moves the user to the back of the order. It returns nil if no wait is due.
+// take removes and returns the next wait to report, or nil if there is none. It checks each user's
+// oldest wait in round-robin order, and picks the first one that satisfies isDue. That user then
+// moves to the back of the order.
 func (u *unreportedWaits) take(isDue func(*waitReport) bool) *waitReport {
 	for i, w := range u.lists {
 		if t := w.First(); t != nil && isDue(t) {

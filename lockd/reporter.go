@@ -39,12 +39,12 @@ const (
 	maxLockReports   = 256
 	maxWaitReports   = 64
 	maxOutdatedWaits = 56 // out of maxWaitReports; the rest is reserved for new waits
-	// maxWithdrawals limits the withdrawals in flight, because a process with a hundred thousand
-	// locks can release them all by exiting.
+	// maxWithdrawals limits how many obsolete reports are removed from the state at a time. Without
+	// it, the exit of a process with a hundred thousand locks would flood the log.
 	maxWithdrawals = 1024
-	// maxReportCost limits the total cost of the new reports in flight. A held lock's report costs
-	// lockReportCost. A wait's report costs one unit for each inherited lock or ancestor's lock
-	// that it may list.
+	// maxReportCost limits the total estimated size, or cost, of the new reports in flight. The
+	// report of a held lock costs lockReportCost. The report of a wait costs one unit per lock that
+	// it may list, whether inherited or held by an ancestor.
 	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
@@ -73,11 +73,12 @@ type reporter struct {
 	checkedAt     int64
 	withdrawn     []*statepb.ReportKey // obsolete reports waiting to be withdrawn
 	withdrawalSeq uint64               // sequence number of the last command with withdrawals
-	// reportCost is the cost of the reports queued since command reportSeq.
+	// reportCost is the estimated size of the reports queued after the command with sequence number
+	// reportSeq. See maxReportCost for the unit.
 	reportCost int
-	// reportSeq is the sequence number of the last command that brought reportCost up to its limit.
-	// No new reports are sent until that command is applied, because session renewals queue behind
-	// reports.
+	// reportSeq is the sequence number of the last command with which the queued reports reached
+	// their size limit, maxReportCost. No new reports are sent until that command is applied,
+	// because session renewals queue behind reports.
 	reportSeq uint64
 	delays    delayBudget
 	lastID    uint64
@@ -85,7 +86,7 @@ type reporter struct {
 	isSending bool // sendDueReports is reading /proc for the reports in unsent
 	unsent    []unsentReport
 
-	// Indexes of the reported locks.
+	// The following maps are for looking up reported locks by process or by file.
 	byRequester locksByProcess // by the process that requested the lock
 	byOpener    locksByProcess // by the process that opened the descriptor, if different
 	// byOtherFile indexes locks by the file that their descriptor is open on, if that file is not
@@ -100,7 +101,7 @@ type reporter struct {
 	byReportID map[uint64]*Lock
 }
 
-// hasUnreported reports whether any lock, wait or withdrawal is waiting to be sent.
+// hasUnreported reports whether any report has yet to be sent or removed from the state.
 func (rp *reporter) hasUnreported() bool {
 	return rp.locks.First() != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
 }
@@ -112,7 +113,7 @@ func (rp *reporter) isDue(now int64) bool {
 		rp.locks.First() != nil && rp.locks.First().entry.Since <= before || rp.waits.hasOlder(before)
 }
 
-// addWait schedules the report of a wait that started at time now.
+// addWait schedules the report of a wait that has just started.
 func (rp *reporter) addWait(t *waitReport, now int64) {
 	t.since, t.id = now, 0
 	rp.waits.add(t)
@@ -219,7 +220,8 @@ func (rp *reporter) sendDueReports() (more bool) {
 	return true
 }
 
-// takeDue returns the next batch of withdrawals and reports to send.
+// takeDue returns the next batch of work: the keys of obsolete reports to remove from the state,
+// and the reports to send.
 func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentReport) {
 	rp.mu.AssertHeld()
 	now := rp.cfg.Now()
@@ -258,8 +260,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	return withdrawn, list
 }
 
-// findOutdatedWaits continues the scan of reported waits, and returns up to maxOutdatedWaits that
-// need to be reported again.
+// findOutdatedWaits returns up to maxOutdatedWaits waits whose reports are out of date. It scans
+// the reported waits incrementally, resuming where the previous call stopped.
 func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
@@ -279,8 +281,8 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	return waits
 }
 
-// takeNewWaits takes the unreported waits that started at or before the given time, assigns them
-// report IDs, and returns them. The second argument is the maximum number to take.
+// takeNewWaits moves waits from rp.waits to rp.reportedWaits, assigns them report IDs, and returns
+// them. It moves only waits that started at or before the given time, up to the given number.
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
 		// While its commands are pending, the request may only be waiting for a slow log, which a
@@ -301,8 +303,8 @@ func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	return waits
 }
 
-// queueReports queues one command with the withdrawals and the reports in list, skipping any lock
-// or wait that has ended since its report was built.
+// queueReports queues one command that removes the withdrawn reports from the state and adds the
+// new ones. It skips any lock or wait that has ended since its report was built.
 func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentReport) {
 	rp.mu.AssertHeld()
 	op := &statepb.Report{Gone: withdrawn}
@@ -357,16 +359,17 @@ func (rp *reporter) find(k state.ReportKey) (held *Lock, waits *waitReport) {
 	return rp.findHeld(k.Ino, k.ID), nil
 }
 
-// When findHeld searches a resource with at least minIndexedCrowd locks, it indexes them in
-// reporter.byReportID for up to crowdIndexTTL.
+// To speed up repeated lookups by report ID, findHeld builds a temporary index of a resource's
+// locks. minIndexedCrowd is the minimum number of locks that are worth indexing, and crowdIndexTTL
+// is the longest time that the index is kept.
 const (
 	minIndexedCrowd = 64
 	crowdIndexTTL   = 2 * time.Second
 )
 
 // findHeld returns the held lock on ino with the given report ID, or nil. Lookups come in bursts,
-// for example when all locks on a file are revoked, so the first lookup in a crowd builds an index
-// for the rest.
+// for example when all locks on a file are revoked. If ino has many locks, findHeld therefore
+// indexes them to speed up the lookups that follow.
 func (rp *reporter) findHeld(ino, id uint64) *Lock {
 	if l := rp.byReportID[id]; l != nil && l.reportID == id && l.entry.Ino == ino && l.entry.IsHeld() {
 		return l

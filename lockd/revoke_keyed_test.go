@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
 
-// A revocation must still mark a keyed lock that its holder has lost and reclaimed, as in a
-// restart, while the revoking host was partitioned.
+// While the revoking host is partitioned, the holder of a keyed lock loses the lock and adopts it
+// again, as it would after a restart. When the partition heals, the lock must still be marked as
+// revoked.
 func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 	bubbleWith(t, lockd.Config{}, func(r *rig) {
 		revoker, link := r.start(lockd.Config{Name: "host2", SessionTTL: time.Minute, OpTimeout: time.Minute})

@@ -27,8 +27,8 @@ func (r *rig) revoke(on *lockd.Host, ino uint64, want error) {
 	r.Fatalf("%s lists no holder", on.Name())
 }
 
-// TestRevoke revokes locks from the holder's host and from another. The next waiter must get the
-// lock, and find the value invalid if the holder could write it.
+// TestRevoke calls Revoke both on the holder's host and on another host. The next waiter must get
+// the lock. If the revoked mode allowed writing, the waiter must find the value invalid.
 func TestRevoke(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -70,8 +70,9 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
-// If a process has several identical locks, a remote revocation must pick the one that was listed.
-// Revoking another would make the rest of the listing stale.
+// A process holds many identical locks, and another host revokes some of them from a listing.
+// Exactly the selected locks must be revoked. Otherwise the remaining entries in the listing would
+// refer to locks that are gone.
 func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -167,9 +168,9 @@ func TestRevokeRanges(t *testing.T) {
 	})
 }
 
-// TestRevokedRangesStayLockedDuringGracePeriod revokes the byte ranges of an owner with a grace
-// period. They stay locked until it closes its descriptor, or for one session TTL if the mount is
-// gone.
+// TestRevokedRangesStayLockedDuringGracePeriod revokes byte ranges whose owner has set a grace
+// period. The ranges must stay locked until the owner closes its descriptor. If the mount is gone,
+// they must stay locked for one session TTL.
 func TestRevokedRangesStayLockedDuringGracePeriod(t *testing.T) {
 	for _, isUnmounted := range []bool{false, true} {
 		bubble(t, func(r *rig) {

@@ -120,7 +120,7 @@ func (r *rig) lock(ino uint64, mode queue.Mode, pid uint32) *lockd.Lock {
 	return l
 }
 
-// call returns a Call for the given thread, whose UID is 1000+pid.
+// call returns a Call from the thread with ID pid. The Call's UID is 1000+pid.
 func call(pid uint32) *lockd.Call { return &lockd.Call{PID: pid, UID: 1000 + pid} }
 
 // pendingCall is an operation running in its own goroutine.
@@ -151,8 +151,8 @@ func (r *rig) callAsync(pid uint32, l *lockd.Lock, f func(*lockd.Call, *lockd.Lo
 	return a
 }
 
-// mustWait fails the test unless the operation is still blocked, and has told its caller that it is
-// about to block (see lockd.Call.Park).
+// mustWait checks that the operation is still blocked, and that it called lockd.Call.Park before
+// blocking.
 func (a *pendingCall) mustWait() *pendingCall {
 	a.r.Helper()
 	synctest.Wait()
@@ -217,8 +217,9 @@ func (r *recorder) take() []notice.Notice {
 	return list
 }
 
-// kinds takes the recorded notices and summarizes them by kind and requested mode, as in "granted
-// blocking:EX".
+// kinds clears the recorded notices and returns a summary with one word per notice. Each word is
+// the notice's kind, followed by a colon and the requested mode if there is one. For example, two
+// notices might be summarized as "granted blocking:EX".
 func (r *recorder) kinds() string {
 	var words []string
 	for _, n := range r.take() {
@@ -319,7 +320,8 @@ func (o owner) CompareWithAll() {}
 func (o owner) AddFormerParents() {}
 func (o owner) HasAllFiles() bool { return true }
 
-// Fake processes with a PID of firstDetached or above are detached from their parents.
+// firstDetached is the lowest PID of the fake processes that act as detached heirs. Their Lineage
+// omits the process from which they inherited their locks.
 const firstDetached = 1 << 20
 
 func (o owner) Lineage() []uint32 {

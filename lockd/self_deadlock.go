@@ -40,13 +40,13 @@ func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint6
 	return own, orders
 }
 
-// watchSelfDeadlock polls a request for as long as it is blocked by another descriptor of its own
-// process. That alone is not a deadlock, because one thread may work under a lock for a long time
-// while another waits for it. The request fails with ErrDeadlock only when none of the processes
-// that have the blocking descriptor has a thread that could release the lock.
+// watchSelfDeadlock polls a request while it is blocked by another descriptor of its own process.
+// That alone is not a deadlock, because one thread may hold a lock for a long time while another
+// thread waits. The request fails with ErrDeadlock once no thread could release the lock, in any
+// process that shares the blocking descriptor.
 //
-// Config.DeadlockWait limits the wait in two cases: if only heirs could release the lock, and if
-// two conversions are waiting for each other.
+// The request also fails after Config.DeadlockWait in two cases: if only heirs could release the
+// lock, or if two conversions are waiting for each other.
 func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
@@ -125,9 +125,10 @@ const waitsPerTick = 256
 // before breaking it locally.
 const selfDeadlockReportTimeout = time.Second
 
-// breakSelfDeadlock reports a self-deadlock, so that the state breaks it and every host lists it.
-// The host fails the request itself if there are already many suspicions, or if the state takes too
-// long, for example because there is no quorum.
+// breakSelfDeadlock sends the cluster a report of a self-deadlock, so that the state breaks it and
+// every host lists it. If there are already many suspicions, the host breaks the deadlock locally
+// instead. It does the same if the state has not acted within selfDeadlockReportTimeout, for
+// example because there is no quorum.
 func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
 	case victim.wait.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:
@@ -147,8 +148,8 @@ func youngerWait(l, own *Lock) *Lock {
 	return l
 }
 
-// failYoungerWait fails the younger of two deadlocked requests with ErrDeadlock, and notifies both
-// locks.
+// failYoungerWait breaks a self-deadlock between two Locks by failing the younger request with
+// ErrDeadlock. The listeners of both Locks get a Deadlock notice.
 func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
 	by, wanted := d.identityOf(victim), victim.wait.mode

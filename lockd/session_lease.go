@@ -62,16 +62,16 @@ type lease struct {
 	start         int64 // when the last applied renewal was sent
 	jeopardyStart int64 // when jeopardy starts
 	end           int64
-	// nextCheck is jeopardyStart or end, whichever comes next. Until then, requests need not check
-	// the lease.
+	// nextCheck is the next time at which the lease changes status, by entering jeopardy or by
+	// expiring. Until then, requests need not check the lease.
 	nextCheck int64
 	jeopardy  bool
 
 	renewalSent int64 // when a renewal was last sent
 	renewalDue  int64 // when to send the next renewal
-	// nextRenewalDue is when to send the renewal after the one that is scheduled for renewalDue. It
-	// is chosen so that this host renews together with the others. If it is 0, that later renewal
-	// is due one interval after the earlier one is applied.
+	// nextRenewalDue becomes the new renewalDue when this host's next renewal is applied. It is
+	// chosen so that this host renews together with the others. If it is 0, renewalDue is set one
+	// interval ahead instead.
 	nextRenewalDue int64
 }
 
@@ -110,9 +110,9 @@ func (l *lease) setNextCheck(now int64) {
 	}
 }
 
-// takeRenewal returns the session ID if a renewal should be sent now, and schedules a retry.
-// Otherwise it returns 0. No renewal is sent if the alive argument is false, which means that part
-// of the daemon is stalled.
+// takeRenewal returns the ID of the session to renew, or 0 if no renewal is due. It assumes that
+// the caller sends the renewal, and schedules a retry in case that renewal is lost. If part of the
+// daemon is stalled, the caller passes alive=false, and the result is always 0.
 func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	l := &s.lease
 	if l.session == 0 || !alive || now < l.renewalDue {
@@ -122,10 +122,12 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	return l.session
 }
 
-// alignWithRenewals schedules this host's next renewal after an entry with renewals is applied. The
-// own argument is true if the entry renewed this host's session. If other hosts have just renewed
-// and this host is due within half an interval, it renews now and adopts their schedule. The leader
-// can then batch all hosts' renewals, so an idle cluster writes only one entry per interval.
+// alignWithRenewals reschedules this host's next renewal. It is called after applying an entry that
+// contains renewals, with own=true if one of them was for this host's session.
+//
+// If only other hosts have renewed and this host's renewal is due within half an interval, the host
+// renews immediately and adopts their schedule. The leader can then batch all hosts' renewals, so
+// an idle cluster writes only one entry per interval.
 func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
 	interval := l.ttl / renewalsPerTTL
@@ -145,9 +147,12 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 }
 
 // alignWithBatch aligns this host's renewal schedule with a batch of other hosts' renewals, which
-// was applied at the given index. The host adopts only the schedule of the oldest session that has
-// the same TTL as its own. Otherwise two groups of hosts could keep adopting each other's
-// schedules, and the leader would delay the renewals of both.
+// was applied at the given index.
+//
+// The batch is ignored unless it renewed the oldest session that has the same TTL as this host's.
+// All such hosts thus converge on one schedule. Without this rule, two groups of hosts could keep
+// adopting each other's schedules, and both would be delayed, because the leader holds renewals
+// back in order to batch them.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)

@@ -23,20 +23,22 @@ type openAttempt struct {
 	// dead, that session may expire but must not be closed.
 	awaitsHolders bool
 
-	// staleNonces holds the nonces of earlier attempts to open a session. If one of those attempts
-	// is applied late, the host closes the session that it opens.
+	// staleNonces holds the nonces of earlier attempts to open a session. If such an attempt is
+	// applied late and opens a session, the host closes that session.
 	staleNonces map[uint64]bool
 	attempts    uint64 // number of abandoned attempts
 }
 
-// maxStaleNonces limits how many stale nonces are remembered. A session opened with a forgotten
-// nonce is left to expire.
+// maxStaleNonces limits how many earlier attempts to open a session the host remembers. If a
+// forgotten attempt is applied late, the host does not recognize the resulting session, and leaves
+// it to expire.
 const maxStaleNonces = 256
 
-// open proposes opening a session. The ticker calls it repeatedly until one is open. Each attempt
-// is identified by a nonce, and the lease is measured from when that nonce was first sent. open
-// therefore starts a new attempt after a quarter of the TTL; otherwise the new lease could have too
-// little time left.
+// open proposes a new session. It is called periodically until the host has one.
+//
+// Repeated calls resend the same attempt, which is identified by a nonce. The lease is measured
+// from when the attempt was first sent, so an old attempt would leave too little of the lease.
+// After a quarter of the TTL, a new attempt with a new nonce therefore replaces it.
 func (s *session) open() {
 	now := s.cfg.Now()
 	o := &s.openAttempt
@@ -64,8 +66,9 @@ func (s *session) open() {
 	})
 }
 
-// retireNonce marks the current attempt's nonce as stale. Its command may have been proposed more
-// than once, and so could still open another session.
+// retireNonce marks the current attempt's nonce as stale. The OpenSession command may have been
+// proposed more than once, so a late copy could still open another session. The stale nonce lets
+// the host recognize that session and close it.
 func (o *openAttempt) retireNonce() {
 	if o.staleNonces == nil || len(o.staleNonces) >= maxStaleNonces {
 		o.staleNonces = make(map[uint64]bool)
@@ -102,12 +105,14 @@ func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// closeFormerSessions closes the sessions of earlier daemon instances that are provably unused, and
-// leaves the others to expire. A session with fenced locks is never provably unused. The processes
-// of a fenced holder may run until the lease expires, even if they do not use the mount.
+// closeFormerSessions closes the sessions that earlier daemon instances left behind, if it can
+// prove that they are unused. It leaves the others to expire. A session with fenced locks may
+// always be in use: the processes of a fenced holder may run until the lease expires, even if they
+// do not use the mount.
 //
-// A different boot ID is not proof either, because this machine may be a clone whose original is
-// still running. The exception is a single-host cluster, whose clone is a separate cluster.
+// A different boot ID does not prove that a session is unused, because this machine may be a clone
+// whose original is still running. The exception is a single-host cluster, whose clone is a
+// separate cluster.
 func (s *session) closeFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
@@ -124,8 +129,8 @@ func (s *session) closeFormerSessions() {
 	}
 }
 
-// InstanceID identifies this daemon instance, and appears in the nonce of every session that it
-// opens. It is preserved across reloads.
+// InstanceID returns the ID of this daemon instance, which is preserved across reloads. Every
+// session that the instance opens records the ID, in the high 32 bits of its Nonce field.
 func (h *Host) InstanceID() uint32 { return instanceOf(h.session.instance) }
 
 // InstancesWithSessions returns those of the given instance IDs that still have a session under
@@ -139,8 +144,9 @@ func (h *Host) InstancesWithSessions(runs []uint32) (alive []uint32) {
 	return alive
 }
 
-// CloseUnusedSessions replaces Config.UnusedInstances on a running host, and closes the sessions
-// that the new list shows to be unused.
+// CloseUnusedSessions closes the sessions of the given earlier daemon instances, unless they have
+// fenced locks. The caller asserts that no process uses those instances' mounts. The list replaces
+// Config.UnusedInstances, whose rules apply. The call has no effect unless the host is running.
 func (h *Host) CloseUnusedSessions(runs []uint32) {
 	h.mu.Lock()
 	defer h.unlock()

@@ -271,8 +271,8 @@ func TestFailingProbeStopsRenewals(t *testing.T) {
 	})
 }
 
-// TestOnLost checks that the OnLost functions are called once for each loss, and that a waiting
-// conversion is lost with its lock.
+// TestOnLost checks that the OnLost functions are called once each time the session is lost. It
+// also checks that a waiting conversion fails when the lock that it is converting is lost.
 func TestOnLost(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		log := lockdtest.New()
@@ -460,9 +460,9 @@ func TestSessionOpenedTwice(t *testing.T) {
 	})
 }
 
-// TestLostSessionOpenedTwice applies a duplicate OpenSession command after the host has lost the
-// session but before the state has ended it. The values that the session had locked for writing
-// must still be invalidated.
+// TestLostSessionOpenedTwice applies a duplicate OpenSession command for a session that the host
+// has lost but the state still has. The host must not mistake it for an unused session and close it
+// cleanly, because the values that were locked for writing would then stay valid.
 func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())
@@ -595,7 +595,7 @@ func TestDrainKeepsGrantsThatItCauses(t *testing.T) {
 	})
 }
 
-// TestCloseWithoutQuorum checks that Close returns without a quorum.
+// TestCloseWithoutQuorum checks that Close returns even if there is no quorum.
 func TestCloseWithoutQuorum(t *testing.T) {
 	bubble(t, func(r *rig) {
 		l := r.lock(r.make("/a"), queue.EX, 1)
@@ -613,8 +613,9 @@ func TestCloseWithoutQuorum(t *testing.T) {
 	})
 }
 
-// TestTryLockGetsFullTimeoutOnIdleHost checks that a try-lock gets its full timeout, however long
-// ago the ticker last ran.
+// TestTryLockGetsFullTimeoutOnIdleHost checks that a try-lock does not time out early on an idle
+// host. Timeouts are driven by a periodic tick, which is infrequent on such a host. The time since
+// the last tick must not count against the try-lock.
 func TestTryLockGetsFullTimeoutOnIdleHost(t *testing.T) {
 	bubbleWith(t, lockd.Config{SessionTTL: time.Minute}, func(r *rig) {
 		inos := make([]uint64, 20)

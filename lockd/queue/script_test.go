@@ -10,21 +10,22 @@ import (
 	"github.com/cockroachdb/datadriven"
 )
 
-// TestScripts runs the golden scripts in testdata/rules, one file per rule. A block has this form:
+// TestScripts runs the golden scripts in testdata/rules, one file per rule. A block starts with
+// "run [ceiling=MODE]", which creates a queue that grants modes up to MODE (EX by default), or with
+// "more", which reuses the previous queue. Each line after that is one of these commands:
 //
-//	run [ceiling=MODE]     a new queue with that ceiling, EX if none is named
-//	request HOLDER MODE [FLAG…] [shared] [own=H,H…] [intents=CR,CW]
-//	try | convert | why    likewise (why: BlockersOf; whyconvert: of a conversion)
+//	request|try|convert HOLDER MODE [FLAG…] [shared] [own=H,H…] [intents=CR,CW]
+//	why|whyconvert ARGS    list what would block a request or conversion with those arguments
 //	lower HOLDER MODE
-//	release | cancel | promote | blockers | blocked | cycle HOLDER
-//	intent MODE | release-intent MODE | blocked-by-intent MODE
+//	release|cancel|promote|blockers|blocked HOLDER
+//	intent|release-intent|blocked-by-intent|ceiling MODE
 //	own HOLDER [own=…] [intents=…]
-//	ceiling MODE
-//	inuse | head
-//	----
-//	COMMAND = RESULT ; GRANTS  {granted +INTENTSxCOUNT} conversions | waiting
+//	inuse|head
 //
-// A `more` block continues with the previous block's queue. Queue.Check runs after every line.
+// Queue.Check runs after every command. The expected output, below "----", shows each command, its
+// result, any grants that it caused, and the queue afterwards:
+//
+//	COMMAND = RESULT; GRANTS  {LOCKS +INTENTxCOUNT} CONVERSIONS | WAITERS
 func TestScripts(t *testing.T) {
 	files := 0
 	defer func() {

@@ -37,7 +37,7 @@ type Limit struct {
 	PerUser uint64 // each user except root; 0: no per-user limit
 }
 
-// Use is the current use of the resource that a Limit applies to.
+// Use is how much of a Limit has been consumed, in total and by one user.
 type Use struct {
 	Total  uint64 // by all users
 	ByUser uint64 // by the user that asks for more
@@ -80,7 +80,7 @@ func (c *Counter) Add(uid uint32, n int) {
 	}
 }
 
-// Total returns the sum over all users.
+// Total returns the sum of all users' counts.
 func (c *Counter) Total() int { return c.total }
 
 func (c *Counter) Of(uid uint32) int { return c.byUser[uid] }

@@ -2,8 +2,8 @@ package state
 
 import "github.com/lockfs/lockfs/lockd/state/statepb"
 
-// writableNode returns a node if the session may modify and lock it, and nil otherwise. An unlinked
-// file is available only to the sessions that retain it.
+// writableNode returns the node ino if the session may modify and lock it, and nil otherwise. An
+// unlinked file is available only to the sessions that are keeping it alive.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
 	if n == nil || n.IsUnlinked() && !s.cur.IsRetainedBy(ino, session) {

@@ -121,8 +121,8 @@ func BenchmarkApply(b *testing.B) {
 	})
 }
 
-// BenchmarkMakeLocked creates, locks and reports files in many directories, ten per entry, and
-// takes a view after each entry.
+// BenchmarkMakeLocked measures the creation of locked files in many directories. Each log entry
+// creates ten files and reports their locks. A view is taken after each entry.
 func BenchmarkMakeLocked(b *testing.B) {
 	s, q := newFilledState(b, 100_000, true)
 	b.ReportAllocs()

@@ -8,10 +8,10 @@ import (
 
 // This file finds the locks below a directory that block a request for that directory.
 
-// maxScannedBelow bounds the number of locks and names that one search for blockers below a
-// directory visits. The search must be cheap, because a listing runs one for every waiting request.
-// If the cluster has at most this many locks, the search checks them all. Otherwise it follows the
-// host locks down from the directory, and misses any blockers beyond the bound.
+// maxScannedBelow limits the search for blockers below a directory to this many locks and names.
+// The search must be cheap, because a listing runs one for every waiting request. If the cluster
+// has at most this many locks, the search checks them all. Otherwise it follows the host locks down
+// from the directory, and misses any blockers beyond the limit.
 const maxScannedBelow = 1024
 
 // BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request to
@@ -82,8 +82,8 @@ type boundedWalk struct {
 	scanned  int
 }
 
-// countAndContinue counts one visited lock or name, and reports whether the walk should continue.
-// Passing false stops the walk permanently.
+// countAndContinue counts one lock or name toward maxScannedBelow, and reports whether w may visit
+// more. If wantsMore is false, this call and all later ones return false.
 func (w *boundedWalk) countAndContinue(wantsMore bool) bool {
 	w.scanned++
 	if !wantsMore {

@@ -10,17 +10,21 @@ import (
 // Kind is the kind of a [Change].
 type Kind uint8
 
-// The comment on each kind lists the Change fields that it sets, in addition to Kind and Index. For
-// [CommandDone] and [SeqGap], Session is the session that sent the command. For a change to the
-// tree, it is the session that caused the change, or 0 if the leader or no session caused it.
+// The comment on each kind lists the fields that a [Change] of that kind has, in addition to Kind
+// and Index. For [CommandDone] and [SeqGap], Session is the session that sent the command. For a
+// change to the tree, it is the session that caused the change. It is 0 if no session did, as with
+// the leader's own commands.
 const (
 	_ Kind = iota
 
 	// CommandDone carries a command's result, and comes after all of the command's other changes.
-	// It sets Session, Seq and Code, and also Ino and Generation where they apply. For Acquire, Ino
-	// and Wanted identify the step that is waiting (Code Waiting) or was refused (Busy, TooMany).
-	// For a RangeLock that waits, Code is Waiting and ID is set. For Make, Ino is the new node, or
-	// the existing one if Code is Exists.
+	// The change has Session, Seq and Code, and also Ino and Generation where they apply. In
+	// addition:
+	//
+	//   - If an Acquire must wait (Code Waiting) or is refused (Busy, TooMany), Ino and Wanted are
+	//     the resource and mode at which it stopped.
+	//   - If a RangeLock must wait, Code is Waiting and ID is set.
+	//   - For Make, Ino is the new node, or the existing one if Code is Exists.
 	CommandDone
 	// SeqGap rejects a command, either because earlier commands are missing or because the entry's
 	// step budget is used up. It sets Session, Seq (the number received) and NextSeq (the number
@@ -46,8 +50,8 @@ const (
 	// ValueCommitted reports a new value. It sets Ino, Generation and Session. Check Node.Invalid
 	// to find out whether the value is valid.
 	ValueCommitted
-	// ValueInvalidated reports that a value is invalid until the next commit under PW or EX. It
-	// sets Ino and Session, which is the session that held the lock.
+	// ValueInvalidated reports that the value of Ino is invalid until the next commit under PW or
+	// EX. Session is the session that had the value locked for writing.
 	ValueInvalidated
 
 	// HostGranted reports that a host lock was granted or raised. It sets Session, Ino, Mode (the
@@ -57,30 +61,37 @@ const (
 	// is None. It is not emitted for locks that are released because their session ended or their
 	// node was removed.
 	HostLowered
-	// HostRefused reports that Session's waiting try-lock for mode Wanted on Ino was refused,
-	// because OtherSession replied to the recall that its lock is in use. The change is also
-	// emitted if the recall was caused by a Remove, Rename or AskInUse command from Session. In the
-	// case of AskInUse, the request keeps waiting.
+	// HostRefused reports that OtherSession refused a recall because its lock on Ino is in use.
+	// Session is the session that caused the recall. If the recall was for a try-lock, that
+	// try-lock has failed, and Wanted is its mode.
+	//
+	// The recall may also have been for a Remove, Rename or AskInUse command. AskInUse only asks
+	// whether a waiting request's blockers are in use, so that request keeps waiting.
 	HostRefused
 	// Recall asks Session to lower its host lock on Ino, which blocks OtherSession's request for
-	// mode Wanted. PID and Name identify the requesting thread, if known. If IsTryLock is set, the
-	// holder must reply with a release or an InUse command. If Unlinked is set, the file will
-	// survive without its name, and the holder may also reply with a SetRemovable command.
+	// mode Wanted. PID and Name identify the requesting thread, if known.
 	//
-	// A recall supersedes the previous one that has the same value of IsTryLock. The exception is a
-	// recall for a Remove or Rename, which supersedes nothing and is never cancelled.
+	// If IsTryLock is set, the holder must reply with a release or an InUse command. If Unlinked is
+	// set, the recall is for a POSIX removal, after which the file lives on without a name. The
+	// holder may then keep its lock and allow the removal with a SetRemovable command.
+	//
+	// A new recall supersedes the previous one of the same kind (try-lock or ordinary). A recall
+	// for a Remove or Rename is an exception: it supersedes nothing and is never cancelled.
 	Recall
-	// RecallCancelled withdraws a Recall. If IsTryLock is set, Session's lock on Ino no longer
-	// blocks any try-lock. Otherwise it no longer blocks any ordinary request.
+	// RecallCancelled withdraws a Recall, because the host lock has stopped blocking requests of
+	// that kind. The Session and Ino fields identify the lock. IsTryLock says whether the recall
+	// was for try-locks or for ordinary requests.
 	RecallCancelled
 
-	// SessionOpened is the result of OpenSession. It sets Session, Host, Nonce and TTL. If the
-	// command was refused, Session is 0 and Code is TooMany or NameTooLong.
+	// SessionOpened is the result of an OpenSession command. The change has the fields Session,
+	// Host, Nonce and TTL. If the command was refused, Session is 0 and Code is TooMany or
+	// NameTooLong.
 	SessionOpened
 	SessionRenewed // Session, Stamp
 	SessionEnded   // Session, Host, Reason; precedes the changes that it causes
-	// BatchRenewed reports that a batch of renewals was applied. Nonce identifies the leader's
-	// clock, and ID is the batch number. Session.Renewed shows which sessions the entry renewed.
+	// BatchRenewed reports that a batch of renewals was applied. Each daemon numbers the batches
+	// that it proposes as leader; Nonce identifies that daemon, and ID is the batch number. A
+	// session was in the batch if its Renewed field equals Index.
 	BatchRenewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
@@ -89,9 +100,10 @@ const (
 	LockDelayEnded   // Ino
 	LimitsSet        // the limits were changed, or refused with Code Invalid
 
-	// HostSet is the result of SetHost, and is emitted even if nothing changed. It sets Host (the
-	// host's ID) and Name. If the command was refused, Code is Exists (another host has the name),
-	// TooMany, NameTooLong or Invalid (the ID or name is empty).
+	// HostSet is the result of a SetHost command, and is emitted even if nothing changed. The Host
+	// field holds the host's ID, and Name holds its name. If the command was refused, Code is
+	// Exists (another host has the name), TooMany, NameTooLong or Invalid (the ID or name is
+	// empty).
 	HostSet
 	// HostRemoved reports that a host left the host list. It sets Host (the host's ID) and Name.
 	// The host's session, if any, is unaffected.
@@ -101,18 +113,22 @@ const (
 	// the current round of confirmation.
 	CycleSuspected
 	// DeadlockFound reports that a suspected deadlock was confirmed. ID identifies the deadlock
-	// (see [View.Deadlocks]). Session, Ino and Owner identify the waiting request that is to be
-	// refused; Owner holds the ID of its report. Wanted is the mode that it requested.
+	// (see [View.Deadlocks]). The other fields describe the waiting request that is to be refused:
+	// its Session, its Ino, its report ID (in Owner) and its requested mode (in Wanted).
 	DeadlockFound
-	// WaitReported announces that a host has reported a waiting request. It sets Session, Ino
-	// (where the request is queued), Wanted, PID and Name (the requesting thread), and ID (the
-	// report). The request may be the one that caused a Recall, or one that is queued behind it.
+	// WaitReported announces that Session has reported a request that is waiting for mode Wanted.
+	// Ino is the resource where the request is queued, and ID is the report's ID. PID and Name
+	// identify the requesting thread. The request may be the one that caused a Recall, or one
+	// queued behind it.
 	WaitReported
 	WatchesSet // Session: its Session.Watches were replaced
 	// NoticeRelayed carries a notice about a process's lock to the hosts that watch the resource.
-	// It sets Session, Event, Ino, Mode and Token, and the PID and Name of the process. For
-	// EventBlocking, PID and Name describe the requester instead, and Host and Wanted are set too.
-	// For EventLost, NewName is the reason. For EventOverflow, ID is the number of dropped notices.
+	// Event is the kind of notice. Session, Ino, Mode and Token describe the lock, and PID and Name
+	// describe its process. Some events use the fields differently:
+	//
+	//   - For EventBlocking, Host, PID, Name and Wanted describe the blocked request.
+	//   - For EventLost, the NewName field holds the reason for the loss.
+	//   - For EventOverflow, the ID field holds the number of dropped notices.
 	NoticeRelayed
 	// SearchDeferred reports that deadlock detection did not finish within this entry and will
 	// continue in a later one. Package expiry makes sure that the leader proposes such an entry.
@@ -125,8 +141,8 @@ const (
 	// ending expired lock delays. Package expiry makes the leader propose another entry soon, in
 	// which the work continues.
 	WorkDeferred
-	// OrphanLockExpired reports that an orphan lock reached the end of its duration. It sets Ino,
-	// Mode and Token, and the Host, PID and Name of the lock's last holder.
+	// OrphanLockExpired reports that an orphan lock reached the end of its duration. The change's
+	// Ino, Mode and Token fields describe the lock. Host, PID and Name describe its last holder.
 	OrphanLockExpired
 	numKinds
 )
@@ -186,8 +202,8 @@ type Change struct {
 	Unlinked  bool
 	Dir       bool // NodeCreated, NodeRemoved, NodeMoved: the node is a directory
 	// For ValueCommitted, InPlace means that a single write(2) or truncation in the posix mount
-	// view changed the value, so more may follow. For AttrChanged, it means that the file is open
-	// for writing.
+	// view changed the value, so the writer may not have finished. For AttrChanged, it means that
+	// the file is open for writing.
 	InPlace   bool
 	MtimeOnly bool // AttrChanged: Mtime was set, and Atime was not
 	Closed    bool // AttrChanged: a writer has closed the file, and set no attribute

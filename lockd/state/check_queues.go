@@ -6,7 +6,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// checkQueues verifies that each contended lock's holders and waiters match its queue.
+// checkQueues verifies that the two representations of each contended lock agree: the queue.Queue
+// that makes the decisions, and the maps of holders and waiters that views read.
 func (s *State) checkQueues() error {
 	return firstError(s.cur.locks.contended.Scan, func(ino uint64, c *contendedLock) error {
 		for _, check := range []func() error{c.q.Check, c.checkCounts, c.checkHolders, c.checkWaiters} {

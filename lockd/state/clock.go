@@ -97,9 +97,9 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 	}
 }
 
-// resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. Their holders
-// may have reclaimed them after the snapshot was taken, so the saved expiry times could be too
-// early.
+// resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. A lock that is
+// an orphan in the snapshot may since have been adopted again by its holder. With the saved expiry
+// time, such a lock could expire while the holder is still running.
 func (s *State) resetKeyedLockExpiry() {
 	for p := range s.View().AllPersistentLocks() {
 		if p.Key() != 0 {

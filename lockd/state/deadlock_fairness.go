@@ -14,13 +14,14 @@ import (
 
 const (
 	// maxSharedSuspicions is how many suspicions may exist before a per-user limit applies. The
-	// remaining capacity is reserved for users who have fewer than fewUserSuspicions.
+	// rest, up to maxSuspicions, are reserved for users who have not reached that limit
+	// (fewUserSuspicions).
 	maxSharedSuspicions = maxSuspicions * 3 / 4
 	fewUserSuspicions   = 32
 )
 
-// HasManySuspicions reports whether a user is involved in at least fewUserSuspicions suspected
-// deadlocks.
+// HasManySuspicions reports whether a user has reached the per-user limit on suspected deadlocks
+// (fewUserSuspicions).
 func (v *View) HasManySuspicions(uid uint32) bool {
 	count := 0
 	return slices.ContainsFunc(v.suspicions, func(x *Suspicion) bool {
@@ -31,16 +32,17 @@ func (v *View) HasManySuspicions(uid uint32) bool {
 	})
 }
 
-// usersOf returns the users of the first and last waits in a suspicion's cycle. These are the users
-// whose limit on suspicions (fewUserSuspicions) it counts toward. The other users are ignored,
-// because looking up every wait in a long cycle would be slow.
+// usersOf returns the users of the first and last waits in a suspicion's cycle. Only these two
+// users have the suspicion counted against their per-user limit, because looking up every wait in a
+// long cycle would be slow.
 func (v *View) usersOf(x *Suspicion) (first, last uint32) {
 	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
 }
 
-// isSweeping reports whether a sweep, which is a deadlock search from every wait, is pending and
-// can continue. It can continue only if the list of suspicions has capacity for the results of
-// another batch. A sweep also makes up for the searches that were skipped while that list was full.
+// isSweeping reports whether a sweep is pending and can continue. A sweep runs a deadlock search
+// for every wait, one batch of waits at a time. It pauses while the list of suspicions is too full
+// to hold the results of a batch. Any other searches that are skipped because the list is full are
+// also left to a sweep.
 func (v *View) isSweeping() bool {
 	return v.sweep.passes > 0 && len(v.suspicions)+sweepBatchSize <= maxSharedSuspicions
 }

@@ -20,11 +20,12 @@ import (
 // long search per wait. Every wait gets a search if the cluster has more than about 100,000 waits,
 // or if their processes hold more than about 250,000 locks.
 
-// maxGuessedLinks is the length of the longest suspicion that is used as a pattern for guessing
-// another cycle.
+// maxGuessedLinks is the length of the longest cycle that guessCycle uses as a pattern. To avoid a
+// full search, guessCycle looks for a cycle through the same queues as the newest suspicion.
 const maxGuessedLinks = 64
 
-// cycleGuess looks for a cycle through one wait by trying likely candidates instead of searching.
+// cycleGuess is a cheap attempt to find a cycle that includes a given wait. Rather than traverse
+// the whole wait-for graph, it checks only a few waits that are likely to complete the cycle.
 type cycleGuess struct {
 	state      *State
 	wait       *Report
@@ -32,13 +33,14 @@ type cycleGuess struct {
 	releasable map[ReportKey]bool
 }
 
-// guessCycle tries to find a cycle through w by checking a few likely candidates, and returns nil
-// if none of them works.
+// guessCycle tries to find a cycle that includes the wait w, by checking only a few likely waits.
+// It returns nil if they do not form one.
 //
-// The cycle avoids dependencies that a host has declined to confirm, but only if w is already in a
-// suspicion. Many waits may each form a cycle with the oldest wait in their queue, and one negative
-// reply must not rule out all those cycles. If a host declines to confirm the guessed cycle too,
-// the search from w is repeated.
+// The rejected map holds the dependencies that hosts have declined to confirm. They are avoided
+// only if w is already part of a suspicion. The reason is that many waits may each form a cycle
+// with the oldest wait in their queue. Those cycles share a dependency, and rejecting it in one
+// cycle must not rule out the others. If the guessed cycle is rejected too, the search from w is
+// repeated.
 func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []CycleLink {
 	if w.Kind == ReportRange || !s.cur.BoundsEntryWork() {
 		return nil
@@ -66,8 +68,8 @@ func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	return links
 }
 
-// followQueues uses the given cycle as a pattern. It returns a cycle through g.wait that visits the
-// same queues in the same order, or nil if it finds none.
+// followQueues looks for a cycle that includes g.wait and resembles the given cycle: its waits must
+// come from the same queues, in the same order. It returns nil if it finds none.
 func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	from := g.wait
 	for i := 0; i < len(model)+len(links); i++ {
@@ -86,10 +88,14 @@ func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	return nil
 }
 
-// findPartner returns a wait on which the given wait depends, or nil if it finds none. It tries two
-// candidates from the same queue as k: the oldest wait, and the one after k. Breaking a cycle
-// refuses its youngest wait, and each cycle should refuse a different one. The oldest wait is
-// therefore tried first, unless it is younger than g.wait.
+// findPartner picks the next wait in a guessed cycle, and returns it with the link that leads to
+// it. The result is nil unless the cycle's current last wait (from) depends on one of two
+// candidates. Both come from the queue of the wait with key k: the oldest wait, and the one after
+// k.
+//
+// Breaking a cycle refuses its youngest wait. If many cycles shared that victim, refusing it would
+// restart all their searches. The oldest wait is the least likely victim, so it is tried first,
+// unless it is younger than g.wait, the wait that the cycle starts from.
 func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink) {
 	oldest := g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session})
 	partners := [...]*Report{oldest, g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session, ID: k.ID + 1})}
@@ -108,8 +114,9 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 	return nil, CycleLink{}
 }
 
-// link returns a link from the first wait to the second, if it finds that the first depends on the
-// second and no host has declined to confirm that dependency. It may miss one; see findBlocker.
+// link checks the dependency from → to between two waits, and returns it as a CycleLink. The bool
+// result is false if no such dependency is found, or if a host has declined to confirm it. The
+// check is not exhaustive; see findBlocker.
 func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	h := g.state.findBlocker(from, to)
 	if h == nil || g.releasable[h.ReportKey] || g.rejected[waitEdge{h.ReportKey, to.ReportKey}] {
@@ -127,9 +134,10 @@ func (s *State) firstWaitFrom(k ReportKey) (first *Report) {
 	return first
 }
 
-// canGuessNext reports whether guessCycle finds a cycle for the next pending search. If so, many
-// other waits are probably in similar cycles, and guessing those is cheaper than running
-// dropNeedlessSearches over all waits.
+// canGuessNext reports whether the next wait to be checked for a deadlock is in a cycle that
+// guessCycle can find without a full search. If so, many other waits are probably in similar
+// cycles. Calling guessCycle for each is then cheaper than running dropNeedlessSearches over all
+// waits.
 func (s *State) canGuessNext() bool {
 	next := s.cur.sweep.next
 	if len(s.searchQueue) > 0 {
@@ -139,10 +147,12 @@ func (s *State) canGuessNext() bool {
 	return w != nil && s.guessCycle(w, nil, nil) != nil
 }
 
-// findBlocker returns a lock that blocks w and belongs to the process of the other wait, or nil. It
-// checks at most maxInspectedLocks locks, starting with the one that the other wait is converting.
-// It ignores a lock held by an ancestor that is waiting for w's process to exit, because that lock
-// and w already form a cycle without the other wait.
+// findBlocker takes two waits, and returns a lock that blocks the first and belongs to the process
+// of the second, or nil. It checks at most maxInspectedLocks locks. If the second wait is a
+// conversion, the lock being converted is checked first.
+//
+// Locks in w.HeldByParents are ignored. Their holders are waiting for w's process to exit, so such
+// a lock already forms a cycle with w alone.
 func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if w == other || w.Kind == ReportRange || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil

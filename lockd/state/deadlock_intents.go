@@ -7,10 +7,12 @@ import "github.com/lockfs/lockfs/lockd/queue"
 
 // This file contains the part of deadlock detection that follows intents on a directory.
 
-// visitLocksBelow visits the waits of processes that hold conflicting intents on the directory
-// where w is queued. Such an intent comes from a lock below the directory, or from a request queued
-// below it. The method scans waits rather than locks, because there are fewer of them and the locks
-// of a process that is not waiting cannot be part of a cycle.
+// visitLocksBelow follows the dependencies of w, a wait for a directory, on conflicting intents.
+// Each intent comes from a lock or a waiting request below the directory. The method visits the
+// waits of the processes that hold those intents.
+//
+// It scans waits rather than locks, because there are fewer waits. Nothing is missed, because a
+// lock can be part of a cycle only if its process is waiting.
 func (f *cycleFinder) visitLocksBelow(w *Report) {
 	p := resourceMode{w.WaitsAt, w.neededMode()}
 	n := f.state.cur.Node(p.ino)
@@ -43,14 +45,17 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// visitByLocksBelow visits the second wait if it delays the release of a lock that blocks w through
-// an intent on the directory p.ino. Locks of w's own process are skipped, and the result says
-// whether there were any.
+// visitByLocksBelow follows the edge w → to if the two waits are linked by a lock below the
+// directory p.ino. Such a lock blocks w through its intent, and the other wait delays its release.
+// Locks of w's own process are skipped, and the result reports whether there were any.
 //
-// A process may have thousands of waits and thousands of locks. With [View.BoundsEntryWork], the
-// search therefore follows only the process's first blocking lock, unless a host has declined to
-// confirm that dependency. Locks that w's process inherited are left to visitLocks, so that the
-// search does not rescan all waits for each heir.
+// A process may have thousands of waits and thousands of locks, so two shortcuts apply if
+// [View.BoundsEntryWork] is true:
+//
+//   - Of the blocking locks that the other wait's process acquired, only the first is followed,
+//     unless a host has declined to confirm that dependency.
+//   - Locks that w's process inherited are saved for visitLocks and do not count as skipped.
+//     Otherwise the caller would have to rescan all waits for each heir.
 func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipped bool) {
 	v := &f.state.cur
 	visit := func(h *Report) bool {
@@ -85,20 +90,23 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 	return hasSkipped
 }
 
-// lockAt is a map key that pairs a lock with a requested directory and mode.
+// lockAt is the key of cycleFinder.skippedBelow. It pairs a lock with a directory above it and the
+// mode that a wait has requested on that directory.
 type lockAt struct {
 	lock *Report
 	resourceMode
 }
 
-// processAt is a map key that pairs a process with a requested directory and mode.
+// processAt is the key of firstBlockingLock's cache. It pairs a process with the directory and mode
+// that its locks were checked against.
 type processAt struct {
 	hostProcess
 	resourceMode
 }
 
-// firstBlockingLock checks the locks acquired by the given wait's process, and returns the first
-// one whose intent on the directory p.ino conflicts with p.mode, or nil. It caches the result.
+// firstBlockingLock returns the first lock whose intent blocks a request for p.mode on the
+// directory p.ino, or nil if there is none. It considers only locks that were acquired by the
+// process of the given wait. The result is cached.
 func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	key := processAt{hostProcess{of.Session, of.Tgid}, p}
 	first, isKnown := f.firstLocks[key]
@@ -122,17 +130,18 @@ func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	return first
 }
 
-// blocksByIntent reports whether the lock r is below the directory p.ino, and its intent conflicts
-// with p.mode.
+// blocksByIntent reports whether the lock that r describes blocks a request for p.mode on the
+// directory p.ino. It does if the lock is below the directory and places a conflicting intent
+// there.
 func (r *Report) blocksByIntent(v *View, p resourceMode) bool {
 	intent := r.Mode.Intent()
 	return r.Ino != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(intent, p.mode) && v.isWithin(r.Ino, p.ino)
 }
 
-// keepsIntent reports whether the second wait, which is queued below dir, keeps its intent on dir
-// while w waits for dir. It always does if both waits are on the same host. Otherwise the second
-// wait backs off and releases the intent (see table/retreat.go), unless its owner holds a lock on
-// or below dir.
+// keepsIntent reports whether a request queued below dir (to) keeps its intent on dir while another
+// request (w) waits for dir itself. It always does if both requests are on the same host. Otherwise
+// it backs off and releases the intent (see table/retreat.go), unless its own process holds a lock
+// on or below dir.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {
