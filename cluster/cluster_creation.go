@@ -46,14 +46,14 @@ func soleVoter(id raft.ServerID, trans raft.Transport) raft.Configuration {
 	return raft.Configuration{Servers: []raft.Server{{ID: id, Address: trans.LocalAddr()}}}
 }
 
-// creationClaim ensures that only one host creates a cluster, even if several hosts are asked to
-// create one and gossip has not yet told them about each other's clusters. This happens when a
-// script runs `lockfs init` on every host.
+// creationClaim ensures that only one host creates a cluster when several are asked to, as when a
+// script runs `lockfs init` on every host. Gossip alone would spread the news of a new cluster too
+// slowly.
 //
-// Before it creates a cluster, a host sends a claim to every other host that it knows. The claim is
-// an Admit request that carries the new cluster's ID. A host that is waiting to join accepts the
-// claim, and then refrains from creating a cluster for deferPeriod. A waiting host refuses only if
-// it is making its own claim and has the smaller host ID.
+// Before it creates a cluster, a host announces its intent by sending a claim to every other host
+// that it knows. The claim is an Admit request that carries the new cluster's ID. A receiver that
+// has no cluster accepts the claim, and then refrains from creating one for deferPeriod. If two
+// hosts make claims concurrently, the one with the smaller host ID refuses the other's claim.
 type creationClaim struct {
 	mu         sync.Mutex
 	isClaiming bool      // this host is about to create a cluster
@@ -61,13 +61,13 @@ type creationClaim struct {
 	expiresAt  time.Time // when the accepted claim expires
 }
 
-// deferPeriod is how long a host refrains from creating a cluster after it accepts another host's
-// claim. By then, gossip has announced that host's cluster.
+// deferPeriod is how long a host refrains from creating a cluster after agreeing to let another
+// host create it. The period is long enough for gossip to announce the new cluster.
 const deferPeriod = 10 * time.Second
 
-// deferCreation accepts another host's claim to create the cluster, so that this host does not
-// create one too (see creationClaim). It refuses the claim and returns false in two cases: if this
-// host already has a cluster, or if it is making its own claim and has the smaller host ID.
+// deferCreation agrees to let the requesting host create the cluster instead of this host (see
+// creationClaim). It refuses, and returns false, if this host already has a cluster. It also
+// refuses if this host is itself about to create one and has the smaller host ID.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -212,8 +212,9 @@ func (cr *creator) handleInitRequest() {
 	}
 }
 
-// checkNoCluster returns an error if a cluster may already exist: either gossip shows one, which
-// this host will then join, or a host that might belong to one could not be queried.
+// checkNoCluster returns an error if a cluster may already exist. That is the case if gossip has
+// found a cluster, which this host will then join. It is also the case if a host that might be in a
+// cluster could not be queried.
 func (cr *creator) checkNoCluster() error {
 	var unasked error
 	if cr.roster.gossip != nil {

@@ -49,8 +49,9 @@ type Config struct {
 	// Secrets identifies the shared secrets from which TLS and GossipKeys were derived, if any. It
 	// is published by gossip, so that Node.Hosts can show it on every host.
 	Secrets string
-	// Join lists the gossip addresses of other hosts. If it is not empty, this host never creates a
-	// cluster on its own: it waits until it can join one, or for storage.RequestInit.
+	// Join lists the gossip addresses of other hosts. If the list is not empty, this host never
+	// creates a cluster on its own. The host waits until it can join a cluster, or until
+	// storage.RequestInit tells it to create one.
 	Join []string
 	// ClusterID, if not empty, is the only cluster that this host may join. Such a host never
 	// creates a cluster.
@@ -75,8 +76,9 @@ type Config struct {
 	// Zone is the host's failure domain, such as a rack or a building. The leader spreads the
 	// voters across zones.
 	Zone string
-	// Fence returns a word that describes this host's fencing capability, which Node.Hosts shows on
-	// every host. Call Node.AnnounceFence when it changes. If nil, the capability is unknown.
+	// Fence returns a word that describes this host's fencing capability. Node.Hosts reports that
+	// word on every host. Call Node.AnnounceFence when the capability changes. If Fence is nil, the
+	// capability is unknown.
 	Fence func() string
 	// Machine is the machine's UUID, or empty if unknown. It is used to detect cloned hosts
 	// (moved_voter.go).
@@ -114,8 +116,8 @@ type Config struct {
 	fastGossip      bool           // gossip detects failures within a second or two
 	noHints         bool           // disables commit hints to followers
 
-	// memberOf, if not empty, makes a new host start as a member of this cluster, without joining.
-	// The cluster must already list the host.
+	// memberOf is an optional cluster ID. If it is set, a new host skips joining and starts as a
+	// member of the cluster with that ID. The cluster must already list the host.
 	memberOf string
 	dial     func(ctx context.Context, address string) (net.Conn, error) // see wire.Config
 

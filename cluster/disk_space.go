@@ -29,11 +29,12 @@ const spaceCheckPeriod = 250 * time.Millisecond
 // takes space in the log and again in the next snapshot.
 func (r *diskSpace) deduct(n int) { r.freeBytes.Add(-2 * int64(n)) }
 
-// CheckSpace returns storage.ErrNoSpace if commands that grow the state must be refused because
-// this host's disk or the leader's is full. A disk counts as full once it has no space beyond what
-// the next log segment, the next snapshot and the reserve file need, so that renewals, releases and
-// removals keep working. CheckSpace is cheap enough to call before every command that grows the
-// state.
+// CheckSpace returns storage.ErrNoSpace if this host's disk or the leader's is full. Commands that
+// grow the state must then be refused. CheckSpace is cheap enough to call before each such command.
+//
+// A disk counts as full once its free space is just enough for the next log segment, the next
+// snapshot and an emergency reserve. That remaining space keeps renewals, releases and removals
+// working.
 func (n *Node) CheckSpace() error { return n.space.check() }
 
 func (r *diskSpace) check() error {

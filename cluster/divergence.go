@@ -56,15 +56,16 @@ func (n *Node) stopAsDiverged(cause error) {
 	n.fail(fmt.Errorf("%w: %w", cause, divergedError(path)))
 }
 
-// maxReadPause bounds the delay between the linearizable reads that checkLeaderHasApplied attempts.
-// The delay doubles each time, and the attempts stop once it reaches this bound. They must stop
-// eventually, because a leader that runs an older version never responds.
+// maxReadPause determines when checkLeaderHasApplied stops retrying its linearizable read. The
+// delay between attempts doubles each time, and the function gives up once the delay reaches
+// maxReadPause. It must not retry forever, because older versions of lockfs never respond to the
+// request.
 const maxReadPause = 10 * time.Second
 
 // checkLeaderHasApplied stops this host if the leader's log ends before the last entry that this
-// host has applied. It finds out by requesting the index for a linearizable read. That index covers
-// every entry that any host had applied when the read started, so the check is reliable even
-// through a lagging relay.
+// host has applied. To check, it asks the leader which log index a linearizable read must wait for.
+// That index is normally at least as high as any that a host had applied when the read started.
+// This holds even if the request passes through a relay that lags behind.
 func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	for pause := firstCatchUpPause; pause < maxReadPause; pause *= 2 {
 		applied, answered := r.stateIndex(), make(chan struct{})
@@ -88,13 +89,15 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markSnapshot saves a storage.AppliedMark that identifies the first non-empty command entry at or
-// after the newest snapshot's index. A host that keeps its log in memory restarts from that
-// snapshot with no log. Comparing this one entry is then its only way to detect that the cluster's
-// log has diverged from its own.
+// markSnapshot saves the index, term and checksum of one log entry as a storage.AppliedMark. It
+// picks the first entry that contains commands, starting at the newest snapshot's index.
+//
+// A host whose log is kept only in memory has just that snapshot after a restart. The saved entry
+// is then all that it can compare with the cluster's log to detect divergence.
 func (r *replica) markSnapshot() {
 	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
-		// Skip empty entries: two diverged histories may well have the same one at the same index.
+		// An empty entry is useless for detecting divergence, because two diverged logs can easily
+		// have identical empty entries at the same index.
 		var l raft.Log
 		if r.data.Log.GetLog(index, &l) == nil && l.Type == raft.LogCommand && len(l.Data) > len(state.EncodeEntry(nil)) {
 			r.saveMark(&l)
@@ -103,8 +106,9 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop updates the saved storage.AppliedMark at shutdown. If the log is on disk, it saves the
-// identity of the last applied entry. Raft must already have stopped.
+// markStop records an applied entry at shutdown, so that the host can detect a diverged log after
+// it restarts. If the log is on disk, markStop records the last applied entry. Otherwise it leaves
+// the choice to markSnapshot. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
 	switch {

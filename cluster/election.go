@@ -79,8 +79,8 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
 	defer next.Stop()
-	// missing is when a majority was first found to have lost contact with the leader. started is
-	// when this host last started an election.
+	// These record when this host first found that a majority had lost contact with the leader, and
+	// when it last started an election.
 	var missing, started time.Time
 	var oldLeader raft.ServerID
 	pause := time.Duration(0) // delay after an undecided election, which slow disks may hold up
@@ -190,15 +190,16 @@ type candidate struct {
 	logEnd
 }
 
-// outranks reports whether c is a better candidate than o. The candidate with the more up-to-date
-// log is better, because Raft forbids it to vote for a host with an older log. Host IDs break ties.
+// outranks reports whether c is a better candidate than o. The one with the more up-to-date log is
+// better: under Raft's rules it can get the other's vote, but not the reverse. Host IDs break ties.
 func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
 
-// pollVoters polls the other voters. It reports whether a majority of all voters has lost contact
-// with the leader, and whether this host is the best candidate among them. The poll also prompts
-// any better candidate to check on the leader itself.
+// pollVoters asks the other voters whether they have lost contact with the leader. It reports
+// whether a majority of all voters has, and whether this host is the best candidate of those that
+// have. A better candidate that receives the poll is prompted to run its own check for a missing
+// leader.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
 	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
@@ -234,8 +235,9 @@ func (e *elector) pollVoters() (majority, isCandidate bool) {
 	return missing >= needed, isCandidate
 }
 
-// pollVoter asks one voter whether it has lost contact with the leader. It returns nil if the voter
-// still has contact or does not respond. end is the last entry of this host's log.
+// pollVoter asks one voter whether it has lost contact with the leader, and tells it where this
+// host's log ends. If the voter has lost contact, pollVoter returns it as a candidate. It returns
+// nil if the voter still has contact or does not respond.
 func (e *elector) pollVoter(id string, end logEnd) *candidate {
 	ctx, cancel := context.WithTimeout(context.Background(), e.config.leaderTimeout/2)
 	defer cancel()
@@ -257,8 +259,11 @@ func (e *elector) pollVoter(id string, end logEnd) *candidate {
 
 // handlePoll tells another voter whether this host has also lost contact with the leader. It
 // responds even if this host does not believe that it is a voter, because the caller may have a
-// newer configuration. A host that may not campaign omits the length of its log from the response,
-// so that no other voter waits for it to start an election.
+// newer configuration.
+//
+// The response says where this host's log ends, and voters wait for the host with the most
+// up-to-date log to start the election. A host that may not campaign therefore omits that
+// information.
 func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err

@@ -6,8 +6,9 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// TestRefusalsLoseAnElection checks that an election is lost exactly when too few voters remain for
-// a majority. Refusals from the old leader and from earlier terms must not count.
+// TestRefusalsLoseAnElection checks that an election counts as lost exactly when so many voters
+// have refused their votes that a majority is impossible. Refusals from the old leader and from
+// earlier terms must not count.
 func TestRefusalsLoseAnElection(t *testing.T) {
 	voters := []raft.ServerID{"self", "b", "c", "d", "e"}
 	for _, c := range []struct {

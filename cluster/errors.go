@@ -34,8 +34,8 @@ var (
 // ErrUnknownHost is returned by Node.RemoveHost if no host has the given name.
 var ErrUnknownHost = replication.ErrUnknownHost
 
-// kindError is an error for which errors.Is(err, kind) is true, where kind is one of its fields.
-// Unlike an ordinary wrapped error, its message does not include the text of that underlying error.
+// kindError is an error that has its own message but matches a sentinel error under errors.Is.
+// Unlike with an ordinary wrapped error, the message does not include the sentinel's text.
 type kindError struct {
 	kind error
 	text string

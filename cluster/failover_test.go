@@ -23,7 +23,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// noProcesses is a process table stub in which every caller is an unrelated process.
+// noProcesses is a process table stub that knows nothing about any process. No process has
+// ancestors or shares a descriptor with another.
 type noProcesses struct{}
 
 type noOwner struct{}
@@ -244,8 +245,9 @@ func (w *work) done() (files, counts int) {
 }
 
 // progress waits until the workload has created more files, which shows that there is a leader. It
-// also waits until the workload has incremented a counter. That takes longer if a dead host holds
-// the locks on the counters, because the dead host's session must expire first.
+// then waits until the workload has incremented one of its counters. It returns the time from the
+// start of the call to each event. If a dead host holds the locks on the counters, the increment is
+// delayed until that host's session expires.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()

@@ -39,7 +39,7 @@ type HostProgram struct {
 	// Version is the version that the host reports or, if it does not respond, the version that it
 	// had when it was admitted.
 	Version string `json:"version"`
-	// Reads is the newest format level that the host supports, or 0 if it does not respond.
+	// Reads is the newest format level that the host can read. It is 0 if the host did not respond.
 	Reads uint32 `json:"reads"`
 	// Running is the uptime of the host's daemon process in seconds, or 0 if unknown.
 	Running float64 `json:"running"`

@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// createOldCluster prepares the host's data directory so that it creates a cluster at the first
+// createOldCluster prepares the data directory so that the host creates a cluster at the first
 // format level, as an older version would.
 func (h *gossiper) createOldCluster() *gossiper {
 	h.all.t.Helper()
@@ -52,9 +52,10 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 	c.ready().hasLevel(state.NewestLevel)
 }
 
-// A host must be able to restart after an upgrade of the format level. It replays the log from the
-// last snapshot, so for a while its data directory records a higher level than its state has. A
-// crash in the middle of an upgrade has the same effect.
+// A host must be able to restart after an upgrade of the format level. Its data directory already
+// records the new level, but its last snapshot may predate the upgrade. The state then has the old
+// level until the host has replayed the log. A crash in the middle of an upgrade causes the same
+// mismatch.
 func TestHostStartsAgainWhileLevelRises(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").createOldCluster().start().ready()

@@ -138,9 +138,9 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 	return period
 }
 
-// raiseLevel raises the format level to the highest that every member supports. It runs on the
-// leader. It requires all members to have been up for Config.levelRaiseDelay, unless the now
-// argument is true.
+// raiseLevel raises the format level to the highest level that every member supports. It runs on
+// the leader. Normally it does nothing until all members have been up for Config.levelRaiseDelay,
+// but the caller can pass true to skip that delay.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	// Block membership changes, so that no older host is admitted between querying the members and
 	// committing the new level.
@@ -171,9 +171,10 @@ func (m *membership) proposeLevel(level uint32) error {
 	return m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
-// raiseNewCluster raises a new cluster to the format level recorded in the data directory of the
-// host that created it. It does nothing in an existing cluster, where a directory never records a
-// higher level than the state. The caller must have called startMemberChange.
+// raiseNewCluster raises a new cluster to the format level recorded in this host's data directory.
+// The host that creates a cluster records the intended level there before the state has reached it.
+// In an established cluster, the state is already at the recorded level or higher, so nothing
+// happens. The caller must have called startMemberChange.
 func (m *membership) raiseNewCluster() error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
 		return m.proposeLevel(format)

@@ -24,7 +24,7 @@ const (
 )
 
 // yieldIfFull transfers leadership whenever this host's disk is full and another voter has free
-// space. It returns when l, this host's current period as the leader, ends.
+// space. It runs until this host stops being the leader.
 func (k *leadershipManager) yieldIfFull(l *leadership) {
 	census := k.roster.takeCensus()
 	if slices.ContainsFunc(k.roster.voters(), census.hasFullDisk) { // that voter may have just yielded

@@ -26,7 +26,8 @@ type Handover struct {
 	Clock ClockReading
 }
 
-// ClockReading is a reading of the replicated clock that times holds. See lockd/state/clock.go.
+// ClockReading is a reading of the replicated state's clock, which determines when holds expire.
+// See lockd/state/clock.go.
 type ClockReading = replication.ClockReading
 
 // ReadClock returns this host's latest reading of the replicated clock. During a reload, it is

@@ -32,8 +32,8 @@ type testCluster struct {
 // testOptions customizes the nodes of a testCluster. All fields are optional.
 type testOptions struct {
 	config func(i int, c *Config)
-	// host creates a node's Host each time the node starts; the default is a testHost. The started
-	// callback runs when the node is ready, and the ending callback runs before it is stopped.
+	// The host function creates a node's Host each time the node starts; the default is a testHost.
+	// Of the hooks below it, the last two run when the node is ready and just before it is stopped.
 	host    func(n *testNode) Host
 	opened  func(n *testNode) // between Open and Start
 	started func(n *testNode)
@@ -76,8 +76,8 @@ func newTestCluster(t testing.TB, size int, o testOptions) *testCluster {
 // add starts a new node and makes it a voter. The first node creates the cluster instead.
 func (c *testCluster) add() *testNode { return c.join((*raft.Raft).AddVoter) }
 
-// join starts a new node and, unless it is the first, adds it to the Raft configuration. The as
-// argument is the raft method to use: AddVoter or AddNonvoter.
+// join starts a new node. Unless it is the first node, join adds it to the Raft configuration with
+// the given method, which is AddVoter or AddNonvoter.
 func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) *testNode {
 	c.t.Helper()
 	i := len(c.nodes)
@@ -107,8 +107,8 @@ func (c *testCluster) join(as func(*raft.Raft, raft.ServerID, raft.ServerAddress
 
 func (n *testNode) name() string { return n.config.Name }
 
-// enlist makes the current leader add the node to the Raft configuration. The as argument is the
-// raft method to use: AddVoter or AddNonvoter.
+// enlist makes the current leader add the node to the Raft configuration with the given method,
+// which is AddVoter or AddNonvoter.
 func (n *testNode) enlist(as func(*raft.Raft, raft.ServerID, raft.ServerAddress, uint64, time.Duration) raft.IndexFuture) {
 	n.cluster.t.Helper()
 	fixture.Eventually(n.cluster.t, n.name()+" is a member", func() bool {

@@ -91,9 +91,10 @@ func (n *Node) Hosts() []HostStatus {
 }
 
 // DiscoveredHosts lists the other hosts that gossip has found, whether members or not, as "NAME
-// (ADDRESS)". If the list stays empty on a host that is waiting to join, the addresses in
-// Config.Join are wrong or unreachable, or those hosts use different GossipKeys. It must not be
-// called before Start.
+// (ADDRESS)". DiscoveredHosts must not be called before Start.
+//
+// If the list stays empty on a host that is waiting to join, the addresses in Config.Join are wrong
+// or unreachable, or the hosts at those addresses use different GossipKeys.
 func (n *Node) DiscoveredHosts() []string {
 	var list []string
 	for _, m := range n.roster.otherHosts() {

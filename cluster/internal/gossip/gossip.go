@@ -31,8 +31,8 @@ type Config struct {
 	Logger  *slog.Logger // nil: slog.Default()
 	Fast    bool         // for tests: detect failures within a second or two
 
-	// OwnUserOnly refuses every TCP connection, accepted or dialed, whose other end is not a
-	// process of this user or of root.
+	// OwnUserOnly restricts TCP connections, both accepted and dialed, to peers that run as root or
+	// as the same user as this process.
 	OwnUserOnly bool
 
 	// Transport, if not nil, replaces the real network with a simulated one. Bind is then this
@@ -56,9 +56,9 @@ const (
 
 // Gossip is this host's membership in the gossip pool.
 type Gossip struct {
-	// ConfirmCopy contacts the peer at the given address, which is taken from Member.Address. It
-	// reports whether the response proves that this host is a clone running its own cluster. It is
-	// optional, and must be set before Start.
+	// ConfirmCopy reports whether the peer at the given Member.Address proves that this host is a
+	// clone. A clone was started from a copy of another host's data directory, and runs a separate
+	// cluster with the same IDs. ConfirmCopy is optional, and must be set before Start.
 	ConfirmCopy func(address string) bool
 
 	config    Config
@@ -235,8 +235,8 @@ func (g *Gossip) UpdateSelf(self Member) error {
 }
 
 // Forget removes a failed host that will not return, and broadcasts the removal in the background.
-// It does nothing unless gossip currently considers the host failed. Without that check, a new host
-// would broadcast every past removal as it replays the log.
+// It does nothing unless gossip currently considers the host failed. A new host calls Forget for
+// past removals as it replays the log, and would otherwise broadcast them all again.
 func (g *Gossip) Forget(id string) {
 	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
 		return

@@ -226,8 +226,8 @@ func TestListenOnAUsedPort(t *testing.T) {
 	}
 }
 
-// TestLeave closes a host right after Leave, with production intervals. The other hosts must see it
-// as having left, not as failed.
+// TestLeave closes a host right after Leave. The other hosts must see it as having left, not as
+// failed. The test uses the same gossip timing as production.
 func TestLeave(t *testing.T) {
 	var all []*Gossip
 	for _, id := range []string{"a", "b", "c"} {
@@ -285,8 +285,8 @@ func TestLeaveRightAfterJoin(t *testing.T) {
 	}
 }
 
-// A host that has just started sends an empty member list. The receiver must not conclude that this
-// host belongs to another cluster.
+// A host that has just started sends an empty member list. The receiver must not conclude that the
+// sender belongs to another cluster.
 func TestMergeWithANewHost(t *testing.T) {
 	g := new(Gossip)
 	g.self.Store(&Member{ID: "a", Cluster: "x"})

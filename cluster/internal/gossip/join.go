@@ -50,8 +50,8 @@ func (g *Gossip) CallerWithOtherKey() string {
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
 // It returns an error if ctx was done before the round finished, or if a host accepted the
-// connection but did not respond. JoinError and Members may then both overlook a reachable host at
-// a join address.
+// connection but did not respond. After an error, there may be a reachable host at a join address
+// that neither JoinError nor Members reports.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -69,10 +69,10 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
-// JoinCandidates returns the live hosts that this host may ask for admission while it has no
-// cluster. Normally, it finds the clusters that the hosts in Config.Join belong to, and returns
-// their members. If some host in Config.Join has responded but none belongs to a cluster, it
-// returns the members of any cluster that gossip has found.
+// JoinCandidates returns the live hosts that could admit this host to a cluster. Normally, these
+// are the members of every cluster that a host in Config.Join belongs to. If some host in
+// Config.Join has responded but none belongs to a cluster, they are the members of any cluster that
+// gossip has found.
 func (g *Gossip) JoinCandidates() []Member {
 	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
@@ -122,9 +122,10 @@ func (g *Gossip) keepJoined() {
 }
 
 // joinEach tries to join the host at each address, and updates g.joinError. It returns the hosts
-// that cannot be joined, and the addresses that were joined. If a host accepted the connection but
-// did not respond, the returned error names it. Each such host causes a delay of tcpTimeout, so
-// joinEach checks for shutdown between attempts.
+// that responded but could not be joined, and the addresses at which the attempt succeeded.
+//
+// If a host accepts the connection but does not respond, the returned error names that host. Each
+// such host causes a delay of tcpTimeout, so joinEach checks for shutdown between attempts.
 func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joined []string, silence error) {
 	for address := range g.findListening(addresses) {
 		select {
@@ -188,9 +189,9 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteJoinResponses is called after a round of join attempts, and records whether any host in
-// Config.Join has responded. The named argument holds the resolved addresses of each entry in
-// Config.Join.
+// noteJoinResponses records whether any host in Config.Join has responded. It is called after a
+// round of join attempts, with the resolved addresses of each entry in Config.Join and the
+// addresses at which an attempt succeeded.
 func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
@@ -214,9 +215,12 @@ type joinAttempt struct {
 	isForeign atomic.Bool // NotifyMerge rejected the member at address
 }
 
-// join joins the gossip pool of the peer at the given address. It has to detect one failure itself:
-// if the peer belongs to another cluster but knows a host that has no cluster, serf merely skips
-// the other cluster's members and reports no error.
+// join joins the gossip pool of the peer at the given address. It fails if the peer belongs to
+// another cluster.
+//
+// Serf does not always report that failure, so join checks for it too. If the peer's member list
+// includes a host without a cluster, serf accepts that host and silently skips the other cluster's
+// members.
 func (g *Gossip) join(address string) error {
 	g.joinSlot <- struct{}{}
 	defer func() { <-g.joinSlot }()
@@ -265,11 +269,12 @@ func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 	return all
 }
 
-// missingAddresses returns the resolved join addresses at which no live member is known.
+// missingAddresses returns the resolved join addresses that still need a join attempt, because
+// gossip knows of no live host there.
 //
-// A DNS name may resolve to several IP addresses. They belong either to several hosts, or to one
-// host that listens on only some of them. All addresses of a name count as missing until another
-// host is found at any one of them.
+// A DNS name may resolve to several IP addresses. They may all belong to one host that listens on
+// only some of them, so the rest would never respond. A name's addresses are therefore all omitted
+// once any of them has a live host other than this one.
 func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {

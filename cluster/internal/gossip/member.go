@@ -76,9 +76,9 @@ func memberOf(m serf.Member) Member {
 var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLeaving: Alive, serf.StatusLeft: Left,
 	serf.StatusFailed: Failed}
 
-// Members returns the other hosts, sorted by ID: those of this host's cluster, and those that are
-// not in a cluster yet. If this host is not in a cluster yet and Config.Cluster is empty, it
-// returns the hosts of all clusters.
+// Members returns the hosts that gossip has found, except this one, sorted by ID. It omits hosts
+// that belong to a different cluster, but includes hosts that have no cluster yet. If this host has
+// no cluster and Config.Cluster is empty, no cluster counts as different.
 func (g *Gossip) Members() []Member {
 	self, known := g.self.Load(), g.serf.Members()
 	all := slices.Grow([]Member(nil), max(len(known)-1, 0))
@@ -102,13 +102,15 @@ func (g *Gossip) isOtherCluster(id string) bool {
 
 var errOtherCluster = errors.New("it is of another cluster, and two clusters never merge")
 
-// NotifyMerge implements serf.MergeDelegate. Serf calls it with a single member that is reported
-// alive, and with the full member list of another host, including that host. Returning an error
-// makes serf ignore those members.
+// NotifyMerge implements serf.MergeDelegate. It rejects members of other clusters by returning an
+// error, which makes serf ignore all the given members.
 //
-// A host without a cluster may know members of several clusters. A list is accepted if any member
-// in it is acceptable, because serf then asks about each member individually. The list is empty if
-// the other host has just started.
+// Serf calls it in two situations. When a member is reported alive, serf passes just that member.
+// When two hosts exchange member lists, serf passes the peer's whole list. That list includes the
+// peer itself, but is empty if the peer has just started.
+//
+// A peer without a cluster may list members of several clusters, so one acceptable member is enough
+// to accept a list. This is safe because serf then calls NotifyMerge again for each member.
 func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if len(members) == 0 {
 		return nil

@@ -54,8 +54,9 @@ func (g *Gossip) Probe(addresses []string) error {
 }
 
 // noMembers is a memberlist delegate that rejects all members, including the host that calls Probe.
-// Otherwise the pings would announce that host as a member. Its protocol version would then prevent
-// the pinged host from merging with real members.
+// Without it, the pings that Probe sends would announce the caller as a member. A pinged host would
+// then have a member with an incompatible protocol version, and could not merge member lists with
+// real hosts.
 type noMembers struct{}
 
 func (noMembers) NotifyAlive(*memberlist.Node) error { return errors.New("a probe has no members") }

@@ -144,9 +144,10 @@ func (t *checkedTransport) checkStreams() {
 	}
 }
 
-// An encrypted packet starts with its encryption version. On a TCP connection, which carries one
-// message in each direction, the version follows the type byte encryptedMessage and a four-byte
-// length.
+// These constants describe where an encrypted message stores its encryption version. In a packet,
+// the version is the first byte. A TCP connection carries one message in each direction. That
+// message starts with a type byte (encryptedMessage), then a four-byte length, and then the
+// version.
 const (
 	paddedVersion    = 0
 	encryptedMessage = 10
@@ -169,8 +170,9 @@ func (c *checkedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// refuse closes a connection whose peer could not be verified to run as this user or as root. If
-// the peer runs as an untrusted user, it is told the reason first.
+// refuse closes a connection that failed the check of the peer's user. If the check found an
+// untrusted peer, refuse first sends the reason to that peer. If the check could not be completed,
+// refuse sends nothing.
 func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	if !errors.Is(reason, peeruser.ErrClosed) {
 		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())

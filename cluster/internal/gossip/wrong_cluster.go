@@ -61,8 +61,8 @@ func (g *Gossip) ClusterCheckDone() <-chan struct{} { return g.check.done }
 
 // joinPointsAtOwnCluster reports whether Config.Join includes a member of this host's cluster. It
 // also returns true if there is nothing to check, for example because this host has no cluster yet.
-// The named argument holds the resolved addresses of Config.Join, and the known argument holds the
-// gossip addresses of the other members.
+// The first argument holds the resolved addresses of Config.Join, and the second holds the gossip
+// addresses of the other members.
 func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	own := g.self.Load().Cluster
 	if own == "" || own == g.config.Cluster || len(g.config.Join) == 0 {
@@ -76,8 +76,9 @@ func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 	return slices.ContainsFunc(named, func(address string) bool { return slices.Contains(known, address) })
 }
 
-// mayBeCopy reports whether this host could be a clone: it is the only member of its cluster, yet
-// is configured to join other hosts.
+// mayBeCopy reports whether this host might have started from a copy of another host's data
+// directory. The symptom is that it is configured to join other hosts, yet is the only member of
+// its own cluster.
 func (g *Gossip) mayBeCopy() bool {
 	return g.ConfirmCopy != nil && g.self.Load().Cluster != "" && len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
 }
@@ -106,10 +107,13 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 // host is a clone of one of them.
 const maxSuspects = 4
 
-// checkCluster updates the result of WrongCluster after a round of join attempts. The strangers
-// argument lists the peers that could not be joined. A peer with a different gossip key is assumed
-// to be in another cluster only if this host knows no other members. Members of one cluster can
-// have different keys, because keys are rotated one host at a time.
+// checkCluster updates the result of WrongCluster after a round of join attempts. It takes the
+// resolved addresses of Config.Join, the gossip addresses of the other members, and the peers that
+// could not be joined.
+//
+// Gossip keys are rotated one host at a time, so a peer with a different key may just be another
+// member. Such a peer therefore counts as being in another cluster only if this host knows no other
+// members.
 func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {

@@ -23,8 +23,8 @@ type UntrustedPeerError struct {
 	IsRemote bool // the peer is outside this network namespace, so UID is unknown
 }
 
-// Error returns the reason for the refusal and how to fix it. The text is meant for this host's
-// log, so the word "it" in the text refers to the peer.
+// Error explains why the peer is not trusted and how to fix that. The text is worded for this
+// host's log; see MessageForPeer for the text to send to the peer.
 func (s *UntrustedPeerError) Error() string {
 	if s.IsRemote {
 		return "it is not on this machine, and this host has no certificates: " + remedy
@@ -33,8 +33,8 @@ func (s *UntrustedPeerError) Error() string {
 		s.UID, os.Geteuid(), remedy)
 }
 
-// MessageForPeer returns the reason for the refusal and how to fix it. The text is sent to the
-// refused peer, so the word "it" in the text refers to this host.
+// MessageForPeer explains why this host refused the peer's connection and how to fix that. Unlike
+// the text of Error, it is worded from the peer's point of view.
 func (s *UntrustedPeerError) MessageForPeer() string {
 	return fmt.Sprintf("it runs as user %d, and a daemon without certificates talks only to its own user and root: %s",
 		os.Geteuid(), remedy)
@@ -46,8 +46,8 @@ const remedy = "run all hosts as one user, give them certificates (lockfs cert),
 // such a socket as owned by root, whoever owned it before, so it must not be trusted.
 var ErrClosed = errors.New("it closed the connection")
 
-// errNotAccepted is returned while the connection is still in the listener's accept queue, where
-// its other end has no owner yet.
+// errNotAccepted is returned while the peer has not yet accepted a dialed connection. Until the
+// peer does, its socket belongs to no process, so its user cannot be checked.
 var errNotAccepted = errors.New("it does not accept the connection")
 
 // CheckAccepted returns nil if the other end of an accepted connection belongs to this process's
@@ -79,9 +79,10 @@ const (
 	maxPause = 50 * time.Millisecond
 )
 
-// CheckDialed returns nil if the other end of a dialed connection belongs to this process's user or
-// to root, with the same errors as CheckAccepted. It waits until the peer has accepted the
-// connection or ctx is done. The kernel has no event for that, so it polls.
+// CheckDialed checks that the other end of a dialed connection belongs to this process's user or to
+// root. If not, it returns the same errors as CheckAccepted. It waits until the peer has accepted
+// the connection or ctx is done. It has to poll, because the kernel does not signal when a peer
+// accepts.
 func CheckDialed(ctx context.Context, c net.Conn) error {
 	for pause := minPause; ; pause = min(2*pause, maxPause) {
 		err := CheckAccepted(c)

@@ -15,7 +15,8 @@ import (
 // The number of steps in TestHostsSwapAddresses, and its timeouts.
 const (
 	swapSteps = 25
-	// swapValue is how long to wait for a leader to acknowledge a value.
+	// swapValue is how long the test waits for a leader to acknowledge each value that the test
+	// writes.
 	swapValue  = 300 * time.Millisecond
 	swapMissed = 200 * time.Millisecond // raft's election timeout
 )

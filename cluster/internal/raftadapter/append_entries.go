@@ -29,10 +29,12 @@ func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	return &limited
 }
 
-// skipCommitted returns r without the entries that this host knows to be committed. If r's previous
-// entry is then a committed one, the reference to it is dropped too. Raft would look all of these
-// entries up in its log, and would reject the message forever if they had been compacted. Skipping
-// them is safe, because checkHistory has already compared them.
+// skipCommitted returns r without the entries that this host knows to be committed. It also clears
+// PrevLogEntry and PrevLogTerm if they would refer to a committed entry.
+//
+// Raft would look all of these entries up in its log, and would reject the message forever if they
+// had been compacted. Skipping them is safe, because checkHistory has already compared them with
+// this host's history.
 func skipCommitted(r *raft.AppendEntriesRequest, committed uint64) *raft.AppendEntriesRequest {
 	if r.PrevLogEntry > committed {
 		return r
@@ -54,9 +56,10 @@ const (
 	maxSendPause = 250 * time.Millisecond
 )
 
-// AppendEntries sends a request and waits until the follower has stored its entries. If only a
-// prefix arrives, or the rest would exceed the timeout, it truncates req.Entries to that prefix and
-// returns nil. Raft then sends the rest, or a snapshot if they have been compacted.
+// AppendEntries sends a request and waits until the follower has stored its entries. A large
+// request is sent in parts. If a part after the first fails, or time runs out between parts,
+// AppendEntries truncates req.Entries to the entries that were stored and returns nil. Raft then
+// sends the remaining entries, or a snapshot if they have been compacted.
 //
 // A request with entries is retried until the follower responds or is no longer this host's
 // follower. If the error were returned to raft instead, raft would wait for the next entry and then
@@ -116,10 +119,12 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	return nil
 }
 
-// adoptTerm makes this host a follower in the given term, after a response has reported a later
-// term than this host's. Raft does not do this itself: it ignores the term in heartbeat responses,
-// and after other responses it steps down but keeps its own term. Without adoptTerm, a spare that
-// is many terms ahead would depose one leader after another.
+// adoptTerm makes this host a follower in the later term that a follower's response has reported.
+//
+// Raft does not do this itself: it ignores the term in heartbeat responses, and after other
+// responses it steps down but keeps its own term. Each new election would then advance the term by
+// only one. A spare that is many terms ahead would depose every new leader until the cluster had
+// caught up.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
@@ -149,11 +154,13 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 	return nil
 }
 
-// takesVoteEarly reports whether req contains an uncommitted configuration that demotes the
-// receiver. Such a message must wait until the configuration is committed, which does not depend on
-// the receiver. If it were sent earlier and the leader then failed, the other hosts might need the
-// receiver's vote. The receiver would refuse to vote for them, because its log is longer. It could
-// not become the leader either, because raft never lets a nonvoter campaign.
+// takesVoteEarly reports whether req would take away the receiver's vote before that change of
+// configuration is committed. Such a message must wait for the commit. Waiting cannot block the
+// commit, because the receiver does not count toward the new majority.
+//
+// Sending the message earlier could leave the cluster without a leader if this host failed. The
+// other hosts might need the receiver's vote, which it would refuse because its log is longer. Nor
+// could the receiver become the leader, because raft never lets a nonvoter campaign.
 func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for _, l := range slices.Backward(req.Entries) {
 		if l == nil || !isConfiguration(l) {
@@ -183,8 +190,8 @@ func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesReque
 	return req, nil
 }
 
-// nextMessage returns a message that carries the given entries, and continues where the message in
-// its first argument ends.
+// nextMessage returns the successor of the given message, carrying the given entries. Its
+// PrevLogEntry and PrevLogTerm refer to the last entry of the earlier message.
 func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	req, last := *before, before.Entries[len(before.Entries)-1]
 	req.PrevLogEntry, req.PrevLogTerm, req.Entries = last.Index, last.Term, entries

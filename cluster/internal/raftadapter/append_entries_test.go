@@ -10,7 +10,7 @@ import (
 )
 
 // TestSplitMessage checks that the parts of a split message are consecutive and contain all its
-// entries in order, and that only a single-entry part exceeds MessageBytes.
+// entries in order. A part may exceed MessageBytes only if it consists of a single entry.
 func TestSplitMessage(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		req := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 5}
@@ -42,10 +42,11 @@ func TestSplitMessage(t *testing.T) {
 	})
 }
 
-// TestMessageCommitsWhatItVouchesFor checks that a message commits only the entries that it covers.
-// The follower is a former leader, and has an entry that no other host has. The new leader has
-// committed a different entry at that index, but has not sent it yet. The follower must not commit
-// its own entry, provided that at least one of the two hosts runs this version.
+// TestMessageCommitsWhatItVouchesFor checks that a follower commits nothing beyond the last entry
+// that a message carries or refers to. The follower is a former leader, and has an entry that no
+// other host has. The new leader has committed a different entry at that index, but has not sent it
+// yet. The follower must not commit its own entry. Either host alone must prevent that, so the test
+// runs each in turn as an older version without the fix.
 func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 	for _, old := range []string{"leader", "follower"} {
 		t.Run("old "+old, func(t *testing.T) {

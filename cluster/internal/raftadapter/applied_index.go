@@ -68,9 +68,10 @@ func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, err
 // restart.
 func (t *Transport) AppliedIndex() uint64 { return max(t.raft().AppliedIndex(), t.appliedBefore) }
 
-// reapply makes raft commit the entries that this host had applied before its restart, by
-// submitting a request on behalf of the leader that sent r. The request must name a real leader,
-// because raft counts it as contact with one. The caller must hold t.requestTurn.
+// reapply makes raft recommit the entries that this host had applied before its restart. It does so
+// by passing raft a hint that appears to come from the sender of r. The hint must name a real
+// leader, because raft treats it as a sign that the sender is leading. The caller must hold
+// t.requestTurn.
 func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if t.appliedBefore <= t.raft().AppliedIndex() || r.Term < t.raft().CurrentTerm() {
 		return nil

@@ -11,25 +11,26 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// CommitTimeout is the value of raft.Config.CommitTimeout. If no further entries arrive, raft tells
-// the followers about a commit after one to two times this duration.
+// CommitTimeout is the value of raft.Config.CommitTimeout. If no further entries arrive, raft waits
+// between CommitTimeout and twice that long before it tells the followers about a commit.
 const CommitTimeout = 2 * time.Second
 
 // CommitHinter tells followers about commits immediately. Raft does so only with its next message,
 // which can take twice CommitTimeout. So when the leader is about to apply an entry, it sends each
 // follower a hint: an AppendEntries request without entries. Hints are safe for these reasons:
 //
-//   - A hint's term is a value of CurrentTerm that was the same before and after State returned
-//     Leader, so this host was the leader in that term.
-//   - Its commit index and its previous entry are the same entry, identified by index and term. The
-//     follower therefore accepts the hint only if it has exactly that entry, and by Raft's log
-//     matching property, all earlier entries then match the leader's too.
-//   - It is never sent to the leader itself, which could mistake it for a message from another
+//   - This host was the leader in the hint's term. To be sure of that, it reads the term both
+//     before and after checking its role, and requires the two readings to match.
+//   - A hint names the entry to commit as its previous entry, by index and term. The follower
+//     therefore accepts the hint only if it has exactly that entry. By Raft's log matching
+//     property, all earlier entries then match the leader's too.
+//   - A hint is never sent to the leader itself, which could mistake it for a message from another
 //     leader. The transport verifies which host responds at an address (wire.RaftAddress).
 //
 // Each follower has at most one hint in flight, always for the newest commit. A follower that lacks
-// the entry rejects the hint, which is then retried until raft's own message is due. If the
-// follower rejects it although its log is long enough, the logs conflict, and raft repairs that.
+// the entry rejects the hint, which is then retried until raft's own message is due. If a
+// follower's log is long enough and it still rejects the hint, the logs conflict, and raft repairs
+// that.
 type CommitHinter struct {
 	raft  Leadership
 	trans raft.Transport
@@ -196,8 +197,8 @@ func leaderTerm(r Leadership) (term uint64, leads bool) {
 	return term, r.CurrentTerm() == term
 }
 
-// newHint returns an empty request that commits the log up to entry c, provided that the follower
-// has that entry.
+// newHint returns a request that carries no entries, and tells a follower that the log is committed
+// up to entry c. A follower that lacks that entry rejects the request.
 func newHint(from raft.RPCHeader, term uint64, c entryID) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: from, Term: term, PrevLogEntry: c.index, PrevLogTerm: c.term, LeaderCommitIndex: c.index}
 }

@@ -87,9 +87,9 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	return 0
 }
 
-// hasAppliedOtherTerm reports whether an entry from the leader's log cannot be in the same log as
-// the entries that this host has applied, judging by their terms. The applied argument identifies
-// the last entry that this host has applied.
+// hasAppliedOtherTerm reports whether the term of the given entry from the leader's log conflicts
+// with what this host has applied. The second argument identifies the last entry that this host has
+// applied.
 func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	if entry.index >= applied.index {
 		return applied.excludes(entry)
@@ -98,8 +98,8 @@ func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 	return applied.excludes(entry) || (t.log.cache.GetLog(entry.index, &own) == nil && own.Term != entry.term)
 }
 
-// excludes reports whether c and other cannot be in the same log, given that terms never decrease
-// along a log.
+// excludes reports whether two log entries conflict, meaning that no log could contain both. It
+// relies on the rule that terms never decrease along a log.
 func (c entryID) excludes(other entryID) bool {
 	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
 }
@@ -125,11 +125,14 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
-// demandOverlap returns the message to pass to raft, which is normally r itself. If the first entry
-// of r would replace one of this host's entries, the two logs have been matched only by the term of
-// the previous entry. demandOverlap then returns a message that raft will reject, so that the
-// leader steps back and sends the previous entry for comparison. Each message is rejected only
-// once, because the leader may have compacted that entry.
+// demandOverlap forces the leader to resend one earlier entry before r may overwrite any of this
+// host's entries. It returns the message to pass to raft, which is r itself if nothing would be
+// overwritten.
+//
+// Raft checks only the term of the entry that precedes r's entries, but diverged logs can have
+// different entries with the same term. So demandOverlap substitutes a message that raft will
+// reject. The leader then steps back and sends that entry, whose contents can be compared. A leader
+// that has compacted the entry cannot send it, so each message is rejected only once.
 func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	demand := entryID{r.PrevLogEntry, r.Term}
 	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {
@@ -149,12 +152,12 @@ func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntr
 	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: math.MaxUint64, PrevLogTerm: r.Term}
 }
 
-// maxOverlap is the size limit, in bytes, for an entry that is resent only so that the follower can
-// compare it with its own copy (see sendWithOverlap).
+// maxOverlap is the size in bytes of the largest entry that sendWithOverlap resends just to let the
+// follower check for diverged logs.
 const maxOverlap = 16 << 10
 
-// sendWithOverlap sends a non-pipelined message. If possible, it includes the previous entry too,
-// so that the follower can compare it to detect diverged logs.
+// sendWithOverlap sends a non-pipelined message, starting one entry earlier than req does if
+// possible. The follower compares the extra entry with its own copy to detect diverged logs.
 func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	if longer := t.addPreviousEntry(req); longer != nil {
@@ -168,8 +171,8 @@ func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req
 }
 
 // addPreviousEntry returns a copy of req that starts one entry earlier, or nil if that is
-// impossible or unnecessary. A message without entries is extended only if its previous entry is
-// from an earlier term.
+// impossible. It also returns nil if req has no entries and PrevLogTerm is the sender's current
+// term, because such a message needs no overlap.
 func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if req.PrevLogEntry <= 1 || (len(req.Entries) == 0 && req.PrevLogTerm == req.Term) {
 		return nil

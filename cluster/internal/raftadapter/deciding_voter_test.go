@@ -29,9 +29,9 @@ func (l fixedLeadership) GetConfiguration() raft.ConfigurationFuture {
 	return fakeConfiguration{c}
 }
 
-// A message may commit its own entries only if the leader and the receiver form a majority, and its
-// last entry is a command from the leader's term. In every test case, host A sends a message in
-// term 5.
+// The leader may tell a receiver to commit a message's entries on arrival only under two
+// conditions. The two hosts must form a majority, and the last entry in the message must be a
+// command from the leader's term. In every test case, host A sends a message in term 5.
 func TestOnlyAMajorityDecidesACommit(t *testing.T) {
 	leads := func(members string) Leadership { return fixedLeadership{raft.Leader, 5, members} }
 	command := []*raft.Log{{Term: 4}, {Term: 5}}

@@ -141,8 +141,8 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 	}
 }
 
-// TestDropEntries checks that dropEntries leaves a message's last index unchanged, and sets its
-// previous entry to the one just before the first remaining entry.
+// TestDropEntries checks that dropEntries leaves a message's last index unchanged. Afterwards,
+// PrevLogEntry and PrevLogTerm must refer to the last entry that was dropped, if any.
 func TestDropEntries(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		termOf := func(index uint64) uint64 { return index / 2 }

@@ -30,9 +30,9 @@ func must(t fixture.TB, err error) {
 	fixture.Must(t, err)
 }
 
-// electorate is a test cluster whose hosts have only raft, its transport and a vote store. They
-// start in milliseconds, so a test can move them hundreds of times. They know only the addresses
-// that the test tells them.
+// electorate is a test cluster whose hosts have only raft, its transport and a vote store. The
+// hosts start in milliseconds, so a test can restart them at new addresses hundreds of times. They
+// know only the addresses that the test tells them.
 type electorate struct {
 	t     testing.TB
 	loop  string // common prefix of the hosts' addresses
@@ -110,8 +110,8 @@ func at(ip string) raft.ServerAddress {
 	return raft.ServerAddress(fmt.Sprintf("%s:%d", ip, loopaddr.Port))
 }
 
-// start starts the host at the given address. The calm argument sets how long raft waits for a
-// leader before it campaigns.
+// start starts the host at the given address. The duration sets how long raft waits for a leader
+// before it campaigns.
 func (h *elector) start(ip string, calm time.Duration) {
 	t := h.all.t
 	t.Helper()
@@ -189,8 +189,8 @@ func (h *elector) observe(o *raft.Observation) bool {
 	return false
 }
 
-// stand makes the host campaign immediately, as cluster/election.go does. It gives up if raft stays
-// busy for longer than the given duration.
+// stand tells the host to campaign without waiting for an election timeout, as cluster/election.go
+// does. It gives up if raft does not take the request within the given duration.
 func (h *elector) stand(within time.Duration) {
 	answer := make(chan raft.RPCResponse, 1)
 	header := raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte(h.id)}
@@ -221,8 +221,8 @@ func (e *electorate) running(are bool) (all []*elector) {
 	return all
 }
 
-// free returns the addresses that no running host is using. Its argument says how many addresses to
-// consider, starting with the first.
+// free returns the addresses that no running host is using. The argument is the size of the address
+// pool, which starts at e.address(0).
 func (e *electorate) free(of int) (all []string) {
 	for i := range of {
 		ip := e.address(i)
@@ -318,8 +318,9 @@ func newReleasedTransport(c TransportConfig) releasedTransport {
 
 func (r releasedTransport) Consumer() <-chan raft.RPC { return r.requests }
 
-// AppendEntriesPipeline returns raft's own pipeline, and closes it with the transport. Raft stops
-// consuming responses after a rejection, so a later send could otherwise block Shutdown forever.
+// AppendEntriesPipeline returns raft's own pipeline, which is closed when the transport is closed.
+// Raft stops consuming responses after a rejection, so a later send can block until the pipeline is
+// closed. Shutdown would otherwise wait forever for that send.
 func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := r.NetworkTransport.AppendEntriesPipeline(id, at)
 	if err == nil {

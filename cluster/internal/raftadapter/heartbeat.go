@@ -21,8 +21,8 @@ import (
 // busy, the transport responds on its behalf. This is safe, because a heartbeat response only keeps
 // the leader from stepping down.
 
-// heartbeatWait is how long the transport waits for raft to handle a heartbeat before it responds
-// itself.
+// heartbeatWait is how long raft gets to handle a heartbeat. After that, the transport responds on
+// raft's behalf.
 const heartbeatWait = 50 * time.Millisecond
 
 // heartbeat records the sender, term and arrival time of a leader's heartbeat.
@@ -37,8 +37,9 @@ type heartbeat struct {
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
 // handleHeartbeat responds to a heartbeat within heartbeatWait. If this host cannot store entries,
-// the response is an error. A successful response could keep a leader in office that cannot commit
-// anything, even though a different majority of the voters could elect one that can.
+// the response is an error. Otherwise a leader that depends on this host could stay in office
+// without being able to commit. That would keep a different majority of the voters from electing a
+// leader that can.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {
@@ -47,8 +48,8 @@ func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	rpc.Respond(response, err)
 }
 
-// processHeartbeat returns raft's response to a heartbeat. If raft is too busy, it records the
-// heartbeat and builds the response itself.
+// processHeartbeat returns raft's response to a heartbeat. If raft is too busy to respond,
+// processHeartbeat records the heartbeat and builds the response on raft's behalf.
 func (t *Transport) processHeartbeat(req *raft.AppendEntriesRequest) (response any, err error) {
 	if err := t.validateRequest(req); err != nil {
 		return nil, err
@@ -76,8 +77,9 @@ type Leader struct {
 	Address raft.ServerAddress
 }
 
-// missedLeader returns a new leader that raft does not know about yet, because it was too busy to
-// handle that leader's heartbeat. The heartbeat counts only if its term is later than raft's.
+// missedLeader returns a new leader that raft has not learned of yet, if there is one. That happens
+// when the leader's heartbeat arrives while raft is too busy to handle it. The heartbeat counts
+// only if its term is later than raft's.
 func (t *Transport) missedLeader() (l Leader, exists bool) {
 	if h := t.missedHeartbeat.Load(); h != nil && h.term > t.raft().CurrentTerm() {
 		return h.leader, true

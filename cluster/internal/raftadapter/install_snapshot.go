@@ -31,8 +31,9 @@ func (t *Transport) receiveSnapshot(req *raft.InstallSnapshotRequest, data io.Re
 	return nil, err
 }
 
-// installSnapshot commits everything up to the snapshot's last entry. It reads the snapshot's
-// contents only if this host's log does not already contain that entry.
+// installSnapshot brings this host up to date with a snapshot. If the log already contains the
+// snapshot's last entry, installSnapshot just commits the log up to that entry, and does not read
+// the snapshot's contents.
 func (t *Transport) installSnapshot(req *raft.InstallSnapshotRequest, data io.Reader) error {
 	if err := takeTurn(t.running, t.snapshotTurn); err != nil {
 		return err

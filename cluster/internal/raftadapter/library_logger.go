@@ -49,8 +49,9 @@ var routineMessages = map[string]bool{
 	"failed to flush response":          true,
 }
 
-// hintRefusals are the messages that a follower logs when it rejects a hint (commit_hinter.go).
-// They are dropped. Nothing is lost by that, because the leader logs any rejection of real entries.
+// hintRefusals are the warnings that raft prints when a follower rejects a hint (commit_hinter.go).
+// It is safe to suppress them, because the leader prints its own warning when real entries are
+// rejected.
 var hintRefusals = map[string]bool{"failed to get previous log": true, "previous log term mis-match": true}
 
 // hostArgs are the log keys whose values name another host. They let the logger rate-limit messages

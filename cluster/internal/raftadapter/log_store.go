@@ -13,8 +13,8 @@ import (
 // logStore is the log store that raft sees. Raft copes with a failure to append commands: a leader
 // steps down, and a follower rejects the request. It mishandles these other failures:
 //
-//   - A leader uses a new configuration even if appending it failed. It may later lead a majority
-//     that the other hosts know nothing about.
+//   - A leader uses a new configuration even if appending it failed. It may then count majorities
+//     by a configuration that no other host has.
 //   - A follower forgets that it has truncated its log if the truncation or the next append fails.
 //     It then rejects all entries forever.
 //   - A follower keeps its old log after a snapshot if it cannot find or delete the entries. No
@@ -22,7 +22,7 @@ import (
 //   - Raft panics if it cannot read a committed entry.
 //
 // logStore hides these failures from raft by retrying the operation until it succeeds. Meanwhile,
-// the disk counts as hung.
+// the transport treats the disk as hung, and neither sends nor acknowledges heartbeats.
 type logStore struct {
 	cache *raft.LogCache
 	trans *Transport
@@ -54,9 +54,11 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 	return first, nil
 }
 
-// StoreLogs appends entries. Only raft's main goroutine calls it. A failed append is retried until
-// it succeeds in two cases: if the log has just been truncated, and if this host is the leader and
-// is appending a configuration.
+// StoreLogs appends entries. Only raft's main goroutine calls it.
+//
+// Raft mishandles a failed append right after a truncation, and a leader's failure to append a
+// configuration change (see logStore). In those two cases, StoreLogs retries until the append
+// succeeds.
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	defer s.timeWrite()()
 	// an append means that there is a leader, possibly this host
@@ -113,12 +115,12 @@ func (s *logStore) DeleteRange(first, last uint64) error {
 	return nil
 }
 
-// GetLog reads an entry.
+// GetLog reads an entry. After a snapshot has replaced the log, it may return a placeholder.
 //
-// After raft has discarded its log for a snapshot, it still believes that the log ends at the old
-// last entry. If that entry is after the snapshot, raft tries to read the old entries when the
-// leader sends replacements. If that read failed, raft would reject the new entries forever. So
-// GetLog returns placeholder entries with term 0, which no leader has. Raft then deletes them and
+// Raft discards its log when it installs a snapshot, but still remembers the old last index. If
+// that index is beyond the snapshot, raft tries to compare the leader's new entries with the
+// discarded ones. If it could not read them, it would reject the new entries forever. The
+// placeholders have term 0, so they never match a real entry. Raft therefore deletes them and
 // continues.
 func (s *logStore) GetLog(index uint64, entry *raft.Log) (err error) {
 	s.retry(func() error {
@@ -156,8 +158,9 @@ func (s *logStore) retry(operation func() error) {
 }
 
 // timedVotes wraps raft's stable store, so that a stuck write of the term or vote counts as a hung
-// disk. Raft's main goroutine blocks on that write, so this host cannot store entries meanwhile. It
-// must therefore not acknowledge heartbeats, which would keep the leader in office.
+// disk. Raft's main goroutine blocks on that write, so this host cannot store entries meanwhile. If
+// the host still acknowledged heartbeats, a leader that cannot commit without it would never be
+// replaced.
 type timedVotes struct {
 	raft.StableStore
 	log *logStore

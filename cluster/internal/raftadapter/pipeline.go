@@ -91,9 +91,9 @@ var errPipelineBroken = errors.New("the follower rejected earlier entries, or th
 // on the Consumer channel. AppendEntries returns once all messages but the last have been
 // acknowledged, so that raft batches the entries that arrive meanwhile into its next request.
 //
-// Raft sends only one request per local append, however far the follower is behind. So if req has
-// the maximum number of entries, the pipeline sends the rest of the log too. It then stores the
-// last entries that it sent in req, which tells raft where to continue.
+// Raft sends only one request per local append, even to a follower that is far behind. So if req
+// has the maximum number of entries, the pipeline sends the rest of the log too. It then sets
+// req.Entries to the entries of the last message, which tells raft where to continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
 	part, rest := splitMessage(new(*req))

@@ -66,9 +66,11 @@ func (r *Raft) RelayedLog() RelayedLog { return RelayedLog{r.trans} }
 // Leader returns the current leader as far as this host knows.
 func (r *Raft) Leader() Leader { return r.trans.Leader() }
 
-// State returns this host's role. It returns Follower whenever another host is known to be the
-// leader, even if raft says otherwise. Raft may be too busy to learn of that leader. Also, after
-// StartElection, raft remains a candidate for seconds although it already follows the winner.
+// State returns this host's role. It returns Follower whenever Raft.Leader names another host,
+// because the role that the library reports can be out of date in two cases. The library may have
+// been too busy to handle a new leader's heartbeat, which only the transport has then seen. And
+// after StartElection, the library remains a candidate for seconds although it already follows the
+// winner.
 func (r *Raft) State() raft.RaftState {
 	state := r.Raft.State()
 	if l := r.Leader(); state != raft.Shutdown && l.ID != "" && string(l.ID) != r.trans.book.Self {
@@ -115,13 +117,13 @@ func entryInStats(stats map[string]string, name string) (e entryID) {
 	return e
 }
 
-// IsLogFailing reports whether the log is hung or unreadable, or the last append failed within the
-// given period.
+// IsLogFailing reports whether the log is currently hung or unreadable. It also returns true if the
+// last append failed no longer ago than the given period.
 func (r *Raft) IsLogFailing(period time.Duration) bool { return r.trans.log.isFailing(period) }
 
 // VerifyLeader returns nil if this host was the leader at some point during the call. It commits an
-// entry to prove that, because raft's own VerifyLeader counts responses from spares and responses
-// to earlier messages.
+// entry to prove that. Raft's own VerifyLeader can succeed on a deposed leader, because it counts
+// responses from spares, which have no vote, and responses to messages sent before the call.
 func (r *Raft) VerifyLeader() error { return r.Await(r.Barrier(0)) }
 
 // Snapshot takes a snapshot. It first waits for any snapshot installation to finish.
@@ -153,8 +155,8 @@ func (r *Raft) Await(f raft.Future) error {
 }
 
 // Shutdown unblocks all calls to Await and starts shutting down raft. A leader steps down first, so
-// that raft resolves the pending futures. The limit argument bounds how long Shutdown waits for
-// that.
+// that raft resolves the pending futures. Shutdown waits at most the given duration for the futures
+// to be resolved.
 func (r *Raft) Shutdown(limit time.Duration) raft.Future {
 	r.mu.Lock()
 	close(r.closed)

@@ -21,8 +21,9 @@ import (
 // Each voter has at most one such heartbeat in flight, which serves all reads that started before
 // it was sent.
 
-// A ReadRequester identifies the host that requested a linearizable read, and that host's term at
-// some point after the read started. The zero value stands for a read by the leader itself.
+// A ReadRequester describes the host that requested a linearizable read. Its Term must have been
+// sampled on that host after the read started. The zero value stands for a read by the leader
+// itself.
 type ReadRequester struct {
 	ID   raft.ServerID
 	Term uint64
@@ -46,9 +47,11 @@ type confirmations struct {
 	isProbing map[raft.ServerID]bool // voters for which probeVoter is running
 }
 
-// LastCommand returns the index of the last command entry that this host has stored, or 0 if that
-// entry is not from the given term. A linearizable read must include that entry, because a voter
-// may apply it before the leader does (see deciding_voter.go).
+// LastCommand returns the index of the last raft.LogCommand entry that this host has stored. It
+// returns 0 if that entry is not from the given term.
+//
+// A voter may apply that entry before the leader does (see deciding_voter.go). Its effects may thus
+// be visible already, so a linearizable read must wait for it.
 func (r *Raft) LastCommand(term uint64) uint64 {
 	if last := r.trans.log.lastCommand.Load(); last != nil && last.term == term {
 		return last.index
@@ -61,7 +64,8 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 // return quickly, and may run before ConfirmLeader returns.
 //
 // This host must already have committed an entry in the given term. Until then, it may be using a
-// configuration that no later leader knows.
+// configuration that later leaders do not have. A majority of that configuration would not rule out
+// the election of such a leader.
 func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.isLeaderIn(term) || asker.Term > term {
@@ -120,9 +124,9 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 	}
 }
 
-// newestPendingFor returns the number and term of the newest linearizable read that is waiting for
-// the given voter's confirmation. If there is none, it returns 0 and records that the voter is no
-// longer being probed. The caller must then stop sending it heartbeats.
+// newestPendingFor finds the newest linearizable read that is waiting for the given voter's
+// confirmation, and returns its sequence number and term. If there is none, it returns 0 and
+// removes the voter from cs.isProbing. The caller must then stop sending heartbeats to that voter.
 func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
@@ -135,8 +139,8 @@ func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64
 	return 0, 0
 }
 
-// complete finishes each pending linearizable read in the given term for which the isOver callback
-// returns true. It passes the given outcome to each read's own callback.
+// complete finishes pending linearizable reads with the given outcome. It finishes a read only if
+// the read belongs to the given term and satisfies the isOver predicate.
 func (cs *confirmations) complete(term uint64, outcome error, isOver func(*confirmation) bool) {
 	var over []*confirmation
 	cs.mu.Lock()

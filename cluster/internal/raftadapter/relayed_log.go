@@ -16,18 +16,20 @@ import (
 // relayed host therefore stores, applies and compacts its log like any other, and the leader can
 // add it to the configuration at any time.
 //
-// For a while after that, the host may receive requests from both the leader and the relay, even as
-// a voter. This is safe for these reasons:
+// A host that has just been added, even as a voter, may receive requests from both the leader and
+// the relay for a while. This is safe for these reasons:
 //
 //   - The relayed entries are committed, and directly follow this host's last committed entry, so
 //     they can overwrite only entries that will never be committed.
-//   - A request's term is at least the term in which its entries were committed, so every leader
-//     that raft follows afterwards has them.
-//   - A snapshot is installed only if the log lacks its last entry (install_snapshot.go).
-//   - No other request reaches raft between these checks and the request that they guard.
+//   - A request's term is at least the term in which its entries were committed. Raft then follows
+//     only leaders of that term or later, which all have those entries.
+//   - A snapshot is installed only if the log lacks the snapshot's last entry
+//     (install_snapshot.go).
+//   - Checking a request and passing it to raft are atomic with respect to other requests.
 type RelayedLog struct{ trans *Transport }
 
-// Origin identifies the leader on whose behalf a relay sends entries, and the relay's term.
+// Origin describes the source of relayed entries. It holds the relay's own term and the leader on
+// whose behalf the relay sends them.
 type Origin struct {
 	Leader Leader
 	Term   uint64
@@ -67,8 +69,9 @@ func (l RelayedLog) Append(o Origin, entries []*raft.Log) error {
 	})
 }
 
-// Install commits everything up to the snapshot's last entry. It reads the snapshot's contents only
-// if this host's log does not already contain that entry.
+// Install brings this host up to date with a snapshot from the relay. If the log already contains
+// the snapshot's last entry, Install just commits the log up to that entry, and does not read the
+// snapshot's contents.
 func (l RelayedLog) Install(o Origin, s *clusterpb.FeedSnapshot, data io.Reader) error {
 	empty, err := l.newRequest(o)
 	if err != nil {
@@ -84,8 +87,8 @@ func (l RelayedLog) Install(o Origin, s *clusterpb.FeedSnapshot, data io.Reader)
 	return l.trans.installSnapshot(req, data)
 }
 
-// newRequest returns an empty request that appears to come from o's leader. It fails if this host
-// is the leader itself.
+// newRequest returns an empty request that appears to come from o.Leader, the leader that the relay
+// follows. It fails if this host is itself the leader.
 func (l RelayedLog) newRequest(o Origin) (*raft.AppendEntriesRequest, error) {
 	r := l.trans.raft()
 	if r.State() == raft.Leader {

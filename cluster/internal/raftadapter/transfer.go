@@ -96,9 +96,9 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// StartElection makes this host a candidate immediately. The other voters consider it even if they
-// still follow the old leader. The begin callback receives the election's term before the election
-// starts. StartElection gives up if raft stays busy beyond the given time limit.
+// StartElection makes this host a candidate immediately. The other voters may vote for this host
+// even if they still follow the old leader. The callback receives the election's term before the
+// election starts. StartElection gives up if raft stays busy beyond the given time limit.
 func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
 	// A candidate would keep waiting for votes that will not come, so make it a follower first.
 	// After an election that this method started, raft steps down only for a later term, so one

@@ -25,8 +25,8 @@ const TransportTimeout = 3 * time.Second
 const transportPool = 3
 
 // Transport is raft's network transport. Every Raft message passes through it, in both directions,
-// so most of the corrections are implemented here. It starts delivering requests once it has been
-// passed to Start.
+// so it implements most of our workarounds for the raft library (see README.md). It delivers no
+// requests until Start is called.
 type Transport struct {
 	*raft.NetworkTransport
 	config  TransportConfig
@@ -36,22 +36,24 @@ type Transport struct {
 	// OnVoteResponse, if not nil, is called with the result of each vote request. It must be set
 	// before raft starts.
 	OnVoteResponse func(voter raft.ServerID, term uint64, granted bool)
-	// OnCommitSent is called for each message that tells a follower to commit the entries that the
-	// message itself carries (deciding_voter.go). If it is nil, no such messages are sent. It must
-	// be set before raft starts.
+	// OnCommitSent is called for each message that lets a follower commit the enclosed entries as
+	// soon as it has stored them (deciding_voter.go). If OnCommitSent is nil, no such messages are
+	// sent. The field must be set before raft starts.
 	OnCommitSent func(to raft.ServerID, index, term uint64)
 
 	log             *logStore
 	pipelines       pipelineSet
 	missedHeartbeat atomic.Pointer[heartbeat] // the last heartbeat that raft was too busy to handle
-	// contactBeforeVotes is the time of the last contact with a leader before the current election.
-	// It is nil if no vote has been requested since that contact.
+	// contactBeforeVotes saves the time when this host last heard from a leader, because raft also
+	// counts granting a vote as contact. It is set when a candidate first asks this host for its
+	// vote, and reset to nil once there is a leader again.
 	contactBeforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
-	// lastDemand identifies the last message that demandOverlap refused. It holds the index of the
-	// message's previous entry, and the sender's term. Only the holder of requestTurn uses it.
+	// lastDemand identifies the last message that demandOverlap rejected, so that the same message
+	// is not rejected twice. It holds the message's PrevLogEntry and Term. It is guarded by the
+	// requestTurn semaphore.
 	lastDemand entryID
 
 	requests chan raft.RPC // consumed by raft
@@ -82,14 +84,17 @@ type TransportConfig struct {
 	HangTime time.Duration // how long an append may take before the disk counts as hung
 	// StallTime is how long an incoming snapshot may make no progress before it is aborted.
 	StallTime time.Duration
-	// Disconnect closes the connections to a host whose snapshot has stalled.
+	// Disconnect closes the connections to a host. It is called when a snapshot transfer from that
+	// host stalls.
 	Disconnect func(host raft.ServerID, reason string)
-	// Mark identifies an entry that a previous daemon process on this host applied.
+	// Mark identifies a log entry that this host applied before it restarted. If the leader has a
+	// different entry at that index, the two logs have diverged.
 	Mark storage.AppliedMark
-	// OnContradiction is called at most once, with an ErrContradiction. It must not block.
+	// OnContradiction is called when a leader's or relay's log turns out to conflict with this
+	// host's history. It receives an ErrContradiction, is called at most once, and must not block.
 	OnContradiction func(error)
-	// Deschedule lets a simulation delay a raft goroutine while it builds a message, as a busy
-	// machine would.
+	// Deschedule is called whenever raft builds a message. A simulation uses it to delay the
+	// calling goroutine, as a busy machine would.
 	Deschedule func()
 }
 
@@ -143,8 +148,8 @@ func (t *Transport) pause(d time.Duration) bool {
 	}
 }
 
-// EncodePeer implements raft.Transport. Raft calls it for every request and response that it
-// builds, which makes it the place for the simulation's Deschedule hook.
+// EncodePeer implements raft.Transport. Raft calls it while building every request and response, so
+// a simulation can delay any message here (see TransportConfig.Deschedule).
 func (t *Transport) EncodePeer(id raft.ServerID, address raft.ServerAddress) []byte {
 	if t.config.Deschedule != nil {
 		t.config.Deschedule()

@@ -44,8 +44,9 @@ import (
 // a half-upgraded cluster would often be left without a leader after a single failure. So no
 // address should change until all hosts are upgraded.
 
-// voteRequest mirrors raft.RequestVoteRequest, to give access to the Candidate field. Raft marks
-// that field as deprecated, but no other field can carry the address.
+// voteRequest mirrors raft.RequestVoteRequest, to give access to the deprecated Candidate field.
+// Our requests put the candidate's ID in Addr, so Candidate is the only field left to tell the
+// voter the candidate's address.
 type voteRequest struct {
 	raft.RPCHeader
 	Term                      uint64
@@ -54,13 +55,14 @@ type voteRequest struct {
 	LeadershipTransfer        bool
 }
 
-// correctVoteRequest rewrites an incoming vote request to identify the candidate by ID, and records
-// the candidate's address.
+// correctVoteRequest records the candidate's address, and then moves the candidate's ID from the
+// request's ID field to Addr. Raft identifies candidates by Addr, so it stores the vote under the
+// ID.
 //
-// It also hides the ID from raft's configuration check, which rejects a candidate that is not a
-// voter in the local configuration. That configuration is stale if this host was down while others
-// were promoted, and only a leader can update it. With the check, even a live majority could
-// therefore fail to elect a leader.
+// Leaving the ID field empty also makes raft skip its check that the candidate is a voter in the
+// local configuration. That configuration is stale if this host was down while others were
+// promoted, and only a leader can update it. The check could therefore keep even a live majority
+// from electing a leader.
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
@@ -70,14 +72,16 @@ func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 }
 
 // correctPreVoteRequest rewrites an incoming pre-vote request to identify the candidate by ID. Raft
-// still rejects an unknown candidate here, but elections from StartElection skip the pre-vote.
+// still rejects the pre-vote if the candidate is missing from this host's configuration, which may
+// be stale. That cannot prevent an election, because StartElection skips the pre-vote.
 func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string(r.Addr))
 	r.Addr = r.ID
 }
 
-// RequestVote asks another host for its vote, identifying this host by ID. It validates the term in
-// the response, because raft adopts it.
+// RequestVote asks another host for its vote. It sends this host's ID in place of its address,
+// because another host may later reuse the address. It also validates the term in the response,
+// because raft would adopt any later term without checking it.
 func (t *Transport) RequestVote(id raft.ServerID, at raft.ServerAddress, req *raft.RequestVoteRequest,
 	resp *raft.RequestVoteResponse) error {
 	defer func() {
@@ -105,10 +109,12 @@ func (t *Transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress, req 
 	return t.checkTerm(resp.Term)
 }
 
-// DecodePeer returns the address of a leader or a candidate. Our vote requests identify candidates
-// by ID, so DecodePeer maps the current leader's ID to its address. Otherwise raft would refuse to
-// vote for its own leader: while it has a leader, it rejects every candidate with a different
-// address.
+// DecodePeer returns the address of a leader or a candidate. Given the current leader's ID, it
+// returns that leader's address.
+//
+// While raft has a leader, it refuses to vote for any candidate whose address is not the leader's.
+// Our vote requests carry an ID in place of the address, so without the translation raft would
+// refuse even its own leader.
 func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
 	if l := t.Leader(); l.ID != "" && string(l.ID) == string(peer) {
 		return l.Address

@@ -20,9 +20,9 @@ const (
 // patient is a timeout longer than any test, so that no host campaigns on its own.
 const patient = 10 * time.Minute
 
-// ask makes h request a vote from the given voter. Normally h identifies itself by its ID. If the
-// last argument holds an address, h uses that address instead, as the first release (commit
-// 2620714) does.
+// ask makes h request a vote from the given voter. If the last argument is empty, h identifies
+// itself by its ID. Otherwise the argument is the address by which h identifies itself, as hosts of
+// the first release (commit 2620714) do.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)
@@ -42,8 +42,9 @@ func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 }
 
 // TestVoteAfterAnAddressChange checks that a voter grants a second vote in the same term only to
-// the original candidate, even if another host now has that candidate's address. This must hold for
-// every mix of versions that store, read and request the vote.
+// the original candidate, even if another host now has that candidate's address. This must also
+// hold if the candidate runs an older version, or if the voter changes versions between the two
+// votes.
 func TestVoteAfterAnAddressChange(t *testing.T) {
 	e := newElectorate(t, 3)
 	voter, first, second := e.hosts[0], e.hosts[1], e.hosts[2]
@@ -141,8 +142,9 @@ func TestVoteIsStoredWhole(t *testing.T) {
 	must(t, vote(v, 6, "y"))
 }
 
-// Only raft's main goroutine may change the term and role. While it is busy, heartbeats must still
-// get a response, and count as contact.
+// A heartbeat must not change the term or role while raft's main goroutine is busy, because only
+// that goroutine may change them. The heartbeat must still get a response, and update the time at
+// which the follower last heard from the leader.
 func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	e := newElectorate(t, 3)
 	leader, follower := e.hosts[0], e.hosts[1]
@@ -173,10 +175,10 @@ func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	})
 }
 
-// TestDeposedLeaderAppendsNothing checks that a leader appends no more entries once a heartbeat has
-// told it about its successor, even if raft's main goroutine was idle at the time. Such an entry
-// would carry the successor's term, so the host would later mistake it for the successor's entry
-// and apply it.
+// TestDeposedLeaderAppendsNothing checks that a leader stops appending once a heartbeat has told it
+// about its successor. The risk is that raft's main goroutine is idle, misses the change of role,
+// and appends one more entry. That entry would carry the successor's term, so the host would later
+// mistake it for the successor's entry and apply it.
 func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]

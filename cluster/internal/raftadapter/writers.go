@@ -14,8 +14,8 @@ import (
 // that undoes the change.
 
 // AwaitWriters checks that enough followers are currently able to store entries. It appends an
-// empty entry, and reports whether the required number (count) of the given followers store it
-// within the time limit.
+// empty entry to the log, and waits for the given followers to store it. It reports whether the
+// required number of them did so within the time limit.
 func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Duration) bool {
 	if count <= 0 {
 		return true
@@ -35,8 +35,9 @@ func (r *Raft) AwaitWriters(count int, followers []raft.ServerID, limit time.Dur
 	return false
 }
 
-// findWriters appends an empty entry, and yields each of the given followers as soon as it has
-// stored that entry. The sequence ends when ctx is done.
+// findWriters finds out which of the given followers are currently able to store entries. It
+// appends an empty entry to the log, and yields each follower as soon as it has stored that entry.
+// The sequence ends when ctx is done.
 func (r *Raft) findWriters(ctx context.Context, term uint64, followers []raft.ServerID) iter.Seq[raft.ServerID] {
 	found := make(chan raft.ServerID, len(followers))
 	go func() {

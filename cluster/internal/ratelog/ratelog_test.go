@@ -25,8 +25,8 @@ func TestRepeatedWarningsAreRateLimited(t *testing.T) {
 	})
 }
 
-// TestNumberOfKeysIsBounded checks that an unbounded number of keys fills neither memory nor the
-// log.
+// TestNumberOfKeysIsBounded checks that a Log tracks and logs only a limited number of event keys,
+// no matter how many different keys its callers use.
 func TestNumberOfKeysIsBounded(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		l := New(slog.New(slog.DiscardHandler))

@@ -100,9 +100,9 @@ func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
 
-// LeaderIndex returns the highest state index that the leader has reported in a response to this
-// host. A state at that index reflects every forwarded entry whose result has arrived, unless the
-// leader runs an older version.
+// LeaderIndex returns the highest applied index that the leader has reported in a response to this
+// host. Suppose that the leader has acknowledged an entry that this host forwarded. Any view at
+// LeaderIndex or later then includes that entry, unless the leader runs an older version.
 func (r *EntryRouter) LeaderIndex() uint64 { return r.leaderIndex.Load() }
 
 // enqueue submits an entry to raft directly if that preserves the order and cannot block, and
@@ -312,8 +312,8 @@ func (r *EntryRouter) awaitOutcome(f raft.ApplyFuture) error {
 	return r.explain(err)
 }
 
-// attachStream makes s the consumer of the queue. It returns false if this host is the leader or
-// the router is stopped.
+// attachStream makes s responsible for forwarding the router's queued entries to the leader. It
+// returns false if this host is the leader or the router is stopped.
 func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -325,10 +325,12 @@ func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	return true
 }
 
-// detachStream stops s from consuming the queue, so that entries accumulate there again. If s has
-// entries in flight, those are about to fail. The queued entries must then fail too, because
-// entries are valid only in order, so detachStream removes and returns them. The caller must hold
-// s.mu.
+// detachStream stops s from forwarding the router's queued entries, which then accumulate again.
+// The caller must hold s.mu.
+//
+// Any entries that s still has in flight will fail. The entries queued behind them must fail too,
+// or they would reach the log without their predecessors. In that case, detachStream empties the
+// queue and returns its entries.
 func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []proposal) {
 	r.mu.Lock()
 	if r.stream == s {
@@ -374,7 +376,8 @@ func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []propo
 	return batch
 }
 
-// WakeStream makes the stream to the leader, if there is one, check for something to send.
+// WakeStream tells the stream to the leader that there may be something to send. It does nothing if
+// no stream is attached.
 func (r *EntryRouter) WakeStream() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -27,11 +27,12 @@ type FeedSender struct {
 	Term      func() uint64 // returns raft's term
 	Heartbeat time.Duration // interval at which the route is resent
 
-	// Committed returns the index of the last entry that raft passed to the state machine. It must
-	// ignore snapshots, because raft restores a snapshot before it discards the old log, which may
-	// contain entries that were never committed.
+	// Committed returns the index of the last entry that raft passed to the state machine.
+	// Restoring a snapshot must not advance it. Raft discards the old log only after the restore,
+	// so old entries that were never committed could otherwise be sent as committed.
 	Committed func() uint64
-	// Route returns the route of this relay, or an error that ends the stream.
+	// Route returns the path from the leader to this relay. If it returns an error, the stream to
+	// the follower ends.
 	Route func() (*clusterpb.Route, error)
 	// NewEntries and NewRoute are signaled when the result of Committed or Route may have changed.
 	NewEntries, NewRoute <-chan struct{}
@@ -40,11 +41,11 @@ type FeedSender struct {
 	ticks <-chan time.Time
 }
 
-// Run streams the committed log to the follower until the stream ends. The argument is the
-// follower's commit index. Run starts with the last entry that both hosts have, so that the
-// follower can check that their logs agree (raftadapter.ErrContradiction). If this relay has
-// compacted that entry, Run sends the snapshot instead, because the later entries alone could not
-// reveal a divergence.
+// Run streams the committed log to a follower with the given commit index, until the stream ends.
+//
+// Run starts with the last entry that both hosts have, so that the follower can check that the two
+// logs have not diverged. If this relay has compacted that entry, the follower would have nothing
+// to compare the later entries with. Run then sends the snapshot instead.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()

@@ -12,10 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FollowerStream is the leader's end of the stream on which a follower forwards its entries. The
-// leader proposes these entries like its own, except that they fail if it loses leadership. A relay
-// also has a FollowerStream for each of its followers, but on a relay the entries wait for the next
-// leader.
+// FollowerStream is the receiving end of the stream on which a follower forwards its entries to the
+// leader or to a relay. The leader proposes these entries like its own, except that they fail if it
+// loses leadership. A relay passes them on, and if there is no leader, they wait for the next one.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -150,8 +149,8 @@ func (f *FollowerStream) queueReceipt(r expiry.Receipt) {
 // entries while the disk is full.
 const fullUpdatePeriod = time.Second
 
-// Send sends results to the follower until the stream ends. It sends them in order, batching all
-// that are ready.
+// Send tells the follower the result of each entry that it forwarded, until the stream ends. It
+// sends the results in order, batching all that are ready.
 func (f *FollowerStream) Send() error {
 	for {
 		var update <-chan time.Time
@@ -174,9 +173,9 @@ func (f *FollowerStream) Send() error {
 	}
 }
 
-// takeResults builds the next response to the follower. It includes the pending renewal receipts,
-// any read index, and the results of entries, stopping at the first entry whose result has not
-// arrived.
+// takeResults builds the next response to the follower. The response includes any pending
+// acknowledgements of session renewals, and any read index. It also includes the results of
+// forwarded entries, up to the first entry that has no result yet.
 func (f *FollowerStream) takeResults() *clusterpb.ForwardOut {
 	f.mu.Lock()
 	defer f.mu.Unlock()

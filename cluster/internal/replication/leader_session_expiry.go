@@ -37,17 +37,19 @@ type SessionExpirer struct {
 	// deposed without knowing it, so an expiry is logged only once it is applied.
 	expiring map[uint64]expiry.ExpiredSession
 
-	// For batches (renewal_batches.go).
+	// The remaining fields are used to pass batches of session renewals to the leader, and to
+	// acknowledge them (renewal_batches.go).
 	hostView *state.View // the last view passed to the Host
-	// senders holds, for each follower's stream, the function that delivers its renewal receipts.
+	// senders maps each follower's stream to a function that tells the follower which log entry
+	// contains its session renewals.
 	senders     map[expiry.Sender]func(expiry.Receipt)
 	lastSender  expiry.Sender
 	isGathering bool // a gatherTime timer is pending
 }
 
-// NewSessionExpirer returns a SessionExpirer for a host that is not the leader. It submits its
-// commands through the propose callback. It calls wakeStream, which may be nil, when there are
-// renewals to send to the leader.
+// NewSessionExpirer returns a SessionExpirer that acts as a follower until StartLeading is called.
+// The expirer submits its commands by calling propose. It calls wakeStream, which may be nil, when
+// there are renewals to send to the leader.
 func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
@@ -57,14 +59,16 @@ func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeS
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
-// A ClockReading pairs a value of the replicated state's clock with a local time by which this host
-// had applied that value. It is handed over in a reload, so that the clock loses no time.
+// A ClockReading is a value of the replicated state's clock, together with a local time at which
+// this host had already seen that value. It is handed over in a reload, so that the clock loses no
+// time.
 type ClockReading struct {
 	Value  time.Duration
 	SeenAt time.Time // zero: unknown
 }
 
-// ReadClock returns the reading that the new daemon process passes to ImportClock after a reload.
+// ReadClock returns a reading of the replicated state's clock. After a reload, the new daemon
+// process passes the reading to ImportClock.
 func (e *SessionExpirer) ReadClock() ClockReading {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -72,8 +76,9 @@ func (e *SessionExpirer) ReadClock() ClockReading {
 	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
 }
 
-// ImportClock restores the previous daemon process's clock reading after a reload. It must be
-// called before any entry is applied, and r.SeenAt must have a monotonic clock reading.
+// ImportClock restores what the previous daemon process knew about the replicated state's clock
+// before a reload. It must be called before any entry is applied. The time in r.SeenAt must include
+// Go's monotonic component, as a result of time.Now does.
 func (e *SessionExpirer) ImportClock(r ClockReading) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -107,9 +112,9 @@ func (e *SessionExpirer) logExpired(changes []state.Change) {
 	}
 }
 
-// StartLeading starts timing all sessions, giving each a full TTL from now. It gets the state from
-// the view callback while holding the mutex, so that HandleChanges cannot run in between and no
-// change is missed.
+// StartLeading starts timing all sessions, giving each a full TTL from now. It calls the given
+// function to get the state, and holds the mutex from then until the timing has started. A
+// concurrent HandleChanges therefore cannot deliver a change that would be missed.
 func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -20,7 +20,7 @@ type ReadDone func(index uint64, err error)
 var ErrNoReadIndex = errors.New("no leader has confirmed the current log position")
 
 // RequestReadIndex asks the leader for the log index that a linearizable read must wait for. The
-// done callback receives the result, possibly before RequestReadIndex returns.
+// callback receives the result, possibly before RequestReadIndex returns.
 func (r *EntryRouter) RequestReadIndex(done ReadDone) {
 	r.mu.Lock()
 	s := r.stream

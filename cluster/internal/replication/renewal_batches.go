@@ -34,8 +34,9 @@ func (e *SessionExpirer) ResendBatches() {
 	e.proposeDue()
 }
 
-// HandlePublishedView delivers the renewal receipts and lease extensions that were waiting for the
-// given view. The goroutine that applies entries calls it after the Host has received that view.
+// HandlePublishedView completes the session renewals that were waiting for the given view. It sends
+// the pending acknowledgements to followers, and extends this host's own lease. The goroutine that
+// applies entries calls it after passing the view to the Host.
 func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.mu.Lock()
 	e.hostView = view
@@ -58,8 +59,8 @@ func (e *SessionExpirer) removeSender(s expiry.Sender) {
 	delete(e.senders, s)
 }
 
-// addBatch accepts a batch of renewals from a follower. The leader proposes it, and a relay
-// forwards it after gatherTime.
+// addBatch accepts a batch of renewals from a follower. If this host is the leader, it proposes the
+// batch. If it is a relay, it forwards the batch after gatherTime.
 func (e *SessionExpirer) addBatch(s expiry.Sender, b *clusterpb.RenewalBatch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -101,8 +102,9 @@ func (e *SessionExpirer) addReceipts(list []*clusterpb.RenewalReceipt) {
 	e.deliverAndUnlock()
 }
 
-// deliverAndUnlock passes pending receipts to the followers, unlocks e.mu, and then calls
-// RenewLease for this host's completed renewals.
+// deliverAndUnlock sends the pending acknowledgements of session renewals to the followers, and
+// unlocks e.mu. It then calls RenewLease for each of this host's own renewals that has been
+// applied.
 func (e *SessionExpirer) deliverAndUnlock() {
 	for _, d := range e.tracker.TakeDeliveries() {
 		if deliver := e.senders[d.Sender]; deliver != nil {

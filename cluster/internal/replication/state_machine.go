@@ -15,12 +15,13 @@ import (
 
 // Host is notified of every state change. It is implemented by *lockd.Host.
 type Host interface {
-	// HandleEntry is called after each batch of entries is applied, in order, by the goroutine that
-	// applies them. index is the batch's last entry. changes covers the whole batch, and is valid
-	// only during the call. HandleEntry must return quickly and never block.
+	// HandleEntry is called after each batch of entries is applied. It receives the index of the
+	// batch's last entry, and the changes made by the whole batch. The slice is valid only during
+	// the call. The calls come in log order, from the goroutine that applies entries, so
+	// HandleEntry must return quickly and never block.
 	HandleEntry(index uint64, changes []state.Change, view *state.View)
-	// HandleSnapshot is called instead when the whole state is replaced: at startup, and when a
-	// snapshot from the leader is installed.
+	// HandleSnapshot is called instead of HandleEntry when the whole state is replaced: at startup,
+	// and when a snapshot from the leader is installed.
 	HandleSnapshot(view *state.View)
 }
 
@@ -37,10 +38,10 @@ type StateMachine struct {
 	view         atomic.Pointer[state.View]
 	captureIndex atomic.Uint64 // see CaptureViewAt; 0 if no capture is pending
 
-	// skipUntil is the index of the last entry to skip because the state already includes it. Raft
-	// redelivers such entries after a reload, or after it has offered a snapshot that is older than
-	// the state. skipUntil is 0 once raft has caught up with the state. After startup, only the
-	// goroutine that applies entries uses it.
+	// skipUntil is the index up to which entries are skipped, because the state already includes
+	// them. Raft redelivers such entries after a reload, and after offering a snapshot that is
+	// older than the state. skipUntil is 0 once raft has caught up with the state. After startup,
+	// only the goroutine that applies entries uses it.
 	skipUntil uint64
 }
 
@@ -79,8 +80,9 @@ func (m *StateMachine) View() *state.View { return m.view.Load() }
 // the state.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
 
-// CaptureViewAt requests one call to StateEvents.OnViewCaptured, with the state after the first
-// command entry at or after index. It replaces any earlier request.
+// CaptureViewAt requests one call to StateEvents.OnViewCaptured, with the state just after the
+// entry at the given index. If that entry is not a raft.LogCommand, the next one that is takes its
+// place. The request replaces any earlier one.
 func (m *StateMachine) CaptureViewAt(index uint64) { m.captureIndex.Store(index) }
 
 // Apply applies a single entry. See ApplyBatch.
@@ -123,7 +125,8 @@ func (m *StateMachine) ApplyBatch(logs []*raft.Log) []any {
 	return answers
 }
 
-// maxReusedChanges is the largest capacity at which the changes buffer is kept for the next batch.
+// maxReusedChanges limits the capacity of the slice of changes that is reused for the next batch. A
+// larger slice is discarded.
 const maxReusedChanges = 1024
 
 // clearChanges resets the changes buffer, and frees it if it has grown large.

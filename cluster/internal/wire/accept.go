@@ -100,8 +100,9 @@ func ipOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap()
 }
 
-// acceptConnection performs the handshake on an incoming connection, and passes it to the listener
-// for its purpose. userErr is the result of checking the dialer's user.
+// acceptConnection performs the handshake on an incoming connection. It then passes the connection
+// to the listener for the protocol that the peer asked for. If userErr is not nil, the peer failed
+// the check of which user it runs as, and is refused.
 func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
 	defer cancel()
@@ -243,8 +244,9 @@ func refuseUser(c net.Conn, userErr error) error {
 	return &RefusedError{Code: OtherUser, Address: c.RemoteAddr().String(), Text: stranger.Error()}
 }
 
-// awaitHangup gives the peer time to read what was written before the caller closes the connection.
-// Closing a connection with unread data resets it, which can discard the data that was sent.
+// awaitHangup waits briefly for the peer to hang up, and discards incoming data meanwhile. Call it
+// before closing a connection. Closing a socket that has unread incoming data resets the
+// connection, and the peer may then lose our last message.
 func awaitHangup(c net.Conn) {
 	if w, ok := c.(interface{ CloseWrite() error }); ok && w.CloseWrite() == nil {
 		_ = c.SetReadDeadline(time.Now().Add(hangupTimeout))

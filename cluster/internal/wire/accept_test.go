@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// TestInvalidPrefaces checks that the port closes a connection that sends an invalid preface,
-// within the handshake timeout, and keeps working afterwards.
+// TestInvalidPrefaces checks that the port closes a connection whose opening bytes are invalid. The
+// port must do so within the handshake timeout, and keep working afterwards.
 func TestInvalidPrefaces(t *testing.T) {
 	noLeaks(t)
 	b := newPort(t, Identity{"c", "b"}, func(c *Config) { c.handshakeTimeout = time.Second }).echo()

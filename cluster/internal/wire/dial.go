@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/peeruser"
 )
 
-// dialTimeout bounds the time to make a connection. It is short, so that a host that comes back is
-// found again soon.
+// dialTimeout bounds the time to make a connection. It is short, so that a dial to a host that is
+// down fails quickly, and a new attempt reaches the host soon after it comes back.
 const dialTimeout = 3 * time.Second
 
 // Dial connects to another host's port. If either host refuses the other, the error is a
@@ -107,8 +107,8 @@ func (p *Port) dial(ctx context.Context, address string, purpose Purpose, self I
 }
 
 // checkAcceptorUser returns an error if the dialed socket belongs to an untrusted user. The check
-// comes before the preface, because even a forged refusal would do harm: a host stops permanently
-// when it is told that it was removed.
+// comes before the handshake, so that such a peer gets no chance to reply. Even a forged refusal
+// would do harm, because a host stops permanently when it is told that it was removed.
 func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address string) error {
 	if !p.config.OwnUserOnly {
 		return nil
@@ -122,7 +122,8 @@ func (p *Port) checkAcceptorUser(ctx context.Context, raw net.Conn, address stri
 	return nil
 }
 
-// missingReplyError returns the error to report when the preface got no valid reply.
+// missingReplyError returns the error to report when the peer sent no valid reply to this host's
+// opening message.
 func (p *Port) missingReplyError(ctx context.Context, address string, err error) error {
 	var foreign *foreignBytes
 	switch {
@@ -166,7 +167,7 @@ func checkPrefaceReply(a prefaceReply, address string, purpose Purpose, self Ide
 }
 
 // setUserTimeout sets how long sent data may stay unacknowledged before the kernel closes the
-// connection. If that fails, the kernel's own limit applies.
+// connection. If the option cannot be set, the kernel's default limit applies.
 func setUserTimeout(c net.Conn) {
 	s, ok := c.(syscall.Conn)
 	if !ok {

@@ -33,7 +33,7 @@ const (
 // maxStreams is the maximum number of concurrent calls on one connection.
 const maxStreams = 64
 
-// NewServer returns a gRPC server for the connections of Listen(RPC).
+// NewServer returns a gRPC server that is meant to serve the listener returned by p.Listen(RPC).
 func (p *Port) NewServer(opts ...grpc.ServerOption) *grpc.Server {
 	return grpc.NewServer(append([]grpc.ServerOption{
 		grpc.Creds(prefaceCredentials{}),

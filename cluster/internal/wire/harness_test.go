@@ -90,7 +90,8 @@ func (p *testPort) echo() *testPort {
 
 func (p *testPort) at() string { return p.Addr().String() }
 
-// dial makes a connection to a port that echoes, and checks that it works.
+// dial connects one port to another, which must be echoing, and checks that data makes the round
+// trip.
 func dial(t testing.TB, from, to *testPort, purpose Purpose) error {
 	t.Helper()
 	c, err := from.Dial(t.Context(), to.at(), purpose)

@@ -26,8 +26,8 @@ type Config struct {
 	// version 1.3 or later. Without a ServerName, a host's certificate must be valid for the dialed
 	// address. If TLS is nil, connections are not encrypted.
 	TLS func() *tls.Config
-	// OwnUserOnly refuses every connection, accepted or dialed, whose other end is not a process of
-	// this user or of root.
+	// OwnUserOnly restricts connections, both accepted and dialed, to peers that run as root or as
+	// the same user as this process.
 	OwnUserOnly bool
 	// Self returns the current identity of this host.
 	Self func() Identity

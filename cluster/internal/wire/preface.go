@@ -25,8 +25,8 @@ const (
 	Appends Purpose = 3
 )
 
-// appendsOffer is the text in a successful preface reply that advertises support for Appends
-// connections. Older versions ignore it.
+// appendsOffer is the text that a host puts in a successful handshake reply to say that it accepts
+// separate connections for pipelined entries (see Appends). Older versions ignore it.
 const appendsOffer = "appends"
 
 // needsMembers reports whether a connection for this purpose requires both hosts to be members of

@@ -23,7 +23,8 @@ import (
 // after userTimeout.
 type progressConn struct {
 	net.Conn
-	// The timeouts implied by the most recent deadlines, as time.Duration values.
+	// These hold the time.Duration that was left until the read and write deadlines when the caller
+	// last set them.
 	readTimeout, writeTimeout atomic.Int64
 }
 

@@ -21,7 +21,8 @@ const (
 	NoTLS     Code = 8  // the dialer uses TLS, the acceptor does not
 	Busy      Code = 9  // the acceptor has too many connections
 	Starting  Code = 10 // the acceptor is still starting
-	// One host rejects the other's certificate. This is reported by TLS, not in a preface reply.
+	// Certificate means that one host rejects the other's certificate. This is reported by TLS, not
+	// by our own handshake.
 	Certificate Code = 11
 	NotLockfs   Code = 12 // the other side is not a lockfs daemon
 	DialedSelf  Code = 13 // the host has dialed itself
@@ -41,8 +42,8 @@ func (c Code) String() string {
 	return fmt.Sprintf("code %d", uint8(c))
 }
 
-// RefusedError reports that either side refused a connection. It has already been logged, unless
-// the other host is merely still starting.
+// RefusedError describes a connection that was refused, either by this host or by the peer. Callers
+// need not log it: this package has already done so, unless the peer is merely still starting.
 type RefusedError struct {
 	Code    Code
 	Address string   // the peer's address
@@ -58,7 +59,7 @@ func IsRefusal(err error, c Code) bool {
 	return errors.As(err, &r) && r.Code == c
 }
 
-// idOrNone formats an ID for the log, as "(none)" if it is empty.
+// idOrNone returns the ID for use in a message, or "(none)" if the ID is empty.
 func idOrNone(id string) string {
 	if id == "" {
 		return "(none)"

@@ -21,11 +21,11 @@ func RaftAddress(host string, addresses ...string) raft.ServerAddress {
 // An AddressFinder returns the currently known addresses of the host with the given ID.
 type AddressFinder func(host string) []string
 
-// StreamLayer adapts the port to raft's transport. It dials only addresses made by RaftAddress, and
-// verifies that the host with that ID responds. Otherwise raft could attribute another host's
-// responses, and its vote, to the expected host.
+// StreamLayer adapts the port to raft's transport. It dials only addresses made by RaftAddress,
+// which include a host ID, and verifies that the responding host has that ID. Otherwise raft could
+// attribute another host's responses, and its vote, to the expected host.
 //
-// A dial can take seconds. If the AddressFinder returns a new address during that time, it is
+// A dial can take seconds. Any new address that the AddressFinder returns during that time is
 // dialed too.
 func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 	return streamLayer{p.Listen(Raft), p, Raft, find}
@@ -35,14 +35,15 @@ func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 // peer's ID in the same way as StreamLayer.
 type AppendLayer struct{ streamLayer }
 
-// AppendLayer starts accepting Appends connections. It must be called before StreamLayer, so that
-// every Raft connection advertises them (see appendsOffer).
+// AppendLayer starts accepting the separate connections that carry pipelined entries (see Appends).
+// A peer learns of this support during the handshake of an ordinary Raft connection. AppendLayer
+// must therefore be called before StreamLayer, which starts accepting Raft connections.
 func (p *Port) AppendLayer(find AddressFinder) *AppendLayer {
 	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends, find}}
 }
 
-// IsOfferedBy reports whether a host advertised support for Appends connections when raft last
-// connected to it.
+// IsOfferedBy reports whether a host accepts separate connections for pipelined entries (see
+// Appends). It relies on what the host advertised when raft last connected to it.
 func (l *AppendLayer) IsOfferedBy(host raft.ServerID) bool {
 	isOffered, _ := l.port.appendOffers.Load(string(host))
 	return isOffered == true
