@@ -101,8 +101,8 @@ func (m *membership) admit(ctx context.Context, req *clusterpb.AdmitRequest) *cl
 	return a
 }
 
-// describeMember builds the response for an admitted host. The caller must have called
-// startMemberChange.
+// describeMember builds the response to an Admit request that has succeeded. The caller must have
+// called startMemberChange.
 func (m *membership) describeMember(id raft.ServerID) *clusterpb.AdmitAnswer {
 	a := &clusterpb.AdmitAnswer{
 		Cluster: m.Identity().Cluster, Suffrage: clusterpb.Suffrage_NONVOTER,
@@ -137,8 +137,9 @@ func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.
 	return nil
 }
 
-// checkAdmissible returns an error if the requesting host was removed or its name is taken. As a
-// side effect, it may remove an absent transient host that has the same name.
+// checkAdmissible returns an error if the requesting host was removed or its name is taken. If the
+// name belongs to a disposable host (Config.Transient) that has no session, checkAdmissible may
+// remove that host to free the name.
 func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayRejoin(req) {
 		// If this host has been deposed, a newer leader may have admitted the requesting host. The

@@ -104,7 +104,7 @@ func TestOlderVersionIsNotAdmitted(t *testing.T) {
 	}
 }
 
-// A member must not be able to send a request to leave in another host's name.
+// A member must not be able to impersonate another host in a Leave request.
 func TestAHostLeavesForItselfOnly(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -207,8 +207,9 @@ func TestAdmittedHostRestartsWithEmptyLog(t *testing.T) {
 	a.are("a:voter w:voter")
 }
 
-// A host that considers itself a member must stop if the leader does not know it and has verified
-// that it is still the leader. Such a host has been removed, perhaps long ago.
+// A host that considers itself a member must stop if the leader has no record of it. Such a host
+// has been removed, perhaps long ago. The leader verifies its own leadership before it tells the
+// host so.
 func TestUnknownMemberStopsAsRemoved(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -250,8 +251,8 @@ func TestInterruptedCreationResumes(t *testing.T) {
 	}
 }
 
-// A host was about to join as a nonvoter, with its log in memory, but creates a cluster instead.
-// Its log must move to disk, because it is now the only copy.
+// A host prepares to join as a nonvoter, with its log in memory, but then creates a cluster
+// instead. The host has the only copy of the new cluster's log, so it must move the log to disk.
 func TestCreationAfterInterruptedAdmission(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a")

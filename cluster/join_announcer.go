@@ -92,9 +92,12 @@ func (an *announcer) isAnnouncementUrgent() bool {
 	return an.isReloaded && !an.wasAnnounced()
 }
 
-// awaitReannouncement blocks until this host needs to announce itself to the leader again. One
-// reason is loss of contact with the leader. The leader may then have removed this host from the
-// Raft configuration, or replaced all the voters and spares that this host knows.
+// awaitReannouncement blocks until this host needs to announce itself to the leader again. That is
+// the case when another goroutine requests it, or when contact with the leader is lost.
+//
+// Contact may have been lost because the leader removed this host from the Raft configuration, or
+// replaced all the voters and spares that this host knows. The response to an announcement tells
+// the host where to get the log.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()
@@ -223,8 +226,9 @@ func (an *announcer) stopIfRefused(o admitOutcome) bool {
 	return true
 }
 
-// maxTargets is the maximum number of hosts that one operation contacts. When a host asks to be
-// admitted, the leader, the voters and the spares do not count toward this limit.
+// maxTargets limits how many hosts this host contacts for a single task, such as requesting
+// admission, leaving, or checking a reload. An admission request may additionally go to the leader,
+// the voters and the spares.
 const maxTargets = 16
 
 // admissionTargets returns the addresses of members to announce this host to. If this host has not

@@ -15,7 +15,8 @@ import (
 // first contacts the old address. A lack of response proves nothing, so the leader then also waits
 // for the host's previous session to end.
 
-// copiedHostText is the error message for a clone. Its argument is the original's address.
+// copiedHostText is the format of the error for a host that runs from a copy of another host's data
+// directory. The %s is the address of that other host.
 const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
 	"is a copy of the other; run lockfs join --reset on the copy to add it as a new host"
 

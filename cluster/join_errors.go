@@ -17,8 +17,8 @@ type lastRefusal struct {
 	time time.Time
 }
 
-// refusalLifetime is how long Node.Refusal keeps reporting why an admission request failed. If the
-// cause persists, the next request fails for the same reason within this time.
+// refusalLifetime is how long Node.Refusal keeps reporting why an admission request failed. It is
+// long enough for the next request to fail too, so a lasting problem is reported without a gap.
 const refusalLifetime = requestTimeout + 2*maxAnnouncePause
 
 func (an *announcer) noteRefusal(text string) { an.refusal.Store(&lastRefusal{text, time.Now()}) }
@@ -32,10 +32,12 @@ func (n *Node) Refusal() string {
 	return n.roster.joinError()
 }
 
-// JoinError explains why a peer cannot be joined although it responds, and what to do about it. It
-// considers the addresses in Config.Join and those of the members, and returns "" if there is no
-// such problem. If it returns a message while this host grants locks, two clusters may be granting
-// the same locks. It must not be called before Start.
+// JoinError describes a peer that responds but cannot be joined, and suggests a fix. It returns ""
+// if there is no such peer at an address in Config.Join or at a member's address. JoinError must
+// not be called before Start.
+//
+// The peer may belong to a separate cluster. If this host is granting locks, the two clusters may
+// then be granting the same ones.
 func (n *Node) JoinError() string { return n.roster.joinError() }
 
 func (r *roster) joinError() string {
@@ -46,9 +48,10 @@ func (r *roster) joinError() string {
 }
 
 // describeForeignCaller returns the text for JoinError if this host runs a single-host cluster, but
-// another cluster expects one of its own members at this address. This host knows no address of the
-// other cluster. It finds out only when a host of that cluster connects to it or tries to join its
-// gossip pool.
+// another cluster expects one of its own members at this address. Otherwise it returns "".
+//
+// This host has no address for the other cluster, so it can detect the problem only from that
+// cluster's incoming connections and gossip.
 func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
@@ -64,9 +67,9 @@ func (r *roster) describeForeignCaller() string {
 	return text
 }
 
-// confirmCopy contacts the peer at the given address, and reports whether the response proves that
-// this host is a clone. It applies only if this host is its cluster's only member. The proof is
-// that the peer has the same host ID, or that it has the same cluster ID but a different leader.
+// confirmCopy reports whether the peer at the given address proves that this host is a clone. The
+// peer proves that if it has this host's ID, or if it has this cluster's ID but a different leader.
+// The result is always false unless this host is its cluster's only member.
 func (r *roster) confirmCopy(address string) bool {
 	members := r.replica.raft.GetConfiguration().Configuration().Servers
 	if len(members) != 1 || string(members[0].ID) != r.id() || raftadapter.CheckAddress(address) != nil {
@@ -102,9 +105,10 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster blocks for as long as WrongCluster reports a problem. It first waits until the
-// hosts in Config.Join have been checked, or until joinCheckTimeout has passed since startup. It
-// must not be called before Start.
+// AwaitRightCluster blocks while this host appears to be in the wrong cluster. First, it gives
+// gossip until joinCheckTimeout after startup to find out which cluster the hosts in Config.Join
+// belong to. Then it waits until WrongCluster reports no problem. It must not be called before
+// Start.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	if n.roster.gossip == nil {
 		return nil

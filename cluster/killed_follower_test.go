@@ -36,8 +36,8 @@ const (
 	plainly   = ""
 	inMemory  = "memory"  // keeps its log in memory from the first start
 	preparing = "prepare" // moves its log to disk while following
-	// The installing mode kills the subprocess after it stores the leader's snapshot, but before it
-	// discards its old log.
+	// In this mode, the subprocess kills itself between storing the leader's snapshot and
+	// discarding the old log.
 	installing = "install"
 )
 
@@ -63,7 +63,7 @@ func newFollower(t *testing.T) *follower {
 	return &follower{t: t, dir: filepath.Join(t.TempDir(), "data"), bind: fmt.Sprintf("%s.1:%d", loopaddr.ReserveNet(), loopaddr.Port)}
 }
 
-// run starts the subprocess in the given mode.
+// run starts the follower as a subprocess. The mode is one of the values of followMode.
 func (f *follower) run(leader *Node, mode string) {
 	f.t.Helper()
 	f.index, f.acked, f.at, f.changed = 0, 0, "", make(chan struct{})
@@ -76,7 +76,8 @@ func (f *follower) run(leader *Node, mode string) {
 	f.read.Go(func() { f.hear(out) })
 }
 
-// hear parses the subprocess's output until it exits.
+// hear reads the status lines that the subprocess prints, and records them in f. It returns when
+// the subprocess exits.
 func (f *follower) hear(out io.Reader) {
 	for lines := bufio.NewReader(out); ; {
 		line, err := lines.ReadString('\n')
@@ -102,8 +103,8 @@ func (f *follower) hear(out io.Reader) {
 	}
 }
 
-// await waits until the holds callback, which inspects what the subprocess has reported, returns
-// true.
+// await waits until the given condition is true. It checks the condition again each time the
+// subprocess reports something.
 func (f *follower) await(what string, holds func() bool) {
 	f.t.Helper()
 	late := time.After(60 * time.Second)
@@ -207,8 +208,8 @@ func follow(dir string) {
 	check(n.Err())
 }
 
-// crashLeader starts the only voter of a cluster whose nonvoters the test will kill. It returns the
-// node, and a function that commits a given number of entries.
+// crashLeader starts the leader for a test that crashes nonvoters. The leader is its cluster's only
+// voter. crashLeader returns the node, and a function that commits a given number of entries.
 func crashLeader(t *testing.T) (n *Node, write func(entries int) error) {
 	t.Helper()
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))

@@ -82,9 +82,9 @@ func hammer(dir string) {
 	}
 }
 
-// TestKilledHostKeepsAcknowledgedFiles repeatedly kills a process that creates files, at random
-// times. The data directory must pass verification, every acknowledged file must exist, and the
-// numbering must have no gaps.
+// TestKilledHostKeepsAcknowledgedFiles runs a process that creates consecutively numbered files,
+// and repeatedly kills it at a random time. After each kill, the data directory must pass
+// verification, every acknowledged file must exist, and no number may have been skipped.
 func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	rounds := 20
 	if testing.Short() {
@@ -137,9 +137,9 @@ func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	}
 }
 
-// hammerAndKill runs the hammer function in a subprocess, and kills the subprocess the given
-// duration after it has created its first file. It returns the file names that the subprocess
-// printed.
+// hammerAndKill runs the hammer function in a subprocess. Once the subprocess has created its first
+// file, hammerAndKill waits for the given duration and kills it. It returns the file names that the
+// subprocess printed.
 func hammerAndKill(t *testing.T, dir string, after time.Duration) []string {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])

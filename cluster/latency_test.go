@@ -67,10 +67,11 @@ func (f *figures) report(b *testing.B) {
 //
 //	bare      raft's Apply on the leader
 //	told      from the start of that Apply until a follower has applied the entry
-//	leader    from Propose on the leader until it is applied there, which a request waits for
+//	leader    from Propose on the leader until the leader has applied the entry
 //	follower  the same on a follower
 //
-// The most important result is how the "follower" latency compares with the "bare" one.
+// The last two are the delays that a request sees. The most important result is how the "follower"
+// latency compares with the "bare" one.
 func BenchmarkCluster(b *testing.B) { benchmarkCluster(b, nil) }
 
 // BenchmarkSlowDisks runs BenchmarkCluster with 2 ms added to each fsync. It shows how many

@@ -47,8 +47,9 @@ type uplink struct {
 	relayChanges atomic.Uint64 // number of relay links that have failed
 }
 
-// linkToLeaders is the goroutine that maintains the link to the current leader or relay. It drops
-// the link when raft reports a different leader, or none.
+// linkToLeaders is the goroutine that keeps this host connected to the leader, either directly or
+// through a relay. It drops a direct link when raft reports that the leader has changed or that
+// there is no leader.
 func (u *uplink) linkToLeaders() {
 	changes := u.wakeups.linkChanged
 	o := raft.NewObserver(changes, false, func(o *raft.Observation) bool {
@@ -109,8 +110,8 @@ func (u *uplink) linkToLeaders() {
 	}
 }
 
-// reannounceIfUnknown makes this host ask for admission again if err means that the leader or relay
-// does not recognize it.
+// reannounceIfUnknown makes this host request admission again if err shows that the leader or relay
+// does not consider this host a member.
 func (u *uplink) reannounceIfUnknown(err error) {
 	if wire.IsRefusal(err, wire.Removed) || status.Code(err) == codes.PermissionDenied {
 		signal(u.wakeups.reannounce)
@@ -205,10 +206,12 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 	return err
 }
 
-// catchUp waits until this host has applied the entry at index, and proposes empty entries while it
-// waits. They are needed if this host was down, because the leader may still be using a broken
-// connection to it. Raft reconnects as soon as it has an entry to send, but otherwise only after
-// several times raftadapter.CommitTimeout.
+// catchUp waits until this host has applied the entry at the given index. Meanwhile, it proposes
+// empty entries to prompt the leader to reconnect.
+//
+// If this host was down, the leader may still be using a broken connection to it. Raft reconnects
+// as soon as it has an entry to send. Without one, reconnecting takes several multiples of
+// raftadapter.CommitTimeout.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}

@@ -65,9 +65,10 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	return err
 }
 
-// serveFollower accepts a follower's stream and serves its entries, renewals and reads, until ctx
-// is done or the over channel is closed. The caller sets Propose, Read and IsFull in c, and
-// serveFollower fills in the other fields.
+// serveFollower accepts a follower's stream, and handles the entries, session renewals and read
+// requests that arrive on it. It stops when ctx is done or the given channel is closed. The caller
+// sets Propose, Read and IsFull in the FollowerStreamConfig, and serveFollower fills in the other
+// fields.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()
@@ -99,8 +100,8 @@ type streamSet struct {
 	hosts map[*context.CancelFunc]string
 }
 
-// add registers a stream from host. The returned context is done when the stream ends or cancel is
-// called for that host.
+// add registers a stream from the given host. The returned context is done when the stream ends, or
+// when streamSet.cancel is called for that host.
 func (s *streamSet) add(stream context.Context, host string) context.Context {
 	ctx, cancel := context.WithCancel(stream)
 	s.mu.Lock()

@@ -27,8 +27,8 @@ type leadershipState struct {
 	changed chan struct{} // closed and replaced by every call to set
 }
 
-// set ends this host's current period as the leader, if any. Unless l is nil, l becomes the new
-// one.
+// set records that this host has started leading, or that it has stopped if l is nil. In either
+// case, it signals the end of the previous leadership, if there was one.
 func (s *leadershipState) set(l *leadership) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -52,8 +52,9 @@ func (r *replica) isLeading() bool {
 	return l != nil
 }
 
-// awaitLeadership returns this host's current period as the leader, or replication.ErrNotLeading.
-// If this host has just been elected, it waits until the entries of earlier leaders are applied.
+// awaitLeadership returns the record of this host's current leadership, or
+// replication.ErrNotLeading if it is not the leader. If this host has just been elected,
+// awaitLeadership waits until the entries of earlier leaders are applied.
 func (r *replica) awaitLeadership(ctx context.Context) (*leadership, error) {
 	for {
 		l, changed := r.leadership.get()
@@ -88,11 +89,12 @@ type leadershipManager struct {
 	lastYield atomic.Pointer[time.Time]
 }
 
-// reserveCheckPeriod is how often the reserve file on disk is refilled if it has shrunk.
+// reserveCheckPeriod is how often the host checks whether it needs to replenish the disk space that
+// it sets aside for the log in case the disk fills up.
 const reserveCheckPeriod = 10 * time.Second
 
-// watchLeadership is the goroutine that reacts when raft gains or loses leadership. It also keeps
-// the disk reserve filled.
+// watchLeadership is the goroutine that reacts when raft gains or loses leadership. It also
+// periodically replenishes the disk space that is set aside for the log in case the disk fills up.
 func (k *leadershipManager) watchLeadership() {
 	reserveCheck := time.NewTicker(reserveCheckPeriod)
 	defer reserveCheck.Stop()

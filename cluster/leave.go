@@ -230,8 +230,8 @@ func (l *leaver) promoteSuccessor(ctx context.Context) error {
 	return fmt.Errorf("promote another host to voter: %w", errors.Join(errs...))
 }
 
-// Leave handles a request to remove a host. It comes either from that host itself, or from a host
-// on which an operator ran `lockfs leave NAME`.
+// Leave handles a request to remove a host. The request comes either from that host itself, or from
+// a host on which an operator ran `lockfs leave NAME`.
 func (s *service) Leave(ctx context.Context, req *clusterpb.LeaveRequest) (*clusterpb.LeaveAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

@@ -19,10 +19,11 @@ func (r *replica) findReadIndex(done replication.ReadDone) {
 	}
 }
 
-// confirmRead runs on the leader and determines the index for a linearizable read. It calls the
-// done callback once a majority has confirmed that this host is still the leader. The state's index
-// covers all entries from earlier terms, because they were applied before this host started
-// leading.
+// confirmRead runs on the leader and determines the index for a linearizable read. It passes the
+// index to the callback once a majority has confirmed that this host is still the leader.
+//
+// The index is at least that of the last entry applied here. It therefore covers all entries from
+// earlier terms, because this host applied them before it started leading.
 func (r *replica) confirmRead(l *leadership, asker raftadapter.ReadRequester, done replication.ReadDone) {
 	// Include the last stored command, because a follower can apply it before the leader does.
 	index := max(r.stateIndex(), r.raft.LastCommand(l.term))

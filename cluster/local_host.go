@@ -122,7 +122,8 @@ func (h *localHost) awaitFirstLeader() bool {
 // conditions for Ready; noteAnnounced is the other.
 func (h *localHost) noteCaughtUp() { h.setReady(&h.caughtUp) }
 
-// noteAnnounced records that the leader has accepted this host's admission request.
+// noteAnnounced records that this host has announced itself to the leader with an Admit request,
+// and that the leader has accepted it.
 func (h *localHost) noteAnnounced() { h.setReady(&h.announced) }
 
 // wasAnnounced reports whether the leader has accepted an admission request from this daemon
@@ -133,7 +134,9 @@ func (h *localHost) wasAnnounced() bool {
 	return h.announced
 }
 
-// setReady sets h.caughtUp or h.announced, and closes h.ready once both are set.
+// setReady records that one of the two conditions for readiness is met, and closes h.ready once
+// both are. The argument points to h.caughtUp (the state has been up to date) or h.announced (the
+// leader has accepted this host).
 func (h *localHost) setReady(condition *bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -37,7 +37,7 @@ func (n *Node) History(ctx context.Context, host string, q history.Query) (a his
 	return a, nil
 }
 
-// History returns this host's lock history to another member.
+// History handles another host's request for this host's lock history.
 func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*clusterpb.HistoryAnswer, error) {
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err

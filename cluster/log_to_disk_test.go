@@ -49,7 +49,7 @@ func (w *writer) files(n int) {
 	}
 }
 
-// values overwrites the value of the writer's first file n times, with 4 KiB each time.
+// The values method writes a 4 KiB value to the writer's first file n times.
 func (w *writer) values(n int) {
 	w.c.t.Helper()
 	ino := w.c.leader().view().Lookup(state.Root, w.made[0]).Ino

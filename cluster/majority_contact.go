@@ -21,9 +21,9 @@ type Contact struct {
 	Missing []string
 }
 
-// lostContactFactor is how long a host must be without a leader before it concludes that it has
-// lost contact with the majority, in multiples of Config.leaderTimeout. That is longer than an
-// election takes.
+// lostContactFactor, multiplied by Config.leaderTimeout, is how long a host can be without a leader
+// before it assumes that the majority is unreachable. The resulting time is longer than an election
+// takes.
 const lostContactFactor = 2
 
 // Contact reports whether this host is in contact with a majority, and if not, which voters are

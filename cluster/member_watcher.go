@@ -24,11 +24,13 @@ type memberWatcher struct {
 	peers atomic.Pointer[[]string] // other hosts' gossip addresses, as saved on disk
 }
 
-// These constants rate-limit watchMembers. Each of its rounds scans all hosts, and every host that
-// starts or stops causes several events. In a cluster with more than fewHosts hosts, a round is
-// therefore delayed if gossip or a host that follows a relay triggered it. The delay between two
-// rounds is pausePerHost times the number of hosts, but at most reviewPeriod. Removals are never
-// delayed, and neither are changes to this host, a voter or a spare.
+// These constants rate-limit watchMembers in clusters with more than fewHosts hosts. Each of its
+// rounds scans all hosts, and every host that starts or stops causes several events, so a round per
+// event would be too expensive there.
+//
+// The pause between two rounds is pausePerHost times the number of hosts, but at most reviewPeriod.
+// It delays only gossip events and changes to hosts that use a relay. The removal of a host is
+// never delayed, and neither are changes to this host, a voter or a spare.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond

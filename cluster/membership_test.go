@@ -72,7 +72,7 @@ func newGossipers(t testing.TB) *gossipers {
 	return g
 }
 
-// host configures a new host that joins the given hosts. It does not start it.
+// host returns a new host that is configured to join the given hosts, but has not been started.
 func (g *gossipers) host(name string, join ...*gossiper) *gossiper {
 	h := &gossiper{all: g}
 	h.config = Config{
@@ -164,8 +164,8 @@ func proposeTo(n *Node, c *statepb.Command) error {
 	return <-done
 }
 
-// are waits until this host's list of hosts shows exactly the given names and roles, such as
-// "a:voter b:nonvoter". The leader counts as a voter.
+// The are method waits until this host lists exactly the given hosts and roles, such as "a:voter
+// b:nonvoter". The leader counts as a voter.
 func (h *gossiper) are(want string) {
 	h.all.t.Helper()
 	got := ""
@@ -523,8 +523,9 @@ func TestVotersAreLimited(t *testing.T) {
 	}
 }
 
-// TestVotersFollowPreferences checks that a VoteNever host is a voter only while it is alone, even
-// if it is the leader, and that a VotePrefer host replaces another voter.
+// TestVotersFollowPreferences checks the vote preferences. A VoteNever host must give up its vote
+// as soon as another host joins, even if it is the leader. A VotePrefer host must replace another
+// voter.
 func TestVotersFollowPreferences(t *testing.T) {
 	g := newGossipers(t)
 	laptop := g.host("a")
@@ -635,8 +636,8 @@ func TestLeaderLeaves(t *testing.T) {
 	last.openSession()
 }
 
-// The leader may close a departing host's connections before its response to Leave arrives. The
-// host's retry is then refused with wire.Removed, which must count as success.
+// The leader may close a departing host's connections before the host has received the response to
+// Leave. The host's retry is then refused with wire.Removed, which must count as success.
 func TestLeaveSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()
@@ -744,7 +745,7 @@ func TestRemoveHostSurvivesLostResponse(t *testing.T) {
 	must(t, asks.RemoveHost(testContext(t), goes.config.Name, true))
 }
 
-// brokenConn is a connection whose reads fail once broken returns true.
+// brokenConn is a connection whose reads fail once its callback returns true.
 type brokenConn struct {
 	net.Conn
 	broken func() bool

@@ -21,9 +21,12 @@ func (n *Node) mayBeClone() bool {
 	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
 }
 
-// reviewMove lets a host that may be a clone take part in Raft immediately if the cluster has only
-// one or two voters. Waiting for a leader to admit the host would be pointless there. Raft must
-// already have loaded its configuration.
+// reviewMove decides whether a host that seems to have moved to another machine may take part in
+// Raft yet. Such a host could be a copy of a voter that is still running, so it normally waits
+// until a leader admits it.
+//
+// A cluster with one or two voters is exempt. It has no quorum without each of its voters, so a
+// moved voter would wait forever. Raft must already have loaded its configuration.
 func (n *Node) reviewMove() {
 	// A sole voter has no other host to confirm its move, and two voters cannot form two quorums.
 	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {
@@ -34,8 +37,9 @@ func (n *Node) reviewMove() {
 	}
 }
 
-// confirmMachine saves the current machine UUID and address as this host's own, and lets the host
-// take part in Raft.
+// confirmMachine saves the current machine UUID and address in the data directory, and lets this
+// host take part in Raft. A host stays out of Raft if both differ from the saved ones, because it
+// could be a copy of another host.
 func (r *roster) confirmMachine() {
 	err := r.data.UpdateIdentity(func(id *storage.Identity) { id.Machine, id.Address = r.config.Machine, r.book.Own })
 	if err != nil {

@@ -20,23 +20,23 @@ import (
 // Host is notified of every state change. It is implemented by *lockd.Host.
 type Host = replication.Host
 
-// Node is this host's side of the cluster, including raft and its copy of the log. It starts and
-// stops the components that do the work, and delegates the daemon's calls to them. A component may
-// use only the components that are listed before it in this struct, and has a field for each one
-// that it uses.
+// Node is this host's side of the cluster, including raft and the local copy of the log. It starts
+// and stops the components that do the work, and delegates the daemon's calls to them. A component
+// may use only the components that are listed before it in this struct. Each component refers to
+// its dependencies through fields of its own.
 //
 // Lock order: SessionExpirer.mu before EntryRouter.mu.
 type Node struct {
 	*localHost
 
-	// Components that hold what this host knows.
+	// These components track the disk space, the replicated state, the other hosts and the relays.
 	space      *diskSpace
 	replica    *replica
 	roster     *roster
 	relayState *relayState
 	placement  *placement
 
-	// Components that act on it.
+	// These components do the active work, such as running elections and admitting hosts.
 	elector           *elector
 	leadershipManager *leadershipManager
 	uplink            *uplink
@@ -57,7 +57,8 @@ type Node struct {
 	isReloading    atomic.Bool // a new daemon process is waiting to take over
 }
 
-// newNode creates all components and connects them. Open and Start add the files, ports and raft.
+// newNode creates all components and connects them, given the configuration and the contents of the
+// data directory. It does not open any files or ports, or start raft; Open and Start do that.
 func newNode(c Config, was *storage.Contents) *Node {
 	h := newLocalHost(c)
 	room := &diskSpace{localHost: h, start: time.Now()}
@@ -245,9 +246,11 @@ func (n *Node) Propose(entry []byte, done func(error)) {
 }
 
 // Renew adds a session to the next batch of renewals, which is proposed within a tenth of the TTL.
-// Once the renewal is applied, the given timestamp is passed back to the Host: through its
-// RenewLease method or, below format level 3, in a SessionRenewed change. If the timestamp never
-// comes back, the Host must call Renew again.
+// Once the renewal is applied, the Host receives the given timestamp in a call to its RenewLease
+// method. Below format level 3, it receives the timestamp in a SessionRenewed change instead.
+//
+// A renewal can be lost without an error, so the Host must call Renew again if it gets no such
+// confirmation.
 func (n *Node) Renew(session uint64, stamp int64) {
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())

@@ -20,7 +20,7 @@ var (
 	_ lockd.Log = (*Node)(nil)
 	_ Host      = (*lockd.Host)(nil)
 
-	// The optional interfaces.
+	// lockd.Host must also implement the interfaces that are optional for a Host.
 	_ leaderObserver = (*lockd.Host)(nil)
 	_ idleReleaser   = (*lockd.Host)(nil)
 	_ leaseHolder    = (*lockd.Host)(nil)

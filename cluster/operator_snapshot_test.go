@@ -15,8 +15,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// saved runs a node with two locked files, only one of which is in use by a process. It returns a
-// backup snapshot of the node, along with the node's state and identity.
+// The saved helper starts a host and locks two files, only one of which is in use by a process. It
+// returns a backup snapshot, along with the host's state and identity.
 func saved(t testing.TB) ([]byte, *state.View, storage.Identity) {
 	t.Helper()
 	n, h := start(t, testConfig(t, filepath.Join(t.TempDir(), "data")))

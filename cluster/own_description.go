@@ -39,8 +39,8 @@ func (r *roster) gossipMember() gossip.Member {
 	return m
 }
 
-// updateGossip publishes this host's current description by gossip. It does so in the background,
-// because that can take a second.
+// updateGossip publishes this host's current details by gossip, such as its address, version and
+// whether its disk is full. It does so in the background, because publishing can take a second.
 func (r *roster) updateGossip() {
 	if r.gossip == nil {
 		return

@@ -67,7 +67,7 @@ func (u *uplink) followRelays() {
 }
 
 // followNextRelay searches for a relay and follows it until the link ends. It returns the relay's
-// ID, or "" and the last error if no host accepted this one as a follower.
+// ID. If no relay accepted this host, it returns "" and the last error.
 func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id string, err error) {
 	search := relay.NewSearch(relay.SearchOptions{
 		Self:      u.id(),
@@ -121,13 +121,15 @@ func (u *uplink) logLinkEnd(relayID string, err error) {
 	}
 }
 
-// relayLink is one attempt to follow a relay.
+// relayLink holds the state of one connection over which this host tries to receive the log from a
+// relay.
 type relayLink struct {
 	uplink    *uplink
 	feed      clusterpb.Cluster_FollowClient
 	idleTimer *time.Timer // cancels the link; runs only while waiting for the relay
 
-	// Results of run.
+	// The run method sets these to say whether the relay accepted this host and, if not, which
+	// other hosts it suggested.
 	wasAccepted bool
 	referral    *clusterpb.Referral
 }

@@ -35,8 +35,9 @@ func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	signal(p.wakeups.reviewMembers) // watchMembers calls saveRoots
 }
 
-// isAhead reports whether the given response from the leader is newer than this host's copy of the
-// Raft configuration.
+// isAhead reports whether the leader had committed more entries when it sent the given response
+// than this host has applied. If so, what the response says about membership may be newer than this
+// host's copy of the Raft configuration.
 func (p *placement) isAhead(a *clusterpb.AdmitAnswer) bool {
 	return a.GetCommitted() > p.replica.raft.AppliedIndex()
 }
@@ -67,10 +68,10 @@ func (p *placement) roots() []*clusterpb.Peer {
 	return list
 }
 
-// saveRoots saves the addresses of the voters and spares, so that this host can find the cluster
-// after a restart. These addresses may be its only way to do so. The leader does not contact hosts
-// outside the Raft configuration, and gossip may not work, for example because the gossip key has
-// changed.
+// saveRoots saves the addresses of the voters and spares, which are the roots of the relay tree.
+// After a restart, this host may have no other way to find the cluster. The leader does not contact
+// hosts outside the Raft configuration, and gossip may not work, for example because the gossip key
+// has changed.
 func (p *placement) saveRoots() {
 	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return

@@ -35,9 +35,12 @@ func (s *relayService) checkFollower(ctx context.Context) (id string, err error)
 }
 
 // acceptFollower registers a host as a follower of this relay, or refuses it by returning a
-// referral, which lists other hosts to ask instead. If this relay merely has too many followers,
-// the referral lists them. The referral is empty if this relay is not ready, has no contact with a
-// leader, is too deep in the tree, or itself receives the log through the requesting host.
+// Referral.
+//
+// If this relay merely has too many followers, the Referral lists those followers, so that the host
+// can ask them instead. Other refusals suggest no hosts. They occur if this relay is not ready, has
+// no contact with a leader, is too many hops from the leader, or itself receives the log through
+// the requesting host.
 func (s *relayService) acceptFollower(id string) (*relayFollower, *clusterpb.Referral) {
 	referral := &clusterpb.Referral{}
 	if route, _ := s.route(); !route.Admits(id) || !s.IsReady() {

@@ -60,8 +60,8 @@ func (r *relayState) setLeader(name string) {
 	}
 }
 
-// signalNewRoute makes each follower's goroutine resend this host's path from the leader. The
-// caller must hold r.mu.
+// signalNewRoute tells each follower's goroutine to send an updated route, which lists the hosts
+// between the leader and this relay. The caller must hold r.mu.
 func (r *relayState) signalNewRoute() {
 	for _, f := range r.followers {
 		signal(f.newRoute)
@@ -84,8 +84,9 @@ func (r *relayState) relayID() string {
 	return ""
 }
 
-// addFollower registers a follower, or returns nil if the number of followers has reached the given
-// limit. A host that reconnects replaces its previous, broken connection.
+// addFollower registers a follower and returns its record, or returns nil if the number of
+// followers has reached the given limit. If the host is already registered, it is reconnecting
+// after a broken connection, and the new record replaces the old one regardless of the limit.
 func (r *relayState) addFollower(id string, limit int) *relayFollower {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -117,7 +118,8 @@ type leaderObserver interface {
 	SetLeader(name string)
 }
 
-// reportLeader passes the leader's name to the Host and to this relay's followers.
+// reportLeader passes the leader's name to the local lock manager, and to the hosts that use this
+// host as their relay.
 func (r *relayState) reportLeader(name string) {
 	r.setLeader(name)
 	if h, is := r.local.host.(leaderObserver); is {

@@ -93,7 +93,8 @@ func (c *relayCluster) mustWork(hosts ...*gossiper) {
 }
 
 // tryRenewal opens and renews a session, and reports whether the host gets a lease before the
-// session expires. The TTL is short, so that the leader proposes the renewal soon.
+// session expires. The leader batches renewals for a fraction of the TTL, so a short TTL keeps the
+// test fast.
 func (h *gossiper) tryRenewal(stamp int64) bool {
 	op := &statepb.OpenSession{Host: "short-" + h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(state.MinTTL)}
 	if proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: op}}) != nil {
@@ -134,8 +135,8 @@ func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
 	g.mustWork(b, e)
 }
 
-// startInnerRelay starts a cluster, and returns a relay that itself follows another relay, along
-// with one of its followers.
+// startInnerRelay starts a cluster that has a chain of two relays. It returns the cluster, the
+// relay that is farther from the leader, and a follower of that relay.
 func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) {
 	g = newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
 	fixture.Eventually(t, "a host below another relayed one", func() bool {

@@ -29,8 +29,8 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 	return list
 }
 
-// startWithUncommittedEntries returns a host that has acknowledged five entries in term 1, and
-// knows only that the first is committed.
+// startWithUncommittedEntries returns a host that has acknowledged five entries in term 1. Its
+// commit index is 1, so the last four entries are uncommitted.
 func startWithUncommittedEntries(t *testing.T, options ...func(*Config)) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
 	config.memberOf = storage.NewID()
@@ -105,8 +105,9 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }
 
-// The leader may resend entries that are covered by a snapshot that the host has meanwhile received
-// from a relay. The host must accept such a message.
+// A follower may receive a snapshot from a relay while the leader is still sending it entries. The
+// follower must accept the leader's message even if the snapshot already covers some of its
+// entries.
 func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
@@ -123,9 +124,10 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }
 
-// If a message's first entry replaces a stored one, the two logs have been matched only by the term
-// of the previous entry. The host must reject the message, so that the leader resends an earlier
-// entry for comparison. If the same message arrives again, the host must accept it.
+// A host must initially reject a message whose first entry would replace a stored one. Raft checks
+// only the term of the preceding entry, which can match even in diverged logs. The rejection makes
+// the leader resend that entry for a full comparison. The leader may have compacted the entry, so
+// the host must accept the same message if it arrives again.
 func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	for attempt, want := range []bool{false, true} {
@@ -140,9 +142,9 @@ func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	}
 }
 
-// The transport decides to reject a conflicting message while raft may still be processing the
-// previous message, which can resolve the conflict. Even then, the response must not look like an
-// acknowledgment to the leader.
+// The transport may decide to reject a message that conflicts with the log while raft is still
+// processing the previous message. Once raft has finished, the log may have changed so that there
+// is no conflict. The response must still be a rejection, because the new entries were not stored.
 func TestRejectedMessageIsNeverAcknowledged(t *testing.T) {
 	var isArmed atomic.Bool
 	blocked := make(chan struct{})

@@ -41,7 +41,8 @@ func (r *replica) view() *state.View { return r.machine.View() }
 // stateIndex returns the index of the last entry that changed this host's state.
 func (r *replica) stateIndex() uint64 { return r.view().Index() }
 
-// leaderIndex returns the index of the last entry known to have changed the leader's state.
+// leaderIndex returns the index of the last entry that the leader is known to have applied to the
+// replicated state.
 func (r *replica) leaderIndex() uint64 { return max(r.stateIndex(), r.router.LeaderIndex()) }
 
 func (r *replica) leader() raftadapter.Leader { return r.raft.Leader() }
@@ -81,7 +82,8 @@ func (r *replica) explainProposalError(err error) error {
 
 // leaseHolder must be implemented by a Host that calls Node.Renew.
 type leaseHolder interface {
-	// RenewLease extends the session's lease, measured from the stamp that was passed to Renew.
+	// RenewLease extends the session's lease. The lease is measured from the time when the Host
+	// requested the renewal, which is the timestamp that it passed to Node.Renew.
 	RenewLease(session uint64, stamp int64)
 }
 

@@ -63,9 +63,9 @@ func TestLogIsKeptWhileASnapshotIsSent(t *testing.T) {
 	}
 }
 
-// TestReturningHostsGetSnapshot writes far more than the log may hold while one of three hosts is
-// down, and then adds a fourth. Both must receive a snapshot while writes continue, and disk usage
-// must stay bounded on all hosts.
+// TestReturningHostsGetSnapshot stops one of three hosts, and writes far more than the log may
+// hold. It then restarts that host and adds a fourth. Each of these two hosts must receive a
+// snapshot while writes continue, and disk usage must stay bounded on all hosts.
 func TestReturningHostsGetSnapshot(t *testing.T) {
 	limits := storage.Limits{Entries: 2000, Bytes: 1 << 20, TrailingEntries: 200, TrailingBytes: 256 << 10, SegmentBytes: 256 << 10}
 	c := newTestCluster(t, 3, testOptions{
@@ -88,7 +88,8 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 		inos = append(inos, leader.view().Lookup(state.Root, name).Ino)
 	}
 
-	// write keeps 32 entries of 8 KiB in flight until stop returns true.
+	// The write function below keeps 32 entries of 8 KiB in flight until its callback returns true.
+	// These variables collect its results.
 	var wrote, failed atomic.Int64
 	var worst time.Duration
 	write := func(stop func() bool) {

@@ -13,8 +13,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// roster knows which hosts exist, from the replicated state, the Raft configuration and gossip. It
-// connects to them and describes this host to them, but never changes the membership.
+// roster keeps track of which hosts exist. Its sources are the replicated state, the Raft
+// configuration and gossip. It also connects to other hosts and tells them about this one, but
+// never changes the membership.
 type roster struct {
 	*localHost
 	replica *replica
@@ -90,7 +91,8 @@ func (r *roster) idOf(name string) string {
 	return name
 }
 
-// peer returns a host's ID and most likely address, for sending to other hosts.
+// peer returns a host's ID and the best known address for it, in the form used in messages to other
+// hosts.
 func (r *roster) peer(id string) *clusterpb.Peer {
 	p := &clusterpb.Peer{Host: id, Address: r.book.AddressOf(id)}
 	if id == r.id() {

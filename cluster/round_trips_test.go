@@ -44,7 +44,8 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// checkRoundTrips compares the round trips measured on a host of each role with want.
+// checkRoundTrips measures how many round trips each operation takes on a leader, a follower and a
+// relayed host. It compares the results with the expected counts for each role.
 func checkRoundTrips(t *testing.T, voters int, want map[string][]float64) {
 	hosts := startDistantHosts(t, voters, new(costMeter))
 	for i, role := range []string{"leader", "follower", "relayed host"} {

@@ -40,8 +40,8 @@ func (s *service) Relay(stream clusterpb.Cluster_RelayServer) error {
 	return s.node.relayService.receiveEntries(stream)
 }
 
-// Vacant handles the poll of a voter that has lost contact with the leader (see
-// elector.handlePoll). Its name is fixed by the protocol.
+// Vacant handles a request from a voter that has lost contact with the leader, and wants to know
+// whether this host has too (see elector.handlePoll). The method's name is fixed by the protocol.
 func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	return s.node.elector.handlePoll(ctx, req)
 }

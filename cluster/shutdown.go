@@ -90,19 +90,23 @@ func finishesWithin(d time.Duration, f func()) bool {
 	}
 }
 
-// maxLinger limits how long a stopping host keeps running because other hosts need it. Once the
-// last of those hosts has closed its session, a leader or relay keeps running for finalCommitDelay.
-// This gives the last host time to learn that its close was committed.
+// maxLinger limits how long a stopping host keeps running so that other hosts can close their
+// sessions.
+//
+// finalCommitDelay is how much longer a leader or relay keeps running after the last of those
+// sessions is closed. It gives that session's host time to learn that the entry was committed.
 const (
 	maxLinger        = time.Second
 	finalCommitDelay = 100 * time.Millisecond
 )
 
-// lingerForQuorum delays shutdown briefly if, without this host, the other voters that have a
-// session would lose their quorum. All hosts are often stopped at the same time, and the others may
-// still have to close their sessions. Every host sees the sessions close in the same order, so all
-// agree on which hosts must keep running. A relay delays its shutdown too, because its followers
-// would otherwise hop from one stopping host to the next.
+// lingerForQuorum briefly delays shutdown if other voters still have sessions and need this host
+// for a quorum. Operators often stop all hosts at the same time, and each host needs a quorum to
+// close its session. Every host sees the sessions close in the same order, so all agree on which
+// hosts must keep running.
+//
+// A relay delays its shutdown too, because its followers would otherwise hop from one stopping host
+// to the next.
 func (n *Node) lingerForQuorum() {
 	for late := time.After(maxLinger); n.Err() == nil; {
 		needed, othersHaveSessions := n.isNeededForQuorum()

@@ -69,11 +69,14 @@ var removals = []removal{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
 }
 
-// TestRemovedCorrections checks that each patch in removals, which disables one of our corrections
-// to raft, still applies to the source. If a patch's name matches LOCKFS_CLUSTER_REMOVE, the test
-// also builds the simulation with that patch, and runs seeds until one fails. If all
-// LOCKFS_CLUSTER_SEEDS seeds pass, the test fails, because the simulation lacks a fault that
-// exercises the correction.
+// TestRemovedCorrections checks that the simulation would notice if one of our workarounds for the
+// raft library were missing. Each element of the removals list is a patch that disables one
+// workaround.
+//
+// By default, the test checks only that every patch still applies. If a patch's name matches
+// LOCKFS_CLUSTER_REMOVE, the test also builds the simulation with that patch, and runs seeds until
+// one fails. LOCKFS_CLUSTER_SEEDS limits the number of seeds. If they all pass, the test fails,
+// because the simulation lacks a fault that exercises the workaround.
 func TestRemovedCorrections(t *testing.T) {
 	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
 	for _, r := range removals {
@@ -84,7 +87,8 @@ func TestRemovedCorrections(t *testing.T) {
 	}
 }
 
-// apply returns the source with the patch applied, so that the correction to raft is disabled.
+// apply returns the contents of r.file with r.edits applied. The edits disable one of our
+// workarounds for the raft library.
 func (r removal) apply(t *testing.T) string {
 	b, err := os.ReadFile(r.file)
 	must(t, err)
@@ -96,7 +100,8 @@ func (r removal) apply(t *testing.T) string {
 	return strings.NewReplacer(r.edits...).Replace(string(b))
 }
 
-// build compiles the test binary with source in place of r.file, and returns its path.
+// build compiles the test binary, substituting the given source code for r.file. It returns the
+// path of the binary.
 func (r removal) build(t *testing.T, source string) string {
 	dir := t.TempDir()
 	changed, overlay, program := filepath.Join(dir, "changed.go"), filepath.Join(dir, "overlay.json"), filepath.Join(dir, "test")

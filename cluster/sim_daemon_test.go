@@ -235,7 +235,7 @@ func (d *simDaemon) write(node *Node, done func(error)) {
 	})
 }
 
-// readPause is the mean time between two linearizable reads of a daemon.
+// readPause is the mean time that a simulated daemon waits between linearizable reads.
 const readPause = 200 * time.Millisecond
 
 // read starts a linearizable read, and checks that its index covers every entry that any host has

@@ -60,8 +60,8 @@ func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	return nil
 }
 
-// diskTrap lets a test inject a fault at a precise moment. Its matches callback selects a disk
-// operation, and its spring callback runs just before the next such operation.
+// diskTrap lets a test inject a fault at a precise moment. The first function selects a disk
+// operation, and the second runs just before the next such operation.
 type diskTrap struct {
 	matches func(storage.Operation) bool
 	spring  func()

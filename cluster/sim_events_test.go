@@ -55,8 +55,8 @@ func (r *randomRun) move(h *simHost) {
 	h.start()
 }
 
-// takeLeadersAddress keeps a host away during an election, and then brings it back at the address
-// that the winner had.
+// takeLeadersAddress powers h off and starts an election. It then powers off the winner, and
+// restarts h at the winner's address.
 func (r *randomRun) takeLeadersAddress(h *simHost) {
 	r.hasMoved = true
 	h.powerOff()
@@ -96,8 +96,9 @@ func (r *randomRun) fallBehind(h *simHost) {
 	r.pause(time.Duration(r.random.Int64N(int64(8 * time.Second))))
 }
 
-// deposeLeader gets another host elected while the current leader keeps writing. It then reconnects
-// the two hosts before the old leader has stepped down.
+// deposeLeader gets another host elected while the current leader keeps writing. Sometimes it first
+// partitions the leader from the other voters. It then heals the partition early, so that the old
+// leader may not have stepped down yet.
 func (r *randomRun) deposeLeader(*simHost) {
 	leader := r.leader()
 	if leader == nil {
@@ -211,8 +212,8 @@ func (r *randomRun) troubleDisk(h *simHost) {
 	h.disk.setTrouble(trouble)
 }
 
-// diskMoment describes a kind of disk operation. A fault is especially harmful if it strikes just
-// before such an operation.
+// diskMoment is a point in time at which a fault is especially harmful: just before a certain kind
+// of disk operation, such as syncing the log or storing a vote.
 type diskMoment struct {
 	name    string
 	matches func(storage.Operation) bool

@@ -19,8 +19,8 @@ import (
 // Each test in this file steers a simulated cluster into one of raft's known problems (see
 // internal/raftadapter/README.md). The simulation checks safety throughout.
 
-// simulateFault runs a test on a simulated cluster with the given number of hosts, the first of
-// which is the leader. If the change callback is not nil, it adjusts the options first.
+// simulateFault runs a test on a simulated cluster with the given number of hosts. The first host
+// is the leader. The caller may pass a function that adjusts the default options, or nil.
 func simulateFault(t *testing.T, hosts int, change func(*simOptions), test func(*simulation, []*simHost)) {
 	o := simOptions{
 		seed: 1, voters: 3, spares: 2, goneAfter: time.Minute, ttl: shortestTTL, network: time.Millisecond, disk: time.Millisecond,
@@ -79,8 +79,9 @@ func TestVoterThatStoresNothingKeepsNoLeaderInOffice(t *testing.T) {
 	}
 }
 
-// A voter with a hung disk must not help keep in office a leader that cannot commit. In this test,
-// the disk hangs while the voter is storing a term, so the voter never even attempts an append.
+// A voter with a hung disk must not acknowledge heartbeats, or a leader that cannot commit might
+// never be replaced. In this test, the disk hangs while the voter is storing a term, so the voter
+// never even attempts an append.
 func TestVoterThatCannotStoreItsTermKeepsNoLeaderInOffice(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, _ []*simHost) {
 		leader, followers := s.settle()
@@ -267,8 +268,9 @@ func TestRemovalIsCompletedAfterItsCallerGaveUp(t *testing.T) {
 	})
 }
 
-// The leader must not demote one of three voters while another voter's disk is failing, even though
-// gossip reports the failing host as alive. The remaining voters could not commit anything.
+// One of three voters asks to give up its vote while another voter's disk is failing. Gossip still
+// reports the failing host as alive. The leader must postpone the demotion, because the two
+// remaining voters would be unable to commit anything.
 func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	simulateFault(t, 3, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskFailsWrite)
@@ -282,8 +284,9 @@ func TestVoteStaysWhileTheOthersAreNoMajority(t *testing.T) {
 	})
 }
 
-// The only voter must be able to leave even if its successor is configured with VoteNever. The
-// successor must not hand leadership back to the departing host.
+// A cluster's only voter must be able to leave even if the only other host is configured with
+// VoteNever. That host has to become the leader despite its preference, and must not hand
+// leadership back to the departing host.
 func TestLastVoterLeavesBesideUnwillingHost(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		h[1].vote = VoteNever

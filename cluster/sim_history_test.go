@@ -163,7 +163,8 @@ func (h *simHistory) noteAcknowledged(host string, number uint64, began time.Tim
 	}
 }
 
-// noteLease checks that no lease outlasts its session.
+// noteLease records when a session's lease ends, and fails the test if the lease outlasts the
+// session.
 func (h *simHistory) noteLease(session uint64, end time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -85,9 +85,9 @@ func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
 	})
 }
 
-// Five voters shut down slowly, so the first two to stop are demoted without learning of it. When
-// they restart together with one of the last three, they form a majority of the original five, but
-// they must not elect a leader.
+// Two of five voters stop long before the other three, so they are demoted while they are down.
+// Later, those two restart together with one of the last three. The running hosts form a majority
+// of the original five voters, but they must not elect a leader.
 func TestLastVotersAreNeededAfterASlowShutdown(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
 		h[3].powerOff()

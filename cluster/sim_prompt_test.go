@@ -42,8 +42,8 @@ func (s *simulation) settle() (leader *simHost, followers []*simHost) {
 	return leader, s.otherVoters(leader)
 }
 
-// promptly returns a time limit for a prompt recovery: d, plus enough time for a few dozen messages
-// and disk writes.
+// promptly returns a tight time limit for the cluster to recover from a fault. The limit is d plus
+// enough time for a few dozen messages and disk writes.
 func (s *simulation) promptly(d time.Duration) time.Duration {
 	return d + 30*(s.options.network+s.options.disk)
 }
@@ -54,8 +54,8 @@ func proposeEmpty(n *Node, entries int) {
 	}
 }
 
-// These are the shortest TTLs with which sessions survive a leader failure and a hang of the
-// leader's disk, respectively. cmd/manual/production.md quotes them.
+// Sessions survive a leader failure if their TTL is at least shortestTTL. They survive a hang of
+// the leader's disk if it is at least hangTTL. cmd/manual/production.md quotes both values.
 const (
 	shortestTTL = 4 * time.Second
 	hangTTL     = 7 * time.Second

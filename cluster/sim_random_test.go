@@ -45,8 +45,8 @@ type randomRun struct {
 	victims  []*simHost // hosts that stay faulty during the next recovery
 }
 
-// simFault is a fault or event that a random run can inject. Its happen function receives the host
-// to target.
+// simFault is a fault or event that a random run can inject. The function that injects it receives
+// the host to target.
 type simFault struct {
 	name   string
 	happen func(*randomRun, *simHost)
@@ -261,10 +261,9 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 	}
 }
 
-// supervise clears the faults on all hosts except the given ones. Until the returned function is
-// called, it also restarts any daemon that exits on a repaired host. This is needed because a
-// daemon may still be stopping, or may be about to fail because of a fault that has just been
-// cleared.
+// supervise clears the faults on all hosts except the given ones, and restarts their daemons. It
+// repeats this every second until the returned function is called. Doing it once would not be
+// enough, because a daemon may still be stopping, or may yet exit as a delayed result of a fault.
 func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	r.repair(except...)
 	ctx, stop := context.WithCancel(context.Background())

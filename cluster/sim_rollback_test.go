@@ -19,10 +19,13 @@ import (
 const lostFile = "created-after-the-backup"
 
 // rollBackDisk restores a voter's disk from an older backup, so that the cluster's history splits
-// in two. It picks the worst time: the voters that were down have missed the same entries as the
-// backup, and all other hosts are partitioned or down. Both histories then go through elections,
-// restarts and snapshots. Afterward, the hosts that are still running must agree or have no leader,
-// and no host may have overwritten its copy of the lost entries.
+// in two. It returns false if the number of voters does not suit this scenario.
+//
+// It arranges the worst case. Some voters have been down since the backup, and they form a majority
+// with the restored voter. None of them has the entries committed since then, and all other hosts
+// are partitioned or down. Both histories then go through elections, restarts and snapshots.
+// Afterward, the hosts that are still running must agree or have no leader. No host may have
+// overwritten its copy of the entries that the majority lost.
 //
 // No protocol can keep the cluster from losing entries here, so this must be the last fault of a
 // run.
@@ -78,8 +81,9 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	return true
 }
 
-// backUpDisk returns a copy of a voter's disk. The hosts passed as absent are powered off at the
-// same moment, and stay down. backUpDisk also lowers the rate at which the daemons propose entries.
+// backUpDisk returns a copy of the first host's disk. It also powers off the other given hosts and
+// leaves them down, so that they too miss everything after the backup. As a side effect, the
+// daemons propose entries less often from then on.
 func (s *simulation) backUpDisk(restored *simHost, absent ...*simHost) *simDisk {
 	s.logf("back up the disk of %s, while %v are down", restored, absent)
 	restored.powerOff()
@@ -142,7 +146,8 @@ func (s *simulation) awaitProgress(hosts []*simHost) {
 	})
 }
 
-// createLostFile creates lostFile, and returns the index of a state that has it.
+// createLostFile creates the file that will be lost when a disk is rolled back. It returns a log
+// index at which the file exists.
 func (s *simulation) createLostFile(hosts []*simHost) (index uint64) {
 	s.within(commitLimit, "the creation of a file", func() bool {
 		leader := s.leaderAmong(hosts)
@@ -173,9 +178,9 @@ func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 	}
 }
 
-// haveOneHistory reports whether all hosts that could serve requests have the same state. While
-// there is a leader, every running host is compared, because even a host without a lease
-// acknowledges entries.
+// haveOneHistory reports whether the running hosts all have the same state. While there is no
+// leader, it ignores hosts that have no lease, because they cannot serve requests. While there is a
+// leader, those hosts count too, because they still take part in replicating the log.
 func (s *simulation) haveOneHistory() bool {
 	digests := map[[32]byte]bool{}
 	for _, h := range s.hosts {
@@ -195,8 +200,8 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 }
 
 // After a voter's disk is rolled back, the cluster must not keep running with two different
-// histories, so some host must stop. One of the four hosts in this test follows a relay, and so
-// restarts without its log.
+// histories, so some host must stop. One of the four hosts in this test follows a relay. It keeps
+// its log only in memory, and so loses the log when it restarts.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -223,9 +228,9 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 }
 
 // A host that keeps its log in memory must notice if the cluster has lost entries that the host had
-// applied. In this test, the host restarts from a snapshot that contains lostFile. Both histories
-// have the same term at the snapshot's index, and the cluster's history is longer, so only the
-// storage.AppliedMark tells them apart.
+// applied. In this test, the host restarts from a snapshot that contains a file that the cluster
+// has lost. The cluster's log has the same term at the snapshot's index, and extends beyond it.
+// Only the checksum in the host's storage.AppliedMark therefore reveals the difference.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()

@@ -9,10 +9,10 @@ import (
 // In these tests, simulated hosts search for a relay or the leader among hosts that cannot help
 // them.
 
-// Hosts must stop using a leader as their relay if its disk hangs. Raft cannot step down while it
-// is blocked on the disk, so the old leader might keep reporting that the cluster has a leader.
-// During the election, it would be the only host to report that, and would attract every host that
-// is searching for a relay.
+// When the leader's disk hangs, hosts must stop using that leader as their relay. Raft cannot step
+// down while it is blocked on the disk, so the old leader might keep reporting that the cluster has
+// a leader. No other host reports that until a successor is elected. Every host that searches for a
+// relay meanwhile would therefore choose the old leader.
 func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
 	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {

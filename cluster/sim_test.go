@@ -79,7 +79,8 @@ type simHost struct {
 	logEnd uint64
 }
 
-// simDirVariable names the directory for the files of a simulation.
+// simDirVariable is the environment variable that says in which directory a simulation stores its
+// files.
 const simDirVariable = "LOCKFS_SIM_DIR"
 
 // simulate runs test on a simulation that has no hosts yet. All hosts log to out.
@@ -203,7 +204,8 @@ func (s *simulation) within(limit time.Duration, what string, holds func() bool)
 	return time.Since(began)
 }
 
-// awaitCommit waits until a write that starts after the call is acknowledged.
+// awaitCommit waits until the cluster acknowledges a write, and returns how long that took. Writes
+// that started before the call do not count.
 func (s *simulation) awaitCommit(limit time.Duration) time.Duration {
 	s.t.Helper()
 	return s.within(limit, "a commit", s.commits())
@@ -374,8 +376,9 @@ func (h *simHost) start() {
 	s.goroutines.Go(func() { d.run(ctx) })
 }
 
-// daemonLog is a log handler that drops noise: messages from killed daemons, and messages about the
-// expiry of the sessions that test writes open.
+// daemonLog is a log handler that drops noise. It drops all messages from killed daemons. Each of
+// the simulation's writes opens a short-lived session, so it also drops messages about the expiry
+// of those sessions.
 type daemonLog struct {
 	slog.Handler
 	daemon *simDaemon

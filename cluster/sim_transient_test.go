@@ -28,8 +28,9 @@ func (h *simHost) isListed() bool {
 	return listed
 }
 
-// simulateWorkers runs the test callback on a cluster of three voters. Its timeouts for absent
-// hosts are a tenth of the defaults, because simulated minutes still cost real time.
+// simulateWorkers runs a test on a cluster of three voters, to which the test can add disposable
+// hosts with startWorker. The cluster's timeouts for absent hosts are a tenth of the defaults,
+// because simulated minutes still cost real time.
 func simulateWorkers(t *testing.T, test func(s *simulation, voters []*simHost, limit time.Duration)) {
 	simulateFault(t, 3, func(o *simOptions) { o.goneAfter, o.spares = goneAfter/10, 1 }, func(s *simulation, h []*simHost) {
 		test(s, h, absenceLimit/10)

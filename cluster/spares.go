@@ -16,12 +16,13 @@ import (
 // rootCount returns the target size of the Raft configuration: the voters plus the spares.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
-// chooseSpares decides on the next change to the spares. If the Raft configuration is too large,
+// chooseSpares decides whether to add or remove a spare. If the Raft configuration is too large,
 // the first result is the spare to remove. Otherwise, if a spare should be added, the second result
-// lists the candidates, best first. They are hosts that currently follow a relay.
+// lists the live hosts that currently follow a relay, best candidate first.
 //
-// A spare that has failed, has stopped or has VoteNever is replaced if a better host is available.
-// The replacement is added first, and a later call returns the old spare for removal.
+// A spare is replaced if it has failed, has stopped or is configured never to vote, provided that a
+// better host is available. The replacement is added first, and a later call returns the old spare
+// for removal.
 func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
 	var worst memberInfo
@@ -78,8 +79,8 @@ func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (ag
 	return len(next) > 0
 }
 
-// addSpare makes a host that follows a relay a spare, by adding it to the Raft configuration. The
-// leader must be able to reach the host.
+// addSpare adds a host to the Raft configuration as a spare, so that it receives the log from the
+// leader instead of a relay. The leader must be able to reach the host.
 func (m *membership) addSpare(ctx context.Context, id raft.ServerID) error {
 	if _, err := m.roster.fetchStatus(ctx, string(id)); err != nil {
 		return err

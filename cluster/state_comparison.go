@@ -28,8 +28,8 @@ import (
 
 const (
 	comparePeriod = time.Minute // the default of Config.comparePeriod
-	// The time between comparisons is at least periodsPerHash times as long as it takes to hash the
-	// state, which grows with the tree.
+	// Hashing the state takes longer as the tree grows. The interval between comparisons is
+	// therefore at least periodsPerHash times the duration of one hash.
 	periodsPerHash   = 100
 	maxComparedHosts = 64 // per round; the remaining hosts are compared in later rounds
 )
@@ -93,7 +93,7 @@ func (c *stateComparer) compareStates() {
 }
 
 // compareAsLeader compares the leader's state with that of every host, and repeats this whenever
-// the state has changed. It returns when l, this host's current period as the leader, ends.
+// the state has changed. It runs until this host stops being the leader.
 func (c *stateComparer) compareAsLeader(l *leadership) {
 	c.hasChanged.Store(true)
 	var due []string // the hosts that are still to be compared
@@ -127,9 +127,9 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 	}
 }
 
-// queryNextHosts sends a Status request to the first maxComparedHosts of the given hosts, and
-// returns the remaining ones. If the request contains the leader's digest, each host's digest is
-// compared with it.
+// queryNextHosts sends a Status request to the hosts at the front of the given list, and returns
+// the remaining ones. It queries at most maxComparedHosts hosts. If the request contains the
+// leader's digest, queryNextHosts checks each host's digest against the leader's.
 func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
 	var calls sync.WaitGroup
 	round := min(len(due), maxComparedHosts)
@@ -144,9 +144,9 @@ func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRe
 	return due[round:]
 }
 
-// handleDigestRequest does this host's part of a state comparison. Depending on the leader's Status
-// request, it either arranges to hash the state at a future index, or compares its own digest with
-// the leader's. It returns this host's latest digest.
+// handleDigestRequest does this host's part of a state comparison, and returns the latest digest
+// (hash) of this host's state. If the leader's request names a future index, it arranges to compute
+// a digest at that index. If the request contains the leader's digest, it compares the two digests.
 func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
 		c.replica.machine.CaptureViewAt(request.HashAt)

@@ -23,7 +23,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// TestClusterWithTLS checks that a cluster works over TLS, and refuses a host without it.
+// TestClusterWithTLS checks that a cluster works over TLS, and that it refuses connections from a
+// host that does not use TLS.
 func TestClusterWithTLS(t *testing.T) {
 	authority := newTestCA(t)
 	c := newTestCluster(t, 3, testOptions{config: func(i int, c *Config) {
@@ -62,7 +63,8 @@ func newTestCA(t *testing.T) *testCA {
 	return &testCA{c, key}
 }
 
-// issue makes a certificate for a host that listens at an address.
+// issue returns a TLS configuration with a new certificate for the IP address in the given
+// host:port.
 func (a *testCA) issue(t *testing.T, at string) *tls.Config {
 	host, _, err := net.SplitHostPort(at)
 	must(t, err)

@@ -23,8 +23,9 @@ import (
 // (state.View.IsDismissed).
 
 const (
-	// absenceFactor is how long a transient host remains a member without a session, in multiples
-	// of Config.goneAfter. By default, that is ten minutes.
+	// absenceFactor, multiplied by Config.goneAfter, is how long a disposable host
+	// (Config.Transient) remains a member without a session. With the default goneAfter, the
+	// product is ten minutes.
 	absenceFactor = 10
 	// maxRemovalsPerReview limits how many absent hosts the leader removes in one pass, so that the
 	// departure of many hosts does not delay changes to the voters.
@@ -73,8 +74,9 @@ func (r *absenceReviewer) review() (again bool) {
 	return len(r.absentSince) > 0 || removals > 0
 }
 
-// removeIfAbsentLocked removes a transient host, unless it has a session or has orphan locks that
-// it may come back to reclaim. The caller must have called startMemberChange.
+// removeIfAbsentLocked removes a disposable host (Config.Transient) that has no session. It keeps
+// the host if there are orphan locks that the host may come back to reclaim. The caller must have
+// called startMemberChange.
 func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
 	view := m.replica.view()
 	h, _ := view.Host(id)
@@ -88,9 +90,9 @@ func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error)
 	return true, nil
 }
 
-// freeName makes the requested name available by removing the absent transient host that has it, if
-// there is one. It returns a refusal if that host cannot be removed. The caller must have called
-// startMemberChange.
+// freeName frees the requested name if it belongs to a disposable host (Config.Transient), by
+// removing that host. It returns a refusal if that host is still running, or still has a session or
+// locks to reclaim. The caller must have called startMemberChange.
 func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	view := m.replica.view()
 	h, _ := view.HostByName(req.Name)

@@ -10,9 +10,9 @@ import "time"
 // are connected to it.
 const unreachableTimeout = 4 * time.Second
 
-// yieldIfUnreachable transfers leadership whenever, for unreachableTimeout, fewer than a majority
-// of the voters have been connected to this host. It returns when l, this host's current period as
-// the leader, ends.
+// yieldIfUnreachable transfers leadership if too few voters connect to this host. It does so
+// whenever the connected voters have been short of a majority for unreachableTimeout. It runs until
+// this host stops being the leader.
 func (k *leadershipManager) yieldIfUnreachable(l *leadership) {
 	for reached := time.Now(); k.sleepWhileLeading(l, unreachableTimeout/4); {
 		switch {

@@ -107,8 +107,9 @@ func findUnwillingVoter(hosts []memberInfo) (id raft.ServerID) {
 	return id
 }
 
-// hasBetterVoter reports whether the best nonvoter should replace a current voter. The nonvoter
-// must be strictly better, so that two hosts never keep replacing each other.
+// hasBetterVoter reports whether some nonvoter should replace a current voter. Hosts are ranked by
+// their vote preference, and then by how few other voters are in their zone. The nonvoter must rank
+// strictly higher, so that two hosts never keep replacing each other.
 func hasBetterVoter(hosts []memberInfo) bool {
 	next := nextVoters(hosts)
 	if len(next) == 0 {
@@ -129,11 +130,11 @@ func hasBetterVoter(hosts []memberInfo) bool {
 	return false
 }
 
-// minVoters is the smallest number of voters that the leader leaves when it demotes failed or
-// stopped voters that have no replacement.
+// minVoters limits the demotion of failed or stopped voters. If no host can replace them, the
+// leader still keeps at least this many voters.
 const minVoters = 3
 
 // isWorthShrinking reports whether demoting the failed or stopped voters would reduce the quorum
-// size, so that the cluster tolerates more failures. That may take two demotions, because the
-// quorum is three with either five voters or four.
+// size. With a smaller quorum, more of the live voters can fail before the cluster stops working.
+// One demotion may not be enough: five voters and four voters both have a quorum of three.
 func isWorthShrinking(voters, gone int) bool { return max(voters-gone, minVoters)/2 < voters/2 }

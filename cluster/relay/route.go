@@ -13,25 +13,25 @@ type Route struct {
 	HasContact bool     // every hop from the leader to the relay is working
 }
 
-// Extend returns the route to a host that follows the relay at the end of r.
+// Extend returns a copy of r with one more hop, from the last relay in r to the given host.
 func (r Route) Extend(host string) Route {
 	return Route{Path: append(slices.Clip(r.Path), host), HasContact: r.HasContact}
 }
 
-// Admits reports whether the given host may join the tree below the relay at the end of r, by
-// following either that relay or one of its followers.
+// Admits reports whether the given host may receive the log through the last relay in r. The host
+// may connect either to that relay or to one of the relay's followers.
 func (r Route) Admits(host string) bool { return r.HasContact && r.canReach(host) }
 
-// canReach reports whether host can be attached at the end of the route without creating a cycle or
-// exceeding maxDepth.
+// canReach reports whether the given host can be appended to this chain of relays without creating
+// a cycle or exceeding maxDepth.
 func (r Route) canReach(host string) bool {
 	return len(r.Path) <= maxDepth && !slices.Contains(r.Path, host)
 }
 
-// CountKnown returns how many entries at the start of a relay's message a host already has, and
-// must skip. The committed argument is the host's commit index. The arguments first and count are
-// the index of the message's first entry and its number of entries. The second result is false if
-// there is a gap between the host's log and the message.
+// CountKnown returns how many entries a host must skip at the start of a relay's message, because
+// it already has them. It takes the host's commit index, the index of the message's first entry,
+// and the number of entries in the message. The second result is false if there is a gap between
+// the host's log and the message.
 func CountKnown(committed, first uint64, count int) (known int, follows bool) {
 	if first > committed+1 {
 		return 0, false

@@ -18,7 +18,8 @@ type SearchOptions struct {
 	// tries it as a relay only after the other candidates.
 	Leader    string
 	LastRelay string // the relay that just failed, which is asked last; may be empty
-	// Shuffle works like rand.Shuffle. It spreads the hosts across the tree.
+	// Shuffle works like rand.Shuffle. Trying the candidates in random order spreads the hosts over
+	// the available relays.
 	Shuffle func(n int, swap func(i, j int))
 }
 

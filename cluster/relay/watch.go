@@ -17,8 +17,9 @@ var (
 // HeartbeatsPerTimeout is how many heartbeats a relay sends within the timeout of a Watch.
 const HeartbeatsPerTimeout = 3
 
-// maxRenewals is how many of a host's session renewals may go unconfirmed before it abandons its
-// relay. Two unconfirmed renewals are normal when the leader is busy.
+// maxRenewals is the number of unconfirmed session renewals that makes a host abandon its relay.
+// Two unconfirmed renewals are normal when the leader is busy. A host that is several relays away
+// from the leader tolerates more.
 const maxRenewals = 3
 
 // Watch decides when a host should abandon its relay. Times are in nanoseconds on a monotonic
@@ -51,8 +52,8 @@ func NewWatch(now int64, self string, timeout time.Duration, p Progress) *Watch 
 	}
 }
 
-// NoteMessage records that the host has processed a message from the relay. route is the most
-// recent route that the relay sent.
+// NoteMessage records that the host has processed a message from the relay. The Route is the
+// relay's most recent report of its path to the leader.
 func (w *Watch) NoteMessage(now int64, route Route) {
 	if route.HasContact || w.route.HasContact {
 		w.lastContact = now

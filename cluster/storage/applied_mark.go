@@ -37,6 +37,6 @@ func (d *Directory) SaveAppliedMark(l *raft.Log) error {
 	return nil
 }
 
-// IsMarkOutdated reports whether the latest snapshot is newer than the saved AppliedMark. It never
-// blocks.
+// IsMarkOutdated reports whether the latest snapshot is newer than the log entry that
+// SaveAppliedMark last recorded. It never blocks.
 func (d *Directory) IsMarkOutdated() bool { return d.AppliedMark().Index < d.trigger.index.Load() }

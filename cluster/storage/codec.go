@@ -100,8 +100,9 @@ func (d *varints) nextSigned() int64 {
 	return v * int64(d.advance(n))
 }
 
-// advance consumes a varint of n bytes and returns 1, or returns 0 if decoding failed. Callers
-// multiply the decoded value by the result.
+// advance consumes a varint of n bytes, or records a decoding error if n is not positive. It
+// returns 1 on success and 0 on failure, so that callers can zero an invalid value by multiplying
+// it by the result.
 func (d *varints) advance(n int) uint64 {
 	if n <= 0 {
 		d.bad = true

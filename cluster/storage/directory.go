@@ -41,7 +41,8 @@ type Options struct {
 	Logger *slog.Logger
 	// LibraryLogger returns the logger for a component of raft or raft-wal.
 	LibraryLogger func(name string) hclog.Logger
-	// Disconnect closes the connections to the leader after its snapshot has been rejected.
+	// Disconnect closes the connections to the leader. It is called when this host rejects a
+	// snapshot that the leader is sending.
 	Disconnect func(reason string)
 	// Fail is called when the node must stop, because a log entry is corrupt or a snapshot from the
 	// leader was written by a newer version.
@@ -203,7 +204,8 @@ func (d *Directory) SavePeers(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyPeers, addresses)
 }
 
-// SaveRoots records the addresses of the other hosts in the Raft configuration.
+// SaveRoots stores the addresses of the other voters and spares in the data directory. These hosts
+// are the roots of the relay tree.
 func (d *Directory) SaveRoots(addresses []string) error {
 	return d.Store.putJSON(bucketDaemon, keyRoots, addresses)
 }

@@ -17,11 +17,14 @@ import (
 // DiskLog is this host's copy of the replicated log, and implements raft's LogStore. The log is on
 // disk, except on a nonvoter, which may keep it in memory (see memoryLog).
 //
-// On disk, it wraps raft-wal and adds recovery from failures. raft-wal v0.4.0 refuses all further
-// appends after one has failed, and also after a crash or failure between filling a segment and
-// starting the next. Before the next append, DiskLog therefore closes raft-wal, repairs the files
-// and reopens it. By then raft has stepped down and may have been re-elected. It does not know
-// about the entries whose append failed, so they are truncated.
+// On disk, it wraps raft-wal and adds recovery from failures. Once an append has failed, raft-wal
+// v0.4.0 refuses all further appends. It does the same if it was interrupted between filling a
+// segment and starting the next. Before the next append, DiskLog therefore closes raft-wal, repairs
+// the files and reopens it.
+//
+// The repair discards any entries that a failed append left in the files. Raft does not consider
+// them part of the log. A leader steps down when an append fails, and may write different entries
+// at those indexes if it is re-elected.
 type DiskLog struct {
 	dir         string
 	segmentSize int64
@@ -62,8 +65,9 @@ func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclo
 	return l, err
 }
 
-// open repairs the log's files, unless isWhole is set, and opens them. If the repair fails, it
-// still opens them, so that the log can be read and compacted, but returns the repair error.
+// open repairs the log's files and opens them. The caller passes true to skip the repair if the log
+// was closed cleanly. If the repair fails, open returns that error but opens the files anyway, so
+// that the log can still be read and compacted.
 func (l *DiskLog) open(isWhole bool) error {
 	var unrepaired error
 	if !isWhole {
@@ -302,9 +306,9 @@ func (l *DiskLog) lastIndexLocked() uint64 {
 	return l.last
 }
 
-// lockForReading acquires l.mu for reading, after reopening raft-wal if a failed append has left it
-// closed. Leaving that to the next append would not work: a follower reads the log before it
-// appends, so it would never reach the append.
+// lockForReading acquires l.mu for reading. It first reopens raft-wal if a failed append has left
+// it closed. Reopening cannot wait until the next append, because a follower reads the log before
+// it appends, and gives up if that read fails.
 func (l *DiskLog) lockForReading() {
 	l.mu.RLock()
 	if !l.needsReopen() {
@@ -354,8 +358,9 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	return err
 }
 
-// DeleteRange deletes entries from the start of the log, after a snapshot, or from its end.
-// Deleting from the start frees space on a full disk, so it works even while appends are failing.
+// DeleteRange deletes entries from either the start or the end of the log. Raft deletes from the
+// start to compact the log after a snapshot. That frees space on a full disk, so it works even
+// while appends are failing.
 func (l *DiskLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

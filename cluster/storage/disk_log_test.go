@@ -62,7 +62,8 @@ func (j *testLog) fault(op Operation) error {
 	return err.(error)
 }
 
-// entries returns n consecutive entries starting at index from, each filled with the byte tag.
+// entries returns n consecutive entries, starting at the given index. The data of each entry is the
+// given byte, repeated to the given size.
 func entries(from uint64, n, size int, tag byte) []*raft.Log {
 	var logs []*raft.Log
 	for i := range uint64(n) {
@@ -181,8 +182,8 @@ func TestDiskLogModel(t *testing.T) {
 		j := newTestLog(r, dir)
 		var model []*raft.Log // model[i] is the entry with index first+i
 		first := uint64(1)
-		// maybe holds batches whose append failed. After a restart, the log may contain a prefix of
-		// one of them.
+		// These are the batches whose append failed. After a restart, the log may contain a prefix
+		// of one of them.
 		var maybe [][]*raft.Log
 		restarted := func(r *rapid.T) {
 			j.open(r)

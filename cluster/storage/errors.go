@@ -22,8 +22,8 @@ var (
 var ErrNothingStored = errors.New("this host has stored nothing: it has not joined a cluster yet, or it had no vote and kept its log in memory; " +
 	"use another host of the cluster")
 
-// kindError is an error that errors.Is matches with one of this package's sentinel errors. Its
-// message omits the sentinel's text, because it is already a complete explanation for the user.
+// kindError is an error that matches one of this package's sentinel errors under errors.Is. Its
+// message is a complete explanation for the user, so the sentinel's text is not added.
 type kindError struct {
 	kind error
 	text string

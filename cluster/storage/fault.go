@@ -10,7 +10,8 @@ type Operation struct {
 	Kind OperationKind
 	Name string // the segment's file name, or the key for OpStore
 
-	// For OpWrite. Data is valid only during the call.
+	// Offset and Data say where an OpWrite writes and what. Data is valid only during the call to
+	// the Fault.
 	Offset int64
 	Data   []byte
 }

@@ -30,7 +30,8 @@ type Identity struct {
 	Left    bool      `json:"left"`    // the host left its cluster or was removed from it
 
 	Transient bool `json:"transient,omitempty"` // the leader has listed the host as transient
-	// ReplacedBy is the ID of the restored cluster that has replaced this one. It implies Left.
+	// ReplacedBy is the ID of the restored cluster that has replaced this one. If it is set, this
+	// host is no longer a member, so the Left field is true too.
 	ReplacedBy string `json:"replaced-by,omitempty"`
 
 	// Machine and Address are the machine's UUID and the host's address. They are recorded when the
@@ -55,10 +56,10 @@ func NewID() string {
 	return hex.EncodeToString(b[:])
 }
 
-// lineageDigits is the number of digits that link a restored cluster's ID to the cluster that it
-// replaces: the new ID starts with the last lineageDigits digits of the old one. Encoding the
-// relationship in the ID works with every version of lockfs, because they all exchange cluster IDs
-// when they connect.
+// lineageDigits is the number of digits that a restored cluster's ID shares with the ID of the
+// cluster that it replaces. The new ID starts with the last lineageDigits digits of the old one, so
+// that hosts of the old cluster can recognize its replacement. This needs no change to the
+// protocol, because every version of lockfs sends its cluster ID when it connects.
 const lineageDigits = 16
 
 // Replaces reports whether the first cluster was restored from a snapshot in order to replace the

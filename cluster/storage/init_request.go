@@ -68,7 +68,8 @@ func readInitReply(path string) error {
 	return errors.New(string(b))
 }
 
-// InitRequested reports whether RequestInit is asking this daemon to create a cluster.
+// InitRequested reports whether the data directory contains a pending request to create a cluster.
+// RequestInit makes such requests.
 func (d *Directory) InitRequested() bool {
 	_, err := os.Lstat(filepath.Join(d.Path, initName))
 	return err == nil
@@ -85,7 +86,8 @@ func (d *Directory) ReplyToInit(reason error) (err error) {
 	return errors.Join(err, os.Remove(filepath.Join(d.Path, initName)), atomicfile.SyncDir(d.Path))
 }
 
-// clearInitRequest removes any stale request and reply when the daemon starts.
+// clearInitRequest removes any request or reply file that an earlier `lockfs init` left in the data
+// directory. It is called when the daemon starts.
 func clearInitRequest(dir string) error {
 	for _, name := range []string{initName, initReplyName} {
 		if err := os.Remove(filepath.Join(dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -193,8 +193,8 @@ func describeHolder(h *os.File) string {
 	return fmt.Sprintf(" (pid %d)", pid)
 }
 
-// writePID writes this process's PID to the lock file, for other daemons' error messages. It
-// ignores a full disk.
+// writePID writes this process's PID to the lock file, so that a daemon that fails to get the lock
+// can report who has it. It returns nil if the write fails because the disk is full.
 func (l *dirLock) writePID() error {
 	if err := l.h.Truncate(0); err != nil {
 		return err

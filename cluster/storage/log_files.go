@@ -15,10 +15,11 @@ import (
 
 // logFiles implements raft-wal's file system interface (types.VFS), with two additions:
 //
-//   - A segment is fully allocated, and its directory synced, before lockfs.db lists it, so a
-//     missing segment always means corruption. raft-wal would create the file afterwards, and would
-//     assume that a missing last segment was just the result of a crash.
-//   - If there is no space for the next segment, the reserve shrinks to make room.
+//   - It fully allocates a segment and syncs the directory before lockfs.db lists the segment. A
+//     missing segment therefore always means corruption. raft-wal would create the file afterwards,
+//     and would assume that a missing last segment was just the result of a crash.
+//   - If there is no space for the next segment, it frees some of the disk space that was set
+//     aside for this purpose (see reserve).
 type logFiles struct {
 	dir     string
 	reserve *reserve
@@ -81,7 +82,8 @@ func (f *logFiles) makeFile(path string, size int64) error {
 	return nil
 }
 
-// Create only opens the segment's file, because prepare has already created it.
+// Create opens the segment's existing file. Despite its name, it creates nothing, because
+// logFiles.prepare has already done so.
 func (f *logFiles) Create(dir, name string, _ uint64) (types.WritableFile, error) {
 	return f.OpenWriter(dir, name)
 }

@@ -13,12 +13,12 @@ type memoryLog struct {
 	entries []*raft.Log // consecutive indexes
 	bytes   int64       // total size of entries, including entryOverhead
 	// wasTruncated is set after the end of the log has been deleted. The next append is then exempt
-	// from the size limits, because raft can neither continue nor take a snapshot until that append
-	// succeeds.
+	// from maxEntries and maxBytes. Raft retries that append until it succeeds, and cannot take a
+	// snapshot while it is stuck, so a full log would never be compacted.
 	wasTruncated bool
 
-	// Size limits, which snapshots normally keep the log far below. If the log rejects entries
-	// because it is full, the leader resends them.
+	// These functions return the limits on the log's size. Snapshots normally keep the log far
+	// below them. If the log rejects entries because it is full, the leader resends the entries.
 	maxEntries func() int
 	maxBytes   func() int64
 	onFull     func() // requests a snapshot; may be nil

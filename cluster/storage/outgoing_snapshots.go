@@ -15,8 +15,8 @@ type outgoingSnapshots struct {
 	mu      sync.Mutex
 	opening int // number of Open calls in progress
 	open    map[*outgoingSnapshot]struct{}
-	// sent maps the index of each recently sent snapshot to the time until which the entries after
-	// it are kept.
+	// The sent map has an expiry time for the index of each recently sent snapshot. Until that
+	// time, the log keeps the entries that follow the snapshot.
 	sent map[uint64]time.Time
 }
 

@@ -7,10 +7,11 @@ import (
 	"slices"
 )
 
-// bbolt trusts its file: only the two meta pages have checksums, and a corrupt page makes it panic
-// or read outside its memory map. The file is small, so checkPages validates all of it before bbolt
-// opens it: both meta pages, every reachable page, the free list, and that every page is either
-// reachable or free. The values have their own checksums (see store.go).
+// bbolt trusts its file: only the two meta pages have checksums, and a corrupt page makes bbolt
+// panic or read outside its memory map. The file is small, so checkPages validates the whole file
+// before it is opened. The check covers both meta pages, every reachable page and the free list. It
+// also verifies that every page is either reachable or free. The values have their own checksums
+// (see store.go).
 //
 // The layout is from bbolt v1.5, internal/common/{page,meta,inode,bucket}.go.
 const (
@@ -114,7 +115,8 @@ func (w *pageWalk) walkPage(id uint64, bucket string) error {
 	return w.walkElements(id, p, bucket)
 }
 
-// usePage returns a page with its overflow pages and marks them as used.
+// usePage marks a page and any overflow pages that follow it as used. It returns the contents of
+// all these pages as one slice.
 func (w *pageWalk) usePage(id uint64) ([]byte, error) {
 	if id < 2 || id >= w.high {
 		return nil, fmt.Errorf("a page number is out of range (%d)", id)

@@ -10,8 +10,8 @@ import (
 )
 
 // reserve is a file that holds preallocated disk space. When the disk fills up, the file shrinks so
-// that the log can still create a few segments. The state may not grow on a full disk, but session
-// renewals and lock releases must keep working, and they need these segments.
+// that the log can still create a few segments. Commands that grow the state are refused on a full
+// disk, but session renewals and lock releases must keep working, and they need these segments.
 type reserve struct {
 	path string
 	size int64
@@ -20,8 +20,9 @@ type reserve struct {
 	allocated int64
 }
 
-// reserveSegments is the size of the reserve, in segments. At one 64-byte renewal per second, two 4
-// MiB segments last a day and a half.
+// reserveSegments is the amount of space, in log segments, that is set aside to keep sessions alive
+// on a full disk. With 4 MiB segments and one 64-byte renewal per second, that space lasts a day
+// and a half.
 const reserveSegments = 2
 
 func newReserve(dir string, segment int64) *reserve {

@@ -114,9 +114,9 @@ func (t tailSegment) Sealed() (bool, uint64, error) {
 }
 
 // rotation tracks raft-wal's background switch from a full segment to a new one. raft-wal allows
-// DeleteRange to run after an append has filled a segment but before the switch. The switch would
-// then mistake a new segment for the full one. DiskLog therefore waits for the rotation to finish
-// before it modifies the log.
+// DeleteRange to run after an append has filled a segment but before the switch. DeleteRange can
+// itself start a new segment, which the switch would then mistake for the full one. DiskLog
+// therefore waits for the switch to finish before it modifies the log.
 type rotation struct {
 	mu   sync.Mutex
 	done chan struct{} // closed when the current rotation finishes; nil if there is none
@@ -130,8 +130,8 @@ func (r *rotation) start() {
 	}
 }
 
-// finish is called once the rotation has updated the segment list, while raft-wal still holds its
-// lock.
+// finish records that the switch to a new segment is complete, and unblocks calls to await. It is
+// called after the segment list has been updated, while raft-wal still holds its own lock.
 func (r *rotation) finish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

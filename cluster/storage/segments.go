@@ -234,9 +234,10 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 	return nil
 }
 
-// isTorn reports whether the invalid data at the given byte offset could be a batch that a crash
-// left partly written, rather than corruption. This requires that no valid batch follows, and that
-// every frame before the first unwritten sector is plausible.
+// isTorn reports whether the invalid data at the given byte offset could be an append that a crash
+// interrupted, rather than corruption. An interrupted append must be the last one in the segment.
+// Its records (frames) must also have valid headers and lengths, up to the first sector that was
+// not written.
 func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	if hasBatchAfter(b, start, info, next) {
 		return false
@@ -298,8 +299,9 @@ func lacksSector(b []byte, start, from, to int64) bool {
 	return false
 }
 
-// hasBatchAfter reports whether a valid batch of later entries appears anywhere after the given
-// byte offset.
+// hasBatchAfter reports whether the segment contains a complete, valid append anywhere after the
+// given byte offset. The append counts only if its first entry has a higher index than the one
+// expected at that offset, which is the last argument.
 func hasBatchAfter(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	for at := start + segFrame; at+2*segFrame < int64(len(b)); at += segFrame {
 		if b[at] != frameEntry || b[at+1]|b[at+2]|b[at+3] != 0 {

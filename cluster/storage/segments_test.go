@@ -13,8 +13,8 @@ import (
 	"github.com/hashicorp/raft-wal/types"
 )
 
-// testSegment writes a segment with raft-wal's own writer. Each batch lists the data sizes of its
-// entries. It returns the file's contents and the offset at which each batch ends.
+// testSegment writes a segment with raft-wal's own writer, and returns the file's contents and the
+// offset at which each batch ends. Each batch is given as a list of the data sizes of its entries.
 func testSegment(t testing.TB, limit uint32, batches ...[]int) ([]byte, types.SegmentInfo, []int64) {
 	t.Helper()
 	dir := t.TempDir()

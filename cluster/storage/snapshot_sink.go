@@ -37,8 +37,8 @@ type snapshotSink struct {
 	// verifier feeds the goroutine that validates the snapshot. It is nil until the first write.
 	verifier     *io.PipeWriter
 	verification chan error // receives the verifier's result; capacity 1
-	// level is the format level of the state in the snapshot. It is set before the result is sent
-	// on the verification channel.
+	// level is the format level of the state in the snapshot. The goroutine that validates the
+	// snapshot sets it, so it may be read only after that goroutine has reported success.
 	level uint32
 }
 
@@ -184,7 +184,8 @@ type StateSnapshot struct{ View *state.View }
 
 var _ raft.FSMSnapshot = StateSnapshot{}
 
-// Persist writes the view. raft closes the sink afterwards, or cancels it.
+// Persist writes the view to the sink. It leaves the sink open, because raft closes or cancels it
+// afterwards.
 func (s StateSnapshot) Persist(sink raft.SnapshotSink) error {
 	if to, is := sink.(*snapshotSink); is {
 		to.local = true

@@ -57,11 +57,12 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 // one go would stall log appends, and thus all lock requests, for several tenths of a second.
 const freeStep = 4 << 20
 
-// openReplaced lets the disk space of the current snapshots be freed gradually when a new snapshot
-// replaces them. It opens their files, because deleting a file does not free its space while it is
-// open. After the replacement, the caller must call the returned function, which shrinks the files
-// step by step and closes them. While a snapshot is being sent, that function only closes the
-// files, and the space is freed in one step when the last reader is done.
+// openReplaced opens the files of the current snapshots, which a new snapshot is about to replace.
+// Deleting an open file does not free its space, so the space can then be freed gradually.
+//
+// After the replacement, the caller must call the returned function, which shrinks the files step
+// by step and closes them. It skips the shrinking if a snapshot is being sent to another host. The
+// space is then freed in one step when the last reader is done.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
 	names, _ := listSnapshots(s.dir) // on error, the space is just freed in one step

@@ -50,8 +50,8 @@ func (t *snapshotTrigger) setLast(m *raft.SnapshotMeta) {
 	t.index.Store(m.Index)
 }
 
-// setInstalled records a snapshot from the leader. It has replaced the log, so the counters
-// restart.
+// setInstalled records that a snapshot from the leader has replaced the log. It resets the count
+// and total size of the entries appended since the last snapshot.
 func (t *snapshotTrigger) setInstalled(m *raft.SnapshotMeta) {
 	t.setLast(m)
 	t.count.Add(1)
@@ -75,10 +75,13 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
 
-// droppable returns the index of the last entry that may be compacted while a snapshot is being
-// sent to another host. Its arguments are the index up to which raft wants to compact, and the
-// index of that snapshot. The recipient needs the entries after the snapshot, so they are kept,
-// unless there are more of them than would accumulate between two snapshots.
+// droppable limits compaction while a snapshot is being sent to another host, because the recipient
+// needs the entries that follow the snapshot. Raft wants to compact up to the first index, and the
+// snapshot ends at the second.
+//
+// droppable returns the index of the last entry that may be compacted, which is normally the lower
+// of the two. It returns raft's index instead if the gap exceeds the number of entries that would
+// trigger a new snapshot.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
 	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last

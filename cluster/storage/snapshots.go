@@ -43,8 +43,10 @@ type snapshotName struct {
 
 // newestSnapshot verifies and returns the latest snapshot, or nil if there is none. Older snapshots
 // may exist if a crash prevented their removal. It is an error if the latest one is unreadable,
-// because raft would fall back to an older one, and so lose acknowledged entries. The continued
-// argument is the state handed over in a reload, or nil.
+// because raft would fall back to an older one, and so lose acknowledged entries.
+//
+// The view is the state handed over in a reload, or nil. If it already includes the snapshot, only
+// the snapshot's metadata is read.
 func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {

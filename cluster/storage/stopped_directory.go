@@ -72,8 +72,9 @@ func SetAside(dir string) (former string, err error) {
 	return d.MoveAside()
 }
 
-// UndoSetAside reverses SetAside, given the path that it returned. Anything stored in the data
-// directory since then is deleted.
+// UndoSetAside moves a data directory's former contents back into place. The second argument is the
+// subdirectory that SetAside moved them to. Anything stored in the data directory since then is
+// deleted.
 func UndoSetAside(dir, former string) error {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {

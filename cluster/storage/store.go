@@ -53,7 +53,8 @@ const (
 	keyStopped     = "stopped"   // cleanStop; present only after a clean shutdown
 )
 
-// The keys that raft defines, in its api.go and raft.go.
+// These are the keys under which raft saves its term and vote in its StableStore. They are defined
+// in raft's api.go and raft.go.
 const (
 	keyCurrentTerm   = "CurrentTerm"
 	keyVoteTerm      = "LastVoteTerm"

@@ -49,11 +49,14 @@ type Contents struct {
 // is wrong and how to fix it.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
-// VerifyInUse checks a data directory before a reload, while its daemon is still running. The view
-// argument is that daemon's state. Files that change while being read look corrupt, but in a
-// different way each time, so VerifyInUse retries and returns only an error that repeats. If the
-// daemon has already applied the snapshot, VerifyInUse reads only the snapshot's metadata. A reload
-// therefore does not detect corruption in the snapshot's data.
+// VerifyInUse checks a data directory before a reload, given the state of the daemon that is still
+// using it.
+//
+// A file that changes while it is being read can look corrupt, but in a different way each time.
+// VerifyInUse therefore retries, and fails only if it gets the same error several times in a row.
+//
+// If the given state already includes the snapshot, VerifyInUse reads only the snapshot's metadata.
+// A reload therefore does not detect corruption in the snapshot's data.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0

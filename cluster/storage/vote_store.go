@@ -9,12 +9,12 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// VoteStore is the StableStore that raft uses at run time. It wraps a Store, refuses a second vote
-// in the same term, and differs from the Store in three more ways:
+// VoteStore is the StableStore that raft uses at run time. It wraps a Store and adds the following:
 //
-//   - It stores a vote's term and candidate atomically. raft writes the term first, so a crash in
-//     between would pair the new term with an older term's candidate, and raft would then vote for
-//     that candidate without checking its log.
+//   - It refuses a second vote in the same term.
+//   - It stores a vote's term and candidate atomically. Raft writes the term first, so a crash in
+//     between would pair the new term with an older term's candidate. Raft would then vote for that
+//     candidate without checking that the candidate's log is up to date.
 //   - It records this host's vote for itself by server ID rather than by address. See vote.go in
 //     package raftadapter for the reason.
 //   - It retries failed writes until they succeed, because raft panics if it cannot store its term.
@@ -30,15 +30,18 @@ type VoteStore struct {
 
 var _ raft.StableStore = (*VoteStore)(nil)
 
-// NewVoteStore returns raft's StableStore for the host with the given server ID. address is how
-// raft identifies this host when it votes for itself. Once the stop channel is closed, a failed
-// write is no longer retried, and terminates the calling raft goroutine instead.
+// NewVoteStore returns raft's StableStore for the host with the given server ID. The given address
+// is the value by which raft identifies this host when it votes for itself.
+//
+// The store retries failed writes until the stop channel is closed. After that, a failed write
+// terminates the calling raft goroutine.
 func (d *Directory) NewVoteStore(id raft.ServerID, address []byte, stop <-chan struct{}) *VoteStore {
 	return &VoteStore{Store: d.Store, reserve: d.reserve, stop: stop, id: id, address: address}
 }
 
-// SetUint64 stores a number. A vote's term is only buffered, until Set stores it together with the
-// candidate.
+// SetUint64 stores a number under the given key, with one exception. Raft records a vote by calling
+// SetUint64 with the term and then Set with the candidate. SetUint64 only buffers that term, so
+// that Set can store both atomically.
 func (v *VoteStore) SetUint64(key []byte, value uint64) error {
 	if string(key) == keyVoteTerm {
 		v.term = value
@@ -68,7 +71,7 @@ func (v *VoteStore) Set(key, value []byte) error {
 	return v.retry(func() error { return v.putVote(v.term, value) })
 }
 
-// retryPause is the delay between attempts to write.
+// retryPause is the delay before a VoteStore retries a failed write.
 const retryPause = 500 * time.Millisecond
 
 // retry repeats a write until it succeeds.
