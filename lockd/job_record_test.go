@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestJobRecordEndsWithItsSession partitions a host while it writes a job record and an ordinary
-// attribute. Only the ordinary attribute may be retried in the next session.
+// TestJobRecordEndsWithItsSession checks that a write of a job's record, an extended attribute, is
+// not retried in the next session. Such a retry could overwrite the record of a newer run. A write
+// of an ordinary attribute is retried.
 func TestJobRecordEndsWithItsSession(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Hour}, func(r *rig) {
 		ino := r.make("/job")

@@ -12,17 +12,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// lazyReleaseDelay is how long a lazy release waits for another command.
+// lazyReleaseDelay is the longest that a lazy release waits to share a log entry with another
+// command.
 const lazyReleaseDelay = 10 * time.Millisecond
 
-// lazyReleases delays the release that deletes an empty ephemeral file, so that a lock per key
-// costs one log entry instead of two. A lazy release is queued like any other command, but does not
-// trigger a proposal by itself. It is proposed with the next ordinary command, when any of this
-// host's locks is recalled, or after lazyReleaseDelay.
+// lazyReleases delays the release that deletes an empty ephemeral file. A program that locks a new
+// file for each item of work then needs one log entry per file instead of two. A lazy release is
+// queued like any other command, but does not trigger a proposal by itself. It is proposed with the
+// next ordinary command, when any of this host's locks is recalled, or after lazyReleaseDelay.
 //
-// This cannot affect safety. The table treats a lock as released as soon as it queues the release,
-// and commands keep their order, so the delay is indistinguishable from a slow log. However, local
-// programs must not see the file after its release; AwaitLazyReleases ensures that.
+// The delay cannot affect safety. The table treats a lock as released as soon as it queues the
+// release, and commands keep their order, so the delay is indistinguishable from a slow log.
+// However, local programs must not see the file after its release; AwaitLazyReleases ensures that.
 //
 // The struct is guarded by core.mu, and applies to the current session's queue.
 type lazyReleases struct {
@@ -38,8 +39,8 @@ type lazyRelease struct {
 }
 
 // mayBeLazy returns the file that op releases if the release can be lazy, and nil otherwise. A
-// release can be lazy if nobody else could be waiting for it: the file is ephemeral, has no value
-// or byte ranges, and no other host holds or requests a lock on it.
+// release can be lazy if nobody else could be waiting for it. The file must be ephemeral and empty,
+// and must have no byte-range locks. In addition, no other host may hold or request a lock on it.
 func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 	if op == nil || queue.Mode(op.Keep) != queue.None {
 		return nil
@@ -117,9 +118,9 @@ func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 	return lazyRelease{}, false
 }
 
-// IsReleasingLazily reports whether this host has released an ephemeral file but not yet applied
-// the release, so that its view still shows the file. Any command executed from now on is applied
-// after that release.
+// IsReleasingLazily reports whether a lazy release of this host's lock on an ephemeral file is
+// still pending. The host's view shows the file until the release is applied. Any command executed
+// after this call is applied after the release.
 func (h *Host) IsReleasingLazily(file uint64) bool {
 	_, found := h.findLazyRelease(file)
 	return found

@@ -26,7 +26,7 @@ func (r *rig) makeEphemeralDir() uint64 {
 	return dir
 }
 
-// lockKey creates and locks a file, as the alias option create does.
+// lockKey creates and locks a file, like opening an alias with the "create" option.
 func lockKey(h *lockd.Host, pid uint32, dir uint64, name string) (l *lockd.Lock, ino uint64, err error) {
 	for {
 		res, err := h.MakeForLock(call(pid), &statepb.Make{Parent: dir, Name: []byte(name), Perm: 0o666, Lock: true}, lockd.Forever)

@@ -22,9 +22,10 @@ func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 	return l.record.Options, h.View().ExpiryOf(l.record, h.wallTime())
 }
 
-// withPersistentLocks appends a resource's orphan locks to infos, along with any persistent locks
-// that are missing because they have not been reported yet or are becoming orphans. A persistent
-// lock therefore never disappears from listings while it exists.
+// withPersistentLocks appends a resource's orphan locks to infos. It also appends any other
+// persistent lock that infos lacks. A lock can be absent because it has not been reported yet, or
+// because it has been closed but is not an orphan yet. A persistent lock therefore never disappears
+// from listings while it exists.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 	listed, isFirst := make(map[holderKey]int), true // a small map needs no allocation
 	for p := range h.View().PersistentLocks(ino) {
@@ -65,7 +66,8 @@ type holderKey struct {
 	isToken bool
 }
 
-// addHolderKeys records the index in infos of each held lock, keyed both by process and by token.
+// addHolderKeys adds two map entries for each held lock in infos, one keyed by its process and one
+// by its token. Both map to the lock's position in the slice.
 func addHolderKeys(keys map[holderKey]int, infos []LockInfo) {
 	for i := range infos {
 		if l := &infos[i]; l.Mode != queue.None {

@@ -61,8 +61,9 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	return info
 }
 
-// pseudoPIDOfReport returns the pseudo-PID of a report's process if it is in another PID namespace,
-// and 0 otherwise. Reports carry it in their Started field.
+// pseudoPIDOfReport returns the substitute ID of a process that its daemon cannot see because it is
+// in another PID namespace. A report stores this ID in its Started field. The result is 0 if the
+// report has a real PID.
 func pseudoPIDOfReport(r *state.Report) uint64 {
 	if r.PID != 0 || r.Tgid != 0 {
 		return 0
@@ -80,8 +81,8 @@ func isReleased(v *state.View, r *state.Report) bool {
 		r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
-// isOfOtherHost reports whether r describes a current lock or wait of another session. own is this
-// host's session. The result is always false for byte ranges.
+// isOfOtherHost reports whether the report r describes a current lock or waiting request on another
+// host. The last argument is this host's session. The result is always false for byte ranges.
 func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
 	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }

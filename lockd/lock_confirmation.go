@@ -64,8 +64,8 @@ func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	return false, err
 }
 
-// possibleHolders returns the hosts that could have lock l: those whose host lock covers its mode
-// and is not older than its token.
+// possibleHolders returns the hosts that could have the lock l. A host qualifies if its host lock
+// covers l's mode, and was granted no earlier than the host lock that issued l's token.
 func (h *Host) possibleHolders(l LockRef) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
@@ -99,8 +99,8 @@ func (h *Host) confirmOnHost(ctx context.Context, host string, l LockRef) error 
 // unresponsiveTimeout is how long IsUnresponsive waits for a response.
 const unresponsiveTimeout = time.Second
 
-// IsUnresponsive reports whether a session's host would fail to respond to a recall, because it has
-// since opened a newer session or does not respond to a probe.
+// IsUnresponsive reports whether a recall of the given session's locks would get no response. That
+// is the case if the session's host has opened a newer session, or does not respond to a probe.
 func (h *Host) IsUnresponsive(c *Call, session uint64) bool {
 	v := h.View()
 	host := v.HostOf(session)
@@ -135,8 +135,9 @@ func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	return h.table.HasLock(l.Ino, l.Mode, l.Token, func(t *table.Lock) bool { return l.isHeldBy(t.User.(*Lock)) }), nil
 }
 
-// isHeldBy reports whether the given local lock is the one that l identifies. A lock does not count
-// if it is lost, or if it was granted to an interrupted request that has not been retried.
+// isHeldBy reports whether the given local lock has l's mode and token. A lost lock never matches.
+// Neither does a lock that was granted after its request was interrupted, until the program claims
+// it by repeating the request.
 func (l LockRef) isHeldBy(held *Lock) bool {
 	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

@@ -22,8 +22,8 @@ func (r *rig) confirm(on *lockd.Host, l lockd.LockRef, held bool, want error) {
 	}
 }
 
-// TestConfirmLockAsksTheHolder checks that ConfirmLock relies on a response from the holder's host
-// rather than on its reports, and fails if there is no response.
+// TestConfirmLockAsksTheHolder checks that ConfirmLock asks the holder's host directly, instead of
+// trusting that host's reports. If the host does not respond, ConfirmLock must fail.
 func TestConfirmLockAsksTheHolder(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})

@@ -29,14 +29,16 @@ type interruptedWait struct {
 	heldMode queue.Mode // the mode held before a conversion; None for a new request
 }
 
-// matches reports whether a new request repeats the interrupted one.
+// matches reports whether r repeats the interrupted request g. The last argument is the lock's
+// current mode, which must be the same as when g was interrupted.
 func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 	return g.heldMode == held && g.request.Ino == r.Ino && g.request.Mode == r.Mode && g.request.Flags == r.Flags
 }
 
-// keepPlace leaves an interrupted request in its queue if possible, and reports whether it did. It
-// refuses for a persistent lock, and for a conversion that gives up part of the held mode, such as
-// CW to PR, because those grants could not be undone immediately.
+// keepPlace leaves an interrupted request in its queue if possible, and reports whether it did. If
+// the request is granted but never repeated, the host has to undo the grant immediately. That is
+// impossible for a persistent lock, and for a conversion that gives up part of the held mode, such
+// as CW to PR. Those requests therefore do not keep their place.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != phaseRunning || !r.Mode.Covers(l.entry.Mode) || l.entry.IsPersistent() {
 		return false
@@ -57,7 +59,8 @@ func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	return true
 }
 
-// cancelInterrupted withdraws an interrupted request, or releases its unclaimed grant.
+// cancelInterrupted withdraws an interrupted request. If the request has been granted since the
+// interrupt, it undoes the grant instead.
 func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 	g.timer.Stop()
 	switch {
@@ -74,9 +77,11 @@ func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 }
 
 // resumeInterrupted resumes or cancels any interrupted request on l before a new operation starts.
-// If r repeats that request, it returns the waiter to resume. If the repeated request was granted
-// in the meantime, it returns true instead. If r is nil or a different request, it cancels the
-// interrupted one. The held argument is the lock's current mode.
+// r is the new request, or nil, and the last argument is the lock's current mode.
+//
+//   - If r repeats the interrupted request and that request is still waiting, w is its waiter.
+//   - If r repeats it and it has been granted in the meantime, claimed is true.
+//   - Otherwise the interrupted request is cancelled, and both results are zero.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {

@@ -111,8 +111,8 @@ func TestGrantAfterInterruptCanBeClaimed(t *testing.T) {
 	}
 }
 
-// TestOtherRequestEndsTheInterruptedOne checks that a different request on the same descriptor
-// cancels the interrupted one.
+// TestOtherRequestEndsTheInterruptedOne interrupts a request, which stays queued. A different
+// request on the same descriptor must then cancel it.
 func TestOtherRequestEndsTheInterruptedOne(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

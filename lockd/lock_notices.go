@@ -27,10 +27,12 @@ func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
 }
 
-// notifyBlocking announces that l blocks the request in e. Subscriptions get one notice per blocked
-// request, and the lock's listener gets one per requested mode. The listener can get another notice
-// for a mode once the request that caused the first has stopped waiting. A request that was already
-// queued by then does not necessarily trigger that second notice.
+// notifyBlocking announces that l blocks the request that e describes. Subscriptions, which watch
+// the tree, get one notice per blocked request.
+//
+// The holder, through l.Listener, gets only one notice per requested mode. It can be notified of
+// that mode again after the first request has stopped waiting. However, a request that was already
+// queued at that point may not cause a new notice.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
@@ -72,9 +74,10 @@ type blockingNotice struct {
 // maxBlockingNotices is the number of sent blocking notices remembered per lock.
 const maxBlockingNotices = 16
 
-// noteBlocked records that l blocks the request in e. newMode is true if no other known request is
-// waiting for the same mode, and newRequest is true if this request has not been seen before. A
-// remote request is seen twice: immediately through a recall, and later through its report.
+// noteBlocked records that l blocks the request that e describes. newMode is true if this is the
+// only request for its mode that l is known to block. newRequest is true if the request has not
+// been recorded before. A remote request arrives here twice: immediately through a recall, and
+// later through its report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
 	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && nf.stillBlocked(&t) }) {

@@ -18,9 +18,9 @@ type waitingLocks struct {
 	byFile    locksByFile
 	byProcess locksByProcess // keyed by the requesting process
 	byTarget  locksBy[waitTarget]
-	// truncatedLists contains the processes that have so many waiting requests that a search for
-	// them stopped at maxOwnWaits. The value is true while searchAgainAfterGrant has a new search
-	// scheduled.
+	// truncatedLists is the set of processes with too many waiting requests for a search to list
+	// them all (see maxOwnWaits). The value is true if searchAgainAfterGrant has scheduled another
+	// search for the process.
 	truncatedLists map[uint32]bool
 }
 
@@ -30,12 +30,15 @@ type waitTarget struct {
 	ino     uint64
 }
 
-// A waiting request must not be blocked by other waiting requests from the same process, so it
-// keeps a list of them. The total size of these lists is quadratic, so two limits apply. If a
-// process has more than fewWaits waiting requests, a list includes only those that could block the
-// request, which are the ones for an ancestor or a descendant of its resource. A list also has at
-// most maxOwnWaits entries, plus another maxOwnWaits for each file whose descriptor the process may
-// have inherited.
+// Limits on the list in which a waiting request records the other waiting requests of its process.
+// The table uses the list to keep those requests from blocking it. Without limits, the total size
+// of the lists would be quadratic.
+//
+// If a process has more than fewWaits waiting requests, a list includes only those for an ancestor
+// or a descendant of the request's resource. Only those could block the request.
+//
+// A list has at most maxOwnWaits entries, plus another maxOwnWaits for each file whose descriptor
+// the process may have inherited.
 const (
 	fewWaits    = 16
 	maxOwnWaits = 128
@@ -67,9 +70,8 @@ func (w *waitingLocks) noteTruncatedList(process uint32) {
 	}
 }
 
-// waitersOfProcess yields the waiting requests that may belong to the same process as l. These
-// include other processes' requests on the given open files, because l's process may have inherited
-// their descriptors.
+// waitersOfProcess yields the waiting requests that l's process made or may have inherited. A
+// request counts as possibly inherited if it was made on one of the given open files.
 func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All
@@ -112,8 +114,8 @@ func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.
 	}
 }
 
-// waitersOnSamePath yields a process's waiting requests for the ancestors and descendants of a
-// resource.
+// waitersOnSamePath yields the waiting requests that a process has made for anything above or below
+// a resource. Requests for the resource itself are not included.
 func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {

@@ -8,8 +8,8 @@ import "sync"
 //     produced. It is always correct.
 //   - Unlock flushes nothing, and is only for critical sections that produce no output.
 //
-// The assertion methods are no-ops, which the compiler removes. mutex_test.go overrides them, and
-// Unlock, with versions that check these rules.
+// Outside tests, AssertHeld and AssertNotHeld are no-ops that the compiler removes. mutex_test.go
+// defines checking versions of both methods and of Unlock.
 type hostMutex struct {
 	noAssertions //nolint:unused // the tests hide its methods
 	sync.Mutex
@@ -21,5 +21,6 @@ type noAssertions struct{} //nolint:unused // as above
 // AssertHeld declares that the calling function requires the mutex to be held.
 func (noAssertions) AssertHeld() {} //nolint:unused // as above
 
-// AssertNotHeld declares that the calling function may block, or acquires the mutex itself.
+// AssertNotHeld declares that the mutex must not be held, because the calling function may block or
+// may acquire the mutex itself.
 func (noAssertions) AssertNotHeld() {} //nolint:unused // as above

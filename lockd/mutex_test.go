@@ -32,9 +32,10 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 	m.Mutex.Unlock()
 }
 
-// Unlock panics if the critical section leaves table output, notices or a ticker wakeup unflushed.
-// Notices and wakeups are allowed while another goroutine is delivering notices, because that
-// goroutine will flush them.
+// Unlock panics if the critical section has left work that core.unlock would have done. That work
+// is handling the table's proposals and events, delivering notices, and waking the ticker. The last
+// two may be left while another goroutine is delivering notices, because that goroutine will do
+// them.
 func (m *hostMutex) Unlock() {
 	h := m.host
 	hasOutput := false

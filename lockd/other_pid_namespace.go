@@ -23,7 +23,8 @@ import (
 type otherNamespaceCounts struct {
 	requests    uint64 // lock requests from such processes
 	failedWaits uint64 // waits failed after Config.OtherNamespaceWait
-	// lastPseudoPID is the last pseudo-PID assigned. It is preserved across reloads.
+	// lastPseudoPID is the substitute ID most recently given to a process in another PID namespace,
+	// whose real PID the daemon cannot see. It is preserved across reloads.
 	lastPseudoPID uint64
 }
 
@@ -68,9 +69,10 @@ type blockingGrant struct {
 // maxBlockingGrants is the maximum number of blockers that otherNamespaceBlockers returns.
 const maxBlockingGrants = 16
 
-// limitOtherNamespaceWait starts a timer for a request from another PID namespace. The request
-// fails with ErrDeadlock if the same lock blocks it for all of Config.OtherNamespaceWait, and that
-// lock's holder is in another PID namespace too.
+// limitOtherNamespaceWait starts a timer for a request from a process outside the daemon's PID
+// namespace. The host cannot detect that such a process is deadlocked with itself. The request
+// therefore fails with ErrDeadlock if a single lock blocks it for as long as
+// Config.OtherNamespaceWait, provided that the holder is also outside its daemon's namespace.
 func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	d.mu.AssertHeld()
 	if d.cfg.OtherNamespaceWait > 0 && l.entry.PID == 0 && l.wait != nil && !l.wait.hasTimeout && flags&queue.NoDlckWt == 0 {
@@ -78,10 +80,13 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	}
 }
 
-// watchOtherNamespaceWait rechecks a request after Config.OtherNamespaceWait, and fails it if one
-// of the given locks still blocks it. The ended argument is the number of requests on this host
-// that have failed this way so far. If that number has grown by the time of the check, the timer
-// restarts instead, because the other failure may have broken this request's cycle too.
+// watchOtherNamespaceWait rechecks a request from another PID namespace after
+// Config.OtherNamespaceWait. If one of the given locks still blocks the request, it presumes a
+// deadlock and breaks it.
+//
+// The last argument is the number of deadlocks that this host has broken this way so far. If
+// another one is broken before the check, the timer restarts instead, because that may have
+// unblocked this request too.
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()
@@ -128,8 +133,10 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 	return found
 }
 
-// failOtherNamespaceWait breaks a presumed deadlock between l and the lock that blocks it, by
-// failing a request with ErrDeadlock.
+// failOtherNamespaceWait breaks a presumed deadlock between l and the lock that blocks it. The
+// deadlock cannot be confirmed, because the host cannot identify processes in other PID namespaces.
+// Normally l's request fails with ErrDeadlock. If the blocking lock is local and has a younger
+// waiting request, that request fails instead.
 func (d *deadlockDetector) failOtherNamespaceWait(l *Lock, by blockingGrant) {
 	if by.lock != nil {
 		d.failYoungerWait(l, by.lock)

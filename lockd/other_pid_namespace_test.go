@@ -11,8 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestOtherNamespaceWaitTimesOut checks that a request from another PID namespace fails with
-// ErrDeadlock after Config.OtherNamespaceWait if the holder is in another namespace too.
+// TestOtherNamespaceWaitTimesOut checks that a request fails with ErrDeadlock after
+// Config.OtherNamespaceWait if both the requester and the holder are outside the daemon's PID
+// namespace.
 func TestOtherNamespaceWaitTimesOut(t *testing.T) {
 	bubbleWith(t, lockd.Config{OtherNamespaceWait: 10 * time.Second}, func(r *rig) {
 		ino := r.make("/a")
@@ -47,8 +48,9 @@ func TestOtherNamespaceDeadlockHasOneVictim(t *testing.T) {
 	})
 }
 
-// TestOtherNamespaceWaitsWithoutDeadlockContinue checks that no request fails if the timeout is not
-// configured, if either process is visible, or if the queue keeps moving.
+// TestOtherNamespaceWaitsWithoutDeadlockContinue checks the cases in which
+// Config.OtherNamespaceWait must not fail a request: the option is unset, the holder or the
+// requester is in the daemon's PID namespace, or the queue keeps moving.
 func TestOtherNamespaceWaitsWithoutDeadlockContinue(t *testing.T) {
 	const wait = 10 * time.Second
 	for _, test := range []struct {
@@ -112,8 +114,8 @@ func TestOtherNamespaceDeadlockAcrossHosts(t *testing.T) {
 	})
 }
 
-// TestOtherNamespaceProcessesHavePseudoPIDs checks that listings on both hosts identify holders and
-// blockers in other PID namespaces by the same pseudo-PIDs.
+// TestOtherNamespaceProcessesHavePseudoPIDs checks that listings give substitute IDs to holders and
+// blockers in other PID namespaces. The local host and a second host must show the same IDs.
 func TestOtherNamespaceProcessesHavePseudoPIDs(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")

@@ -17,25 +17,25 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxLookups limits how many times collectOwnLocks searches. It searches again if new conflicting
-// locks appear while it is reading /proc.
+// maxLookups limits how many times collectOwnLocks searches for the locks of the requesting
+// process. A search is repeated if new conflicting locks appear while /proc is being read.
 const maxLookups = 3
 
-// ownLockBytes is the client memory that a user is charged for each entry in a process index. The
-// same charge applies to each entry in a request's list of own locks, if the list is longer than
-// fewConflicts.
+// ownLockBytes is the client memory charged for remembering that one lock belongs to a process. It
+// applies to each entry in a table.ProcessIndex. It also applies to each entry in a request's list
+// of its process's locks, if that list is longer than fewConflicts.
 const ownLockBytes = 128
 
-// conflictingLock is a lock that may block a request, together with the descriptor that determines
-// its owner.
+// conflictingLock is a lock that may block a request. It includes the lock's descriptor, which is
+// used to find out which process holds the lock.
 type conflictingLock struct {
 	lock *table.Lock
 	desc process.Descriptor
 }
 
-// collectOwnLocks returns the locks that conflict with l's request but belong to the same process.
-// It gives up and returns false if one pass would have to examine more than maxRivals locks or
-// files. If the list would exceed the user's memory limit, it fails the request.
+// collectOwnLocks returns the locks that conflict with l's request but belong to the requesting
+// process. It gives up and returns false if it would have to examine more than maxRivals locks or
+// files at a time. The request fails if the list would exceed the user's memory limit.
 //
 // The caller must hold the mutex. While collectOwnLocks reads /proc, it releases the mutex and lets
 // the mount keep reading requests (see Call.Park).
@@ -111,8 +111,9 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 }
 
 // limitOwnLocks bounds the memory used by a long list of locks that belong to the requesting
-// process. It reduces the list to a representative sample if possible, and charges the user for the
-// entries that remain. It fails the request if the charge exceeds the user's limit.
+// process. If possible, it keeps only a few of the locks that affect the request in the same way
+// (see table.Table.SampleOwnLocks). The memory for the remaining entries is charged to the user,
+// and the request fails if that exceeds the user's limit.
 func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
 	if !h.View().HasChildren(l.entry.Ino) {
@@ -125,9 +126,9 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	return own
 }
 
-// findNewConflicts returns the locks that may block l's request unless they turn out to belong to
-// the requesting process. It skips the locks that are already in the seen set, and adds the
-// returned ones to that set.
+// findNewConflicts returns the locks that conflict with l's request and might belong to the
+// requesting process. It skips the locks that are already in the given set, and adds the returned
+// ones to that set.
 func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
 	for _, t := range h.findPotentialConflicts(l, mode, by) {
 		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
@@ -150,10 +151,10 @@ func (l *Lock) hasOutlivedDescriptor() bool {
 	return l.entry.IsBecomingOrphan() || l.termination() != nil
 }
 
-// areConflictingTasks reports whether two locks belong to different tasks of one process (see
-// Request.Task) and conflict through a directory. That is the case if one task holds or requests a
-// directory in a mode that excludes the other's lock below it. For all other purposes the tasks
-// count as one owner, because one may be waiting for the other.
+// areConflictingTasks reports whether two locks of one process exclude each other because they
+// belong to different tasks, such as goroutines (see Request.Task). One lock must be on a directory
+// and the other below it, in held or requested modes that would conflict between two processes. In
+// all other cases the tasks count as one owner, because one task may be waiting for the other.
 func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.entry.Task == 0 || rival.entry.Task == 0 || l.entry.Task == rival.entry.Task || l.tgid != rival.tgid {
 		return false
@@ -163,15 +164,15 @@ func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// waitsForSameResource reports whether another lock is not held, but is waiting for the same
-// resource as l. Its owner is then irrelevant, because one process's requests for a resource queue
-// behind each other like anyone else's. Skipping such requests saves time, since a process may have
-// thousands.
+// waitsForSameResource reports whether the second argument is a new request that is queued on the
+// resource that l wants. Such requests are served in order even within one process, so the host
+// need not find out whom they belong to. That saves time, since a process may have thousands of
+// them.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.IsHeld()
 }
 
-// file returns the file that the requesting descriptor is open on, or the zero value for a request
+// file returns the file behind the request's descriptor. It returns the zero value for a request
 // from open(2), which has no descriptor yet.
 func (w *waiter) file(l *Lock) process.File {
 	if w.isFromOpen {

@@ -14,10 +14,10 @@ import (
 // one to see whether it belongs to the requesting process.
 const fewConflicts = 64
 
-// findPotentialConflicts returns the locks that conflict with l's request and might belong to its
-// process. The by argument describes that process, and is nil if it has not been inspected yet. If
-// there are many conflicts, the search goes through either the process's locks or the resource's,
-// whichever are fewer.
+// findPotentialConflicts returns the locks that conflict with l's request and might belong to the
+// requesting process. The last argument describes that process, or is nil if the process has not
+// been inspected yet. If there are many conflicts, the search goes through either the process's
+// locks or the resource's, whichever are fewer.
 func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) []*table.Lock {
 	h.mu.AssertHeld()
 	count := h.table.PotentialConflictCount(&l.entry, mode)
@@ -43,8 +43,8 @@ func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) [
 }
 
 // findWaitersWithIntents returns a process's waiting requests that may hold intents on the
-// directories leading to l's resource, and an estimate of their number. If the resource has no
-// children, a sample of those requests is enough.
+// directories above l's resource. It also returns an estimate of their number. If the resource has
+// no children, it returns at most fewConflicts of the requests, as a sample.
 func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock], count int) {
 	all := h.waiting.byProcess[process]
 	switch count = all.Len(); {
@@ -65,7 +65,7 @@ func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock
 }
 
 // unindexedLocks returns the locks that a process has requested, except for those that are already
-// in its table.ProcessIndex. The newest locks may be missing.
+// in its table.ProcessIndex. The result may omit locks that are too new to have been reported.
 func (h *Host) unindexedLocks(by *requester) lockSet {
 	if by.processIndex != nil {
 		return h.reporter.processIndexes.unindexed[by.process]
@@ -73,8 +73,8 @@ func (h *Host) unindexedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayInheritMoreThan reports whether the requesting process might have inherited more than the
-// given number of locks. A lock counts if another process requested it on a file that the requester
+// mayInheritMoreThan reports whether the given process might have inherited more than the given
+// number of locks. It counts the locks that other processes have taken on files that this process
 // has open.
 func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	for l := range h.reporter.locksOpenInProcess(by) {
@@ -89,8 +89,9 @@ func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	return false
 }
 
-// findCandidates returns the given requests, plus every lock that the requesting process might hold
-// and that is not in its table.ProcessIndex. The result may contain duplicates.
+// findCandidates returns the locks that might belong to the requesting process, together with the
+// given requests. It does not search the process's table.ProcessIndex. The result may contain
+// duplicates.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {
 	rp := &h.reporter
 	for _, set := range [...]iter.Seq[*Lock]{requests, h.unindexedLocks(by).All, rp.byOpener[by.process].All, rp.locksOpenInProcess(by), rp.newestLocks} {

@@ -31,9 +31,10 @@ func (o countingOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// TestRequestFindsItsOwnLocksInCrowd requests a directory below which many processes hold locks.
-// The requester holds one of those locks, which may or may not have been reported, and has
-// inherited another. The host must find both without checking every descriptor.
+// TestRequestFindsItsOwnLocksInCrowd requests a lock on a directory while many processes hold locks
+// below it. The requester has taken one of those locks and inherited another. The host must find
+// both without checking the descriptor of every lock, whether or not it has reported the first one
+// yet.
 func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	const p, parent = 10, 11
 	for _, age := range []time.Duration{0, time.Second} {
@@ -69,10 +70,11 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	}
 }
 
-// TestManyWaitsSkipUnrelatedInheritedWait has one process request many files below a locked
-// directory. The descriptor of the first request looks as if it might be inherited. Even so, later
-// requests must not record the first as belonging to their process, or each of them would make the
-// table scan all waiting requests.
+// TestManyWaitsSkipUnrelatedInheritedWait has one process request locks on many files below a
+// locked directory. The first request is on a file that the fake reports as open in the process, so
+// it looks as if it might be inherited. It cannot block the later requests, however, so they must
+// not examine it or record it as their process's. Otherwise each of them would make the table scan
+// all waiting requests.
 func TestManyWaitsSkipUnrelatedInheritedWait(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {

@@ -10,16 +10,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// chargedProcessIndex is an index of one process's locks, together with the memory charged to its
-// user for it.
+// chargedProcessIndex is an index of one process's locks, together with the client memory charged
+// for that index.
 type chargedProcessIndex struct {
 	table.ProcessIndex
 	charge memory.Charge
 }
 
-// processIndexSet holds a per-process index of locks. A process gets an index if it has many locks
-// and makes a request that conflicts with a crowd. Locks that it takes later are indexed only at
-// its next such request, so that grants from the cache stay cheap. The set is guarded by core.mu.
+// processIndexSet holds an index of locks for each process that needs one. A process with many
+// locks gets an index when one of its requests conflicts with a crowd. The index is updated only
+// when that happens again, and not on every grant, so that grants from the cache stay cheap. The
+// set is guarded by core.mu.
 type processIndexSet struct {
 	memory        *memory.Ledger
 	byProcess     map[uint32]*chargedProcessIndex
@@ -27,14 +28,16 @@ type processIndexSet struct {
 	exitedIndexes []*chargedProcessIndex // the process has exited, but heirs hold some of its locks
 }
 
-// addLock marks a held lock for indexing if its process has an index.
+// addLock notes that the held lock l must later be added to the index of its process's locks. It
+// does nothing if the process has no such index.
 func (t *processIndexSet) addLock(l *Lock) {
 	if t.byProcess[l.tgid] != nil {
 		t.unindexed.add(l.tgid, l)
 	}
 }
 
-// dropLock updates the process's index and memory charge after l has left the table.
+// dropLock is called after l has left the table. If l's process has an index of its locks, dropLock
+// updates the memory charged for the index, and discards the index once it is empty.
 func (t *processIndexSet) dropLock(l *Lock) {
 	if y := t.byProcess[l.tgid]; y != nil {
 		t.unindexed.drop(l.tgid, l)
@@ -45,9 +48,10 @@ func (t *processIndexSet) dropLock(l *Lock) {
 	}
 }
 
-// setProcess changes the process that l belongs to. When a held lock moves to another process, the
-// old process has usually exited. setProcess therefore retires the old process's index of locks, so
-// that a new process with the same PID does not get it.
+// setProcess changes the process that l belongs to. A held lock usually changes process because the
+// old one has exited and another still has the descriptor. If the old process had an index of its
+// locks, setProcess therefore moves it to exitedIndexes. Otherwise a new process with the same PID
+// would be given that index.
 func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	if l.tgid == process || !l.entry.IsHeld() {
 		l.tgid = process
@@ -62,8 +66,8 @@ func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	t.addLock(l)
 }
 
-// sweepExited refunds the memory that the indexes of exited processes no longer use, and discards
-// the empty ones.
+// sweepExited cleans up the lock indexes that exited processes have left behind. It reduces the
+// memory charged for each index to its current size, and discards the index if it is empty.
 func (t *processIndexSet) sweepExited() {
 	t.exitedIndexes = slices.DeleteFunc(t.exitedIndexes, func(y *chargedProcessIndex) bool {
 		t.updateCharge(y)
@@ -75,8 +79,8 @@ func (t *processIndexSet) updateCharge(y *chargedProcessIndex) {
 	t.memory.Set(&y.charge, y.Size()*ownLockBytes)
 }
 
-// ensureProcessIndex returns a process's index, first creating it if the process holds more than
-// fewConflicts locks. It returns nil for a process with fewer locks and no index.
+// ensureProcessIndex returns the index of a process's locks. If there is none, it creates one if
+// the process holds more than fewConflicts locks, and returns nil otherwise.
 func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
 	t := &rp.processIndexes
 	if t.byProcess[process] != nil || process == 0 {
@@ -100,9 +104,10 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 	return t.byProcess[process]
 }
 
-// updateProcessIndex brings the index of a process's locks up to date and returns it, or nil if the
-// process has no index. It stops adding locks once the index would be larger than the user's
-// remaining free memory. The caller must hold the mutex, which is released between batches.
+// updateProcessIndex brings the index of a process's locks up to date and returns it. The result is
+// nil if the process has no index. It stops adding locks once the index would be larger than the
+// client memory that the user has left. The caller must hold the mutex, which is released between
+// batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()
 	t, y := &h.reporter.processIndexes, h.reporter.ensureProcessIndex(process, uid)

@@ -37,8 +37,8 @@ type Run struct {
 	Token    uint64    `json:"token,omitempty"` // see Record.Token; kept only for the newest run in a history
 }
 
-// Run returns the run that the record describes. The outcome argument is used only if the record
-// has no exit code.
+// Run converts the record to a [Run]. The run's outcome is derived from the exit code. If the
+// record has no exit code, the run gets the given outcome instead.
 func (r Record) Run(outcome State) Run {
 	switch {
 	case r.ExitCode == nil:
@@ -66,8 +66,9 @@ func (r Run) isValid() bool {
 
 // A History lists the runs of a job, newest first.
 //
-// A run adds itself to the history after recording its end. If it cannot, the next run adds it
-// before replacing the [Record]. Until then, readers derive the missing run from the Record.
+// A run first stores its end in the job's [Record], which describes only the last run, and then
+// adds itself to the history. If the second step does not happen, the next run adds the missing
+// entry before it replaces the Record. Until then, readers derive that entry from the Record.
 type History []Run
 
 // ParseHistory parses the output of [History.Text]. Empty input yields an empty history.

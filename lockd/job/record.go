@@ -15,7 +15,8 @@ import (
 // Attribute is the name of the extended attribute that holds the Record.
 const Attribute = state.XattrJob
 
-// MaxText is the maximum size of a record in bytes. It also limits how much of a value is parsed.
+// MaxText is the maximum size of an encoded [Record] in bytes. It is also the most that
+// [ParseValue] reads from the contents of a job's file.
 const MaxText = 1024
 
 // timeLayout is RFC 3339, except that UTC is written as "+00:00" rather than "Z".
@@ -50,29 +51,31 @@ func ParseValue(value []byte) (Start, error) {
 	return Start{StartTime: t, Host: strings.Join(words[min(3, len(words)):], " ")}, nil
 }
 
-// isPlausible reports whether t can be encoded as JSON again. Go parses some zone offsets that it
-// refuses to encode, and one such time would break the whole status page.
+// isPlausible reports whether t can be encoded as JSON. Go parses some zone offsets that it refuses
+// to encode, and a single timestamp with such an offset would break the whole status page.
 func isPlausible(t time.Time) bool {
 	_, err := t.MarshalText()
 	return err == nil
 }
 
-// Value returns the file contents that record this start.
+// Value returns the contents of a job's file for a run that started at s.StartTime on s.Host.
 func (s Start) Value() []byte {
 	return fmt.Appendf(nil, "started %s on %s\n", s.StartTime.Format(timeLayout), s.Host)
 }
 
-// A Record describes the last run of a job. It is stored in the attribute as JSON, and later
-// versions may add keys.
+// A Record describes the last run of a job. It is stored as JSON in an extended attribute of the
+// job's file (see [Attribute]). Later versions may add keys.
 type Record struct {
 	Period string `json:"period"` // as given on the command line
 	Start
-	// Previous is the start time that the file's value contained before this run, or the zero time
-	// if the value was empty. It lets readers match the record to the value even if the run failed
-	// before updating the value. It is set to nil at the end of a run that did update the value.
+	// Previous is the start time that this run found in the file's value, or the zero time if the
+	// value was empty. Each run overwrites the value with its own start time, but may fail before
+	// doing so. Previous lets readers tell that the record is current even then. A run that did
+	// update the value sets Previous to nil when it ends.
 	Previous *time.Time `json:"previous,omitempty"`
-	// Token is the fencing token of the run's lock. It distinguishes that lock from later ones, and
-	// distinguishes the run from a retry in the same second. Version 0.6 does not record it.
+	// Token is the fencing token of the run's lock, and distinguishes that lock from later ones. It
+	// also tells two runs apart if they started in the same second and so have the same start time.
+	// Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
 
@@ -80,9 +83,8 @@ type Record struct {
 	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero
 
 	LastSuccess time.Time `json:"last-success,omitzero"` // when the last successful run started
-	// Overdue is when the job becomes overdue. The time allowed until then is measured from
-	// CountedFrom, which is the end of the last successful run or, if there is none, the start of
-	// the first run.
+	// CountedFrom is the end of the last successful run or, if there is none, the start of the
+	// first run. The job becomes overdue a fixed time later, at Overdue.
 	CountedFrom time.Time `json:"counted-from"`
 	Overdue     time.Time `json:"overdue"`
 }
@@ -96,7 +98,8 @@ func (r *Record) Finish(end time.Time, exitCode int) {
 	}
 }
 
-// restartOverdueTimer moves CountedFrom to start, and shifts Overdue by the same amount.
+// restartOverdueTimer restarts the countdown until the job is overdue, beginning at the given time.
+// The length of the countdown does not change.
 func (r *Record) restartOverdueTimer(start time.Time) {
 	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
@@ -132,9 +135,9 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
-// describes reports whether the record is consistent with s, the start that is stored in the file's
-// value. They are consistent if the recorded run wrote s, or if the run found s there and never
-// replaced it.
+// describes reports whether the record is current, given the start time and host s from the value
+// of the job's file. Normally the recorded run wrote s itself. The record is also current if s was
+// there before that run, and the run never overwrote it.
 func (r Record) describes(s Start) bool {
 	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

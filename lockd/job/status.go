@@ -39,19 +39,19 @@ type File struct {
 	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
 }
 
-// A Status is what is known about a job's last run, based on both its record and its file's value.
-// If the two describe different runs, the start is taken from the value, and the period and the end
-// are left unset.
+// A Status is what is known about a job's last run. It combines two sources: the [Record] in an
+// attribute of the job's file, and the start time and host in the file's value. If they describe
+// different runs, the value wins, and Period and End are left unset.
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue
-	// LastRun is the run in the stored record, or zero if there is none. It keeps its outcome even
-	// if someone empties the file.
+	// LastRun is the run that the stored [Record] describes, or zero if no Record is stored. Unlike
+	// Outcome, it is still known after someone empties the job's file.
 	LastRun Run
 }
 
-// outcomeWithoutEnd returns the outcome of the run that r describes, assuming that the run has not
-// recorded its end. The start argument is the start that is stored in the file's value.
+// outcomeWithoutEnd returns the outcome of the run that r describes, assuming that r has no end
+// time or exit code. The last argument is the parsed value of the job's file.
 func (f File) outcomeWithoutEnd(r Record, start Start) State {
 	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
 	// An invalid value proves that the run was interrupted only if the run has written the value;
@@ -107,7 +107,8 @@ func (s *Status) postponeOverdue(start time.Time) {
 	}
 }
 
-// State returns the job's state as of now, which is its last outcome unless it has become overdue.
+// State returns the job's state at the given time. The state is the outcome of the last run, or
+// Overdue if the job is late. A failed or interrupted job keeps that state even when it is late.
 func (s Status) State(now time.Time) State {
 	if !s.Outcome.IsFailure() && !s.Overdue.IsZero() && now.After(s.Overdue) {
 		return Overdue

@@ -168,7 +168,8 @@ type appliedEntry struct {
 type Member struct {
 	log *Log
 
-	// held while calling Host.HandleEntry or Host.HandleSnapshot; acquired before log.mu and mu
+	// feedMu is held during calls to Host.HandleEntry and Host.HandleSnapshot. It must be acquired
+	// before log.mu and mu.
 	feedMu           sync.Mutex
 	mu               sync.Mutex
 	host             *lockd.Host

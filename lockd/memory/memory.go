@@ -36,14 +36,15 @@ type Ledger struct {
 	shares map[Share]int            // reference count of each shared value
 }
 
-// Credit is how many bytes of debt (see [Ledger.AddDebt]) a user may have before CheckCredit
-// refuses further requests.
+// Credit is how many bytes a user who has reached the memory limit may still use for requests in
+// progress. [Ledger.AddDebt] records these bytes, and [Ledger.CheckCredit] refuses further requests
+// once the credit is used up.
 type Credit int
 
 const (
 	DefaultCredit Credit = 1 << 20
-	// MaxCredit is for requests whose failure cannot be reported to the program as an ordinary
-	// error.
+	// MaxCredit is the largest allowance beyond a user's memory limit. It applies to requests whose
+	// failure cannot be reported to the program as an ordinary error.
 	MaxCredit Credit = 32 << 20
 )
 
@@ -58,8 +59,8 @@ const (
 	kindCount
 )
 
-// Charge tracks the memory of one object whose size changes, and is guarded by that object's mutex.
-// The object must set UID and Kind before first use, and set the charge to 0 when it is discarded.
+// Charge tracks the memory of one object whose size changes. The object's mutex guards it. Set UID
+// and Kind before first use, and resize the charge to 0 before discarding the object.
 type Charge struct {
 	UID   uint32
 	Kind  Kind
@@ -71,7 +72,8 @@ func NewLedger(limit quota.Limit) *Ledger { return &Ledger{limit: limit, shares:
 
 func (l *Ledger) Limit() quota.Limit { return l.limit }
 
-// Check returns ErrLimit if charging bytes to the user would exceed a limit. It charges nothing.
+// Check returns ErrLimit if charging the given number of bytes to the user would exceed a limit. It
+// charges nothing.
 func (l *Ledger) Check(uid uint32, bytes int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,8 +83,8 @@ func (l *Ledger) Check(uid uint32, bytes int) error {
 	return nil
 }
 
-// Take charges bytes to a user, or returns ErrLimit and charges nothing. A negative amount always
-// succeeds.
+// Take charges the given number of bytes to a user. If that would exceed a limit, it charges
+// nothing and returns ErrLimit. A negative number releases memory, and always succeeds.
 func (l *Ledger) Take(uid uint32, bytes int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -110,9 +112,10 @@ func (l *Ledger) AddDebt(uid uint32, bytes int) {
 	l.debts.Add(uid, bytes)
 }
 
-// CheckCredit is like Check, but for a request that has not started yet and whose memory could
-// later be recorded with AddDebt. It also succeeds as long as the user's debt is below c, so a user
-// who is out of memory can still make a few such requests at a time.
+// CheckCredit is like Check, but lets a user who has reached the limit still make a few requests at
+// a time. Call it before starting a request. If such a request does not fit, its memory is later
+// recorded as debt (see [Ledger.AddDebt]). CheckCredit returns ErrLimit only if the request does
+// not fit and the user's debt has reached c bytes.
 func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -122,8 +125,8 @@ func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	return nil
 }
 
-// TrySet resizes a charge to bytes, or returns ErrLimit and leaves it unchanged. Shrinking always
-// succeeds.
+// TrySet changes the amount of memory charged for c to the given number of bytes. If that would
+// exceed a limit, it leaves c unchanged and returns ErrLimit. Shrinking always succeeds.
 func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	more := bytes - c.bytes
 	if more == 0 {
@@ -139,19 +142,20 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// Restore runs a callback that re-creates the previous daemon's charges after a reload. While it
-// runs, TrySet and Share do not enforce the limits. Part of the memory is reserved for root, so
-// charges that fit in their original order might not fit in another.
+// Restore runs a callback that charges users again for the memory that they were using before a
+// reload. While it runs, TrySet and Share do not enforce the limits, because the charges may be
+// repeated in a different order. Only root may use the last part of the memory, so another user's
+// charge could fail if root's came first.
 func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
 	charge()
 }
 
-// hasCapacityForKind reports whether the charge c may grow by the given number of bytes. It applies
-// to the kinds of charge that one user can inflict on another, such as unread notices. Each such
-// kind is limited to a quarter of the user's limit and a third of the total, and may not use the
-// memory that is reserved for root.
+// hasCapacityForKind reports whether the memory charged for c may grow by the given number of
+// bytes. It applies to memory that is charged to one user because of what others do, such as unread
+// notices. Each such kind is limited to a quarter of the user's limit and a third of the host's
+// limit. It may not use the memory that is reserved for root.
 func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {
@@ -161,7 +165,8 @@ func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	return sparesReserve && uint64(used.Of(c.UID)+more) <= perUser/4 && uint64(used.Total()+more) <= l.limit.Total/3
 }
 
-// Set resizes a charge to bytes, regardless of the limits.
+// Set changes the amount of memory charged for c to the given number of bytes, regardless of the
+// limits.
 func (l *Ledger) Set(c *Charge, bytes int) {
 	if bytes != c.bytes {
 		l.mu.Lock()

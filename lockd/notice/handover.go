@@ -5,15 +5,16 @@ package notice
 import "github.com/lockfs/lockfs/lockd/internal/errs"
 
 // SubscriptionHandover is the state of a subscription in a handover: its unread notices, and how
-// many were dropped. After a reload, the program may be notified a second time of the same blocked
-// request.
+// many were dropped. It does not record which notices have been read, so after a reload the reader
+// may be notified again of the same blocked request.
 type SubscriptionHandover struct {
 	Notices []Handover
 	Lost    uint64
 }
 
-// Programs are paused during a reload, so we limit how many notices it copies. After maxUserNotices
-// for one user, that user's remaining subscriptions keep only their newest minNotices.
+// Limits on the number of notices in a handover, since programs are paused while the notices are
+// copied. Once maxUserNotices notices have been copied for one user, each of that user's remaining
+// subscriptions keeps only its newest notices, at most minNotices of them.
 const (
 	maxUserNotices = 1 << 14
 	minNotices     = 4

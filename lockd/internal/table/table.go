@@ -29,18 +29,21 @@ type Table struct {
 	lastLowering    int64       // when the last pass over unusedModes started
 	lastModeChange  int64       // last time at which a mode may have become unused
 	lowerChecksLeft int         // entries of unusedModes left in the current pass
-	// every recalled resource, and some whose recall has ended
+	// recalledResources lists every resource that is being recalled. A resource stays in the list
+	// after its recall ends, until the next Tick removes it.
 	recalledResources []*resource
 
-	// reverse index of Lock.ownLocks: maps each lock to the waiting requests of the same process
-	// that have it in that list, and to its position in each list
+	// ownLockUsers is the reverse index of Lock.ownLocks, the list in which a waiting request
+	// records the other locks of its process. If request w lists lock o, then ownLockUsers[o][w] is
+	// the position of o in that list.
 	ownLockUsers   map[*Lock]map[*Lock]int
 	indexPositions map[*Lock]indexPosition
 	indexedIntents map[*resource]intentCounts
-	// waiting try-locks, by the resource where they wait
+	// tryLocks holds the pending try-locks, keyed by the resource where they are queued. A try-lock
+	// can be pending while it waits for a reply from the cluster.
 	tryLocks map[*resource]map[*Lock]struct{}
-	// per directory, the number of CR and CW intents held by waiting requests, not counting
-	// conversions of locks that already have an intent
+	// waitIntents counts the CR and CW intents that waiting requests hold on each directory. A
+	// conversion is not counted if its lock already has an intent.
 	waitIntents map[*resource][2]int
 
 	lastPersistentID uint32
@@ -59,7 +62,8 @@ type Table struct {
 
 	pendingCommands []pendingCommand // proposed commands that await their result, in order
 	passedLocks     []passedLock     // granted by a queue, but not yet advanced along their path
-	// number of queue grants since the last TakeOutput or GrantDeferred
+	// passCount is the size of the current batch of grants. It counts the waiters that have been
+	// granted a lock or an intent since the last TakeOutput or GrantDeferred.
 	passCount      int
 	deferredQueues []*resource // see deferred_grants.go
 	notices        deferredNotices
@@ -98,8 +102,9 @@ func (t *Table) HasCapacityForLocks(uid uint32, n int) bool {
 	return t.isReloading || t.lockCount.Check(t.cfg.LockLimit(), uid, n) == nil
 }
 
-// HasCapacityForWaiter reports whether l's user may have one more waiting request. Try-locks and NL
-// requests wait only for the log, so they are allowed up to twice the limit.
+// HasCapacityForWaiter reports whether l's user may have one more waiting request. The limit is
+// doubled for try-locks and NL requests. They finish quickly, because they wait only for the log
+// and never for a holder.
 func (t *Table) HasCapacityForWaiter(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	limit := t.cfg.WaitLimit()
 	if NeverWaitsForHolder(mode, flags) {
@@ -143,8 +148,9 @@ func (t *Table) emit(e Event) {
 	t.output.Events = append(t.output.Events, e)
 }
 
-// noteGrants records the requests that r's queue has just granted, so that advancePassedLocks later
-// moves them along their paths.
+// noteGrants records the requests that r's queue has just granted. A request that was granted only
+// an intent must still go through the queues below r, so advancePassedLocks later continues each
+// request.
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	for _, g := range grants {
 		t.passedLocks = append(t.passedLocks, passedLock{g.Holder, r})
@@ -155,7 +161,8 @@ func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	}
 }
 
-// markDirty schedules r to have its host lock reconciled by the next processChanges.
+// markDirty notes that r's host lock may need to be raised, lowered or released. The next call to
+// processChanges decides.
 func (t *Table) markDirty(r *resource) {
 	if !r.isDirty {
 		r.isDirty = true
@@ -163,9 +170,9 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges carries out all consequences of the last call to the table. It first advances the
-// requests that a queue has granted, in order. Only then does it reconcile the host lock of each
-// resource that was passed to markDirty.
+// processChanges carries out all consequences of the last call to the table. First it continues the
+// requests that have just been granted a lock or an intent, in order. Only then does it adjust the
+// host lock of each dirty resource to what the local queue needs.
 func (t *Table) processChanges() {
 	if t.isReloading {
 		// No host lock is reconciled during a reload, but requests that a queue has granted must
@@ -196,8 +203,9 @@ func (t *Table) processChanges() {
 	t.dirtyResources = t.dirtyResources[:0]
 }
 
-// advancePassedLocks moves each request that a queue has just granted along the rest of its path,
-// until it has to wait again or gets its lock.
+// advancePassedLocks continues each request that has just passed (been granted by) one queue. A
+// request goes through the queue of every directory from the root down, and then through that of
+// its own resource. It stops when it has to wait again or has its lock.
 func (t *Table) advancePassedLocks() {
 	if len(t.passedLocks) == 0 {
 		return

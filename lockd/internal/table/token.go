@@ -15,14 +15,14 @@ import (
 // host counts its own grants. Tokens therefore increase across the cluster, even though a grant
 // from the cache needs no log entry. When the counter is full, the next grant needs a new raise.
 
-// MaxTokenCount is the maximum number of PW and EX grants that a host can make before it must raise
-// its host lock again. It is also the mask for the low bits of a fencing token, which count those
-// grants.
+// MaxTokenCount is the maximum number of local PW and EX grants under one host lock. After that,
+// the host must request the host lock again, even in the same mode, to get a new range of fencing
+// tokens. MaxTokenCount is also the mask for the low bits of a token, which count those grants.
 const MaxTokenCount = 1<<state.TokenCountBits - 1
 
 // assignToken sets the fencing token of a lock that is about to be granted in the given mode. A
-// grant of PW or EX gets a new token. A weaker grant gets the latest token, which is a lower bound
-// for the next one.
+// grant of PW or EX gets a new token. A weaker grant reuses the latest token, so any later writer
+// gets a higher one.
 func (t *Table) assignToken(l *Lock, mode queue.Mode) {
 	r := l.resource
 	if mode.Writes() && !l.Mode.Writes() { // a conversion from PW to EX keeps its token
@@ -42,10 +42,12 @@ func (t *Table) currentToken(r *resource) uint64 {
 	return (t.tokenBase+r.host.grantSeq)<<state.TokenCountBits | uint64(r.host.tokenCount)
 }
 
-// recordRaise restarts the token and grant counters after the state has raised the host lock.
-// grantSeq is the sequence number of the raise. If the raise may predate the last call to
-// RequireLoggedGrant, the token counter stays at its maximum, so that the next grant needs another
-// raise.
+// recordRaise starts a new range of fencing tokens after the state has raised the host lock. It
+// resets the token and grant counters. grantSeq is the sequence number of the raise.
+//
+// RequireLoggedGrant needs a raise that is applied after all commands that were pending when it was
+// called. If this raise may have come too early for that, its tokens are marked as used up, so that
+// the next grant needs another raise.
 func (h *hostLock) recordRaise(grantSeq uint64) {
 	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
 	if h.ignoredRaises > 0 {
@@ -54,15 +56,16 @@ func (h *hostLock) recordRaise(grantSeq uint64) {
 	}
 }
 
-// isTokenCountFull reports whether a grant in the given mode needs a new fencing token but r's
-// token counter is exhausted, so that the host lock must be raised again first.
+// isTokenCountFull reports whether a grant in the given mode is impossible because r's host lock
+// has run out of fencing tokens. The host must then request the host lock again, since each grant
+// by the state starts a new range of tokens.
 func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 	return r.host.tokenCount >= MaxTokenCount && !queue.CR.Covers(mode)
 }
 
 // RequireLoggedGrant forces the next grant on l's resource to go through the log, after all
 // commands proposed so far. It does so by treating the host lock's fencing tokens as used up. Call
-// it after giving up on the result of a write of the value, which may still be applied.
+// it after abandoning a write to the value, because that write may still be applied.
 func (t *Table) RequireLoggedGrant(l *Lock) {
 	r := l.resource
 	if r == nil {

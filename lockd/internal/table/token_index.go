@@ -6,9 +6,10 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // tokenIndex.
 const fewHolders = 64
 
-// tokenIndex finds locks by token on resources with many holders. It contains only the locks that
-// were granted while their resource had more than fewHolders holders. Every other lock is among the
-// first fewHolders in its queue, so ordinary locks cost nothing here.
+// tokenIndex finds locks by token on resources with many holders. A lock is indexed only if its
+// resource had more than fewHolders holders when it was granted, so ordinary locks cost nothing
+// here. A lock that is not indexed is always near the front of the holder list, where a scan of
+// fewHolders entries finds it.
 type tokenIndex map[tokenKey]map[*Lock]struct{}
 
 type tokenKey struct {
@@ -42,8 +43,8 @@ func (x tokenIndex) remove(l *Lock) {
 	}
 }
 
-// HasLock reports whether ino has a held lock that has the given mode and token, and that the
-// callback accepts.
+// HasLock reports whether a lock with the given mode and token is held on ino. Only locks for which
+// the callback returns true are considered.
 func (t *Table) HasLock(ino uint64, mode queue.Mode, token uint64, passes func(*Lock) bool) bool {
 	key, looks := tokenKey{ino, token, mode}, 0
 	for l := range t.HeldLocks(ino) {

@@ -46,8 +46,8 @@ func (t *Table) applyRemoved(c state.Change) {
 	}
 }
 
-// unlinkResource detaches an unlinked file from the tree. Its locks give up their intents, and
-// waiting requests that would protect the name are refused.
+// unlinkResource detaches an unlinked file from the tree. Its locks give up their intents. Requests
+// that are waiting for a new lock on the file are refused, unless they have Lock.OutlivesName set.
 func (t *Table) unlinkResource(r *resource) {
 	r.recall.removable, r.recall.isRevokingRemovable = false, false
 	t.markDirty(r)
@@ -88,8 +88,9 @@ func (t *Table) applyMoved(c state.Change) {
 	t.processChanges()
 }
 
-// moveSubtree moves r and its descendants into the given directory, or out of the tree if that is
-// nil. Waiting requests restart on their new path, and held locks get intents on it.
+// moveSubtree moves r and its descendants into the given directory. A nil directory removes them
+// from the tree. Held locks get intents on their new ancestors. Waiting requests are withdrawn and
+// started again from the root.
 func (t *Table) moveSubtree(r *resource, to *resource) {
 	type request struct {
 		mode  queue.Mode
@@ -124,9 +125,11 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 	}
 }
 
-// moveHeldLocks moves r into the given directory, and transfers its locks' intents from the old
-// path to the new one. No request may be waiting at or below r. The locks are visited individually
-// only if they could affect a request on either path, or affect a lock that is becoming an orphan.
+// moveHeldLocks moves r into the given directory, and transfers the intents of its locks from the
+// old ancestors to the new ones. No request may be waiting at or below r.
+//
+// Usually only the intent counts need updating. The locks are visited one by one only if a request
+// is waiting on an old or new ancestor, or if some lock is waiting to become an orphan.
 func (t *Table) moveHeldLocks(r, to *resource) {
 	var counts [2]uint32
 	intent := queue.None
@@ -183,7 +186,8 @@ func (t *Table) heldWithin(r *resource) []*Lock {
 	return slices.AppendSeq(slices.Collect(r.q.Holders()), t.locksBelow(r))
 }
 
-// isWantedOnPath reports whether a request of any host waits at r or at an ancestor. r may be nil.
+// isWantedOnPath reports whether a request from any host is waiting on r or one of its ancestors. r
+// may be nil.
 func (r *resource) isWantedOnPath() bool {
 	for ; r != nil; r = r.parent {
 		if r.q.WaiterCount() > 0 || r.recall.mode != queue.None {
@@ -193,10 +197,10 @@ func (r *resource) isWantedOnPath() bool {
 	return false
 }
 
-// dropUncovered revokes the locks at and below a moved resource if they cannot get their intents on
-// the new path. The cause is either a host lock there that is too weak, or a conflicting local
-// lock. This does not happen in practice, because a process that moves locked files first locks the
-// destination directory.
+// dropUncovered revokes the locks at and below a moved resource if they cannot get intents on their
+// new ancestors. That would be the case if an ancestor had a conflicting local lock, or too weak a
+// host lock. In practice nothing is revoked, because a process locks the destination directory
+// before it moves locked files.
 func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
 	for a := r.parent; a != nil; a = a.parent {
@@ -213,9 +217,10 @@ func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	}
 }
 
-// announceNewConflicts emits a Waiting event for each request that is waiting on the new path of
-// moved locks but not on their old path. The moved locks may belong to the request's owner, in
-// which case they must not block it.
+// announceNewConflicts emits a Waiting event for each request that a move of locks may have
+// blocked. These are the requests waiting on directories that have just become ancestors of the
+// locks. The event makes the host check whether the moved locks belong to the requesting process,
+// in which case they must not block the request.
 func (t *Table) announceNewConflicts(from, to *resource) {
 	var waiting []*Lock
 	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
@@ -237,7 +242,9 @@ func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 	return false
 }
 
-// recheckOwnersWaitsOf calls recheckOwnersWaits for each lock in held.
+// recheckOwnersWaitsOf re-evaluates the waiting requests of the processes that hold the given
+// locks. It is needed when the locks move, because that changes which intents those requests may
+// ignore.
 func (t *Table) recheckOwnersWaitsOf(held []*Lock) {
 	for _, l := range held {
 		t.recheckOwnersWaits(l)

@@ -23,8 +23,8 @@ const (
 	queryApplied // any later InUse response refuses the try-lock
 )
 
-// isTryLockBehindRaise reports whether l is a try-lock that is queued behind another request, while
-// the state has yet to raise the host lock for that request.
+// isTryLockBehindRaise reports whether l is a try-lock that is queued behind another request, and
+// that request is waiting for the state to raise the host lock.
 func (l *Lock) isTryLockBehindRaise() bool {
 	r := l.waitResource()
 	if r == nil || !l.isTryLock() || l.Wanted == queue.NL {
@@ -34,9 +34,9 @@ func (l *Lock) isTryLockBehindRaise() bool {
 	return head.Holder != l && r.host.raiseMode != queue.None && !r.host.raiseIsTryLock && r.host.pendingRaises == 0
 }
 
-// askInUse asks the cluster, once, whether another host is using l's resource. It does so only if l
-// is a try-lock that cannot find out by raising the host lock, because a raise for an earlier
-// request is pending.
+// askInUse asks the cluster whether another host is using the resource that the try-lock l wants. A
+// try-lock normally learns this by trying to raise the host lock. askInUse therefore asks only if
+// an earlier request's pending raise makes that impossible, and it asks only once.
 func (t *Table) askInUse(l *Lock) {
 	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() && t.cfg.Tree.HasAskInUse() {
 		l.waiting.inUseQuery = queryProposed
@@ -45,8 +45,8 @@ func (t *Table) askInUse(l *Lock) {
 	}
 }
 
-// applyInUseQueryResult processes the result of an AskInUse command, which asked on behalf of the
-// try-lock l whether another host is using ino.
+// applyInUseQueryResult handles the result of the AskInUse command that was proposed for the
+// try-lock l. The command asks whether another host is using ino.
 func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	if l.WaitsAt() != ino || l.waiting.inUseQuery != queryProposed {
 		return
@@ -57,15 +57,16 @@ func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	}
 }
 
-// refuseQueriedTryLocks refuses the try-locks that asked about r, after another host has responded
-// that r is in use.
+// refuseQueriedTryLocks is called when another host responds that it is using r. It refuses the
+// try-locks that were waiting for such a response (see askInUse).
 func (t *Table) refuseQueriedTryLocks(r *resource) {
 	tries := sortByRank(slices.Collect(maps.Keys(t.tryLocks[r])))
 	t.refuseTryLocks(tries, func(l *Lock) bool { return l.waiting.inUseQuery == queryApplied && l.isTryLockBehindRaise() })
 }
 
-// checkTryLocks refuses the try-locks that have timed out. It also proposes the AskInUse queries
-// that had to be postponed while an earlier request to raise the host lock was in flight.
+// checkTryLocks refuses the try-locks that have timed out. For the others, it asks the cluster
+// whether the lock is in use, if that is still necessary (see askInUse). Such a query is postponed
+// while a proposal to raise the host lock is in flight.
 func (t *Table) checkTryLocks() {
 	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline })
 	for _, l := range t.allTryLocks() {
@@ -81,8 +82,8 @@ func (t *Table) allTryLocks() (tries []*Lock) {
 	return sortByRank(tries)
 }
 
-// refuseTryLocks refuses, with the reason Busy, each of the given try-locks that is still waiting
-// and that the callback accepts.
+// refuseTryLocks refuses the given try-locks with the reason Busy. It skips any that have stopped
+// waiting, and any for which the callback returns false.
 func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	for _, l := range slices.DeleteFunc(tries, func(l *Lock) bool { return !matches(l) }) {
 		if l.waitResource() != nil && l.isTryLock() {
@@ -92,8 +93,8 @@ func (t *Table) refuseTryLocks(tries []*Lock, matches func(*Lock) bool) {
 	}
 }
 
-// moveTryLock updates Table.tryLocks for a try-lock that now waits at r, or that has stopped
-// waiting if r is nil.
+// moveTryLock records in Table.tryLocks that the try-lock l is waiting at r. A nil r means that l
+// has stopped waiting.
 func (t *Table) moveTryLock(l *Lock, r *resource) {
 	from := l.waitResource()
 	delete(t.tryLocks[from], l)

@@ -20,12 +20,13 @@ import (
 // process was about to write it. This happens even if the writer closed the file shortly before, or
 // if a local process was only waiting for PW or EX while the host had that mode.
 
-// loweringsPerTimeout sets how often the table scans for unused modes: the interval is the shortest
-// cache timeout divided by this number. Between infrequent scans, many locks become due, so a busy
-// host can lower them together in a few log entries.
+// The table periodically scans for host locks that are stronger than needed, and lowers them.
 //
-// lowerChecksPerTick limits the resources that one Tick checks, because Tick blocks all other
-// input.
+// loweringsPerTimeout is the number of scans per cache timeout, using the shortest timeout. It is
+// small so that each scan finds many locks, which a busy host can then lower in a few log entries.
+//
+// lowerChecksPerTick limits the resources that one Tick checks, because the table can do nothing
+// else during a Tick.
 const (
 	loweringsPerTimeout = 4
 	lowerChecksPerTick  = 4096
@@ -44,14 +45,16 @@ func (t *Table) noteUnusedMode(r *resource) {
 // hasUnusedMode reports whether the host lock is stronger than the mode in use.
 func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.effectiveMode()) }
 
-// isLoweringDueSoon reports whether a scan for unused modes is in progress, or a rarely used mode
-// may still be cached.
+// isLoweringDueSoon reports whether a host lock may soon have to be lowered because its mode is not
+// in use. That is the case while a scan for such locks is in progress. It is also the case until a
+// scan has started at least Config.ShortIdleTimeout after a mode last became unused.
 func (t *Table) isLoweringDueSoon() bool {
 	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
 }
 
 // lowerUnusedModes lowers the host locks whose mode has been unused for long enough. Each Tick
-// handles one batch, unless at least minReleaseBatch commands are still pending.
+// handles one batch. The batch stops once minReleaseBatch commands are pending, so that a flood of
+// commands cannot delay session renewals.
 func (t *Table) lowerUnusedModes() {
 	period := max(int64(min(t.cfg.ShortIdleTimeout, t.cfg.UnusedWriteTimeout))/loweringsPerTimeout, 1)
 	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
@@ -77,8 +80,8 @@ func (t *Table) lowerUnusedModes() {
 	}
 }
 
-// modeToKeep returns the weakest mode that covers every mode of r that is in use or should stay
-// cached.
+// modeToKeep returns the mode to which r's host lock can be lowered. It is the weakest mode that
+// covers both the local locks and the recently used modes that should stay cached.
 func (t *Table) modeToKeep(r *resource) queue.Mode {
 	keep, has := r.q.GroupMode(), r.host.effectiveMode()
 	for mode := queue.EX; mode >= queue.NL && keep != has; mode-- {
@@ -90,8 +93,9 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 	return keep
 }
 
-// cacheTime returns how long r's host lock should stay cached in hostMode after the last use of one
-// lock mode. m records how that mode has been used.
+// cacheTime returns how long a lock mode should stay cached on r after its last use. m records how
+// that mode has been used. hostMode is the mode that the host lock would need in order to keep it
+// cached.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
 	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
@@ -103,8 +107,9 @@ func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Du
 	return d
 }
 
-// isHostLockChanging reports whether another operation is about to change r's host lock, or a local
-// request is waiting for it. Such a host lock should not be lowered just because it is unused.
+// isHostLockChanging reports whether r's host lock is about to be changed by another operation, or
+// is wanted by a waiting local request. In either case, the scan for unused modes should not lower
+// it.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
 		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0

@@ -17,8 +17,9 @@ func sortByRank(locks []*Lock) []*Lock {
 	return locks
 }
 
-// waitsWithin returns the waiting requests for r and its descendants, wherever they wait, in order
-// of arrival. It scans either the subtree or all waiting requests, whichever looks smaller.
+// waitsWithin returns the waiting requests for r and its descendants, in order of arrival. This
+// includes requests that are still waiting for an intent on a directory above r. It scans either
+// the subtree or all waiting requests, whichever looks smaller.
 func (t *Table) waitsWithin(r *resource) (waits []*Lock) {
 	if r.intentCount() < t.WaitingCount() {
 		return sortByRank(t.appendWaitsWithin(nil, r))
@@ -64,8 +65,9 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	return sortByRank(waits)
 }
 
-// removeOwnLockUser updates Table.ownLockUsers after o has been removed from l.ownLocks, the list
-// of other locks that belong to l's process.
+// removeOwnLockUser deletes l from the set of requests that list o as a lock of their own process.
+// Call it after removing o from l.ownLocks, to keep the reverse index Table.ownLockUsers
+// consistent.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
 	delete(t.ownLockUsers[o], l)
 	if len(t.ownLockUsers[o]) == 0 {
@@ -97,9 +99,10 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents updates the per-directory counts of intents for the waiting request l, which has
-// one on each directory that it has passed. The last argument is 1 to add these intents, or -1 to
-// remove them. Conversions of locks that already have an intent are skipped.
+// countWaitIntents adds the intents of the waiting request l to the per-directory counts, or
+// subtracts them. The last argument is 1 to add and -1 to subtract. A request holds an intent on
+// each directory above the resource where it is waiting. A conversion is skipped if its lock
+// already has an intent.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {

@@ -31,9 +31,10 @@ func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	}
 }
 
-// resetWriteCounts clears the counts when a session starts or ends; session is 0 if it has ended.
-// The stored session ID is zeroed first, so that a crash partway through cannot leave incomplete
-// counts that look valid.
+// resetWriteCounts clears the counts of write locks when a session starts or ends; session is 0 if
+// it has ended. The counts survive a crash, and the next daemon uses them to tell which locks were
+// merely cached. The stored session ID is therefore zeroed first, so that half-cleared counts never
+// look valid.
 func (t *Table) resetWriteCounts(session uint64) {
 	w := t.cfg.WriteCounts
 	if w == nil {
