@@ -20,15 +20,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns limits the concurrency of the searches that find which conflicting locks belong to a
-// requesting process. Each user may run one short search, which gives up if there are many
-// candidates, and one long search at a time.
+// searchTurns limits how many searches for a requester's own locks run concurrently. At any time,
+// each user may run one short search and one long search. A short search is one that gives up if
+// there are many locks to examine.
 type searchTurns struct{ short, long pace.Turns }
 
-// findOwnLocks finds the conflicting locks that belong to the requesting process, before the
-// request is added to the table. It waits for the user's turn to search if necessary, and may
-// release the mutex. If the result is incomplete, the caller must call startOwnLockSearch once the
-// request is queued.
+// findOwnLocks finds the conflicting locks that belong to the requesting process. It runs before
+// the request is added to the table. It may first have to wait for the same user's other searches,
+// and may temporarily release the mutex. If the result is incomplete, the caller must call
+// startOwnLockSearch once the request is queued.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
 	if l.entry.PID == 0 || !h.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
@@ -54,9 +54,9 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 	return own, isComplete
 }
 
-// startOwnLockSearch searches in the background for the conflicting locks that belong to a waiting
-// request's process, and passes them to the table. If a search is already running, it will be
-// repeated.
+// startOwnLockSearch starts a background search for the conflicting locks that belong to a waiting
+// request's process. The result is passed to the table. If a search for this request is already
+// running, another one follows when it finishes.
 func (h *Host) startOwnLockSearch(l *Lock) {
 	w := l.wait
 	if w == nil || h.phase == phaseClosed || l.entry.PID == 0 {
@@ -98,10 +98,12 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	})
 }
 
-// searchAsDetachedHeir searches again, more thoroughly, for the conflicting locks that belong to a
-// waiting request's process. The first, cheaper search misses inherited descriptors that were moved
-// to another descriptor number. searchAsDetachedHeir is called when the request's report reveals
-// that the process has inherited locks in a crowd, and searches at most once per request.
+// searchAsDetachedHeir repeats the search for the locks that belong to a waiting request's process,
+// this time more thoroughly. The first, cheaper search misses inherited descriptors that were moved
+// to another descriptor number.
+//
+// The reporter calls it on finding that the process has inherited some of the locks in a crowd.
+// Only the first call for each request has any effect.
 func (h *Host) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
 		w.isDetached = true
@@ -113,11 +115,14 @@ func (h *Host) searchAsDetachedHeir(l *Lock) {
 // again. The delay lets one search cover several grants to that process.
 const searchAgainAfter = 50 * time.Millisecond
 
-// searchAgainAfterGrant is called after a grant to a process. A waiting request records which other
-// locks and requests belong to its process, so that they do not block it. If the process has more
-// than maxOwnWaits waiting requests, that record may omit the one that was just granted. The new
-// lock would then be taken for another process's, and could block the request forever. For such a
-// process, searchAgainAfterGrant schedules a search that refreshes each request's record.
+// searchAgainAfterGrant is called after a grant to a process. If the process has more than
+// maxOwnWaits waiting requests, it schedules a new search for the process's locks on behalf of each
+// request.
+//
+// Each waiting request has a list of its process's other locks and requests, which must not block
+// it. With that many requests, the lists are truncated and may omit the newly granted lock. That
+// lock would then appear to belong to another process, and could block the waiting requests
+// forever.
 func (h *Host) searchAgainAfterGrant(process uint32) {
 	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
@@ -133,9 +138,10 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 	})
 }
 
-// runInTurn releases the mutex, waits for the requesting user's turn, and then runs the search
-// callback with the mutex held again. It skips the search if the wait callback gives up, or if the
-// request has finished in the meantime.
+// runInTurn runs a search on behalf of l's request, making sure that the user runs only one such
+// search at a time. It releases the mutex while it waits for the user's earlier searches, and holds
+// it again when it calls the search callback. It skips the search if the wait callback gives up, or
+// if the request has finished in the meantime.
 func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
 	h.unlock()

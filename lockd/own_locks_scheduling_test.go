@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// slowProcesses is a fake lockd.Processes whose Owner.Has blocks for one process until gate is
-// closed. Building a report for that process would block too, so it must have no queued requests in
-// the meantime.
+// slowProcesses is a fake lockd.Processes whose Owner.Has blocks for one process until the gate
+// channel is closed. That process must have no queued requests in the meantime, because building
+// their reports would block too.
 type slowProcesses struct {
 	*processes
 	slow uint32
@@ -35,9 +35,9 @@ func (o slowOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// An heir's request is queued behind another process, which waits for locks that the heir has
-// inherited. This looks like a deadlock until the host has searched for the locks that belong to
-// the heir. While that search is queued behind another, the request must keep waiting, and must
+// An heir's request is queued behind a request that is blocked by the heir's inherited locks. This
+// looks like a deadlock until the host has searched for the heir's locks. Here that search is
+// delayed by another, slow search. In the meantime, the heir's request must keep waiting, and must
 // still be able to time out.
 func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
@@ -69,9 +69,9 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	})
 }
 
-// Even a short search for the locks that belong to a process can be slow, if it must first read
-// thousands of descriptors. Another request from the same user must still be able to time out in
-// the meantime.
+// Even a search that examines only a few locks can be slow, if it must first read thousands of the
+// process's descriptors. A user's searches run one at a time, so this delays the user's other
+// requests. They must still be able to time out.
 func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 	const slow, other = 1, 2
 	procs := &slowProcesses{processes: newProcesses(), slow: slow}

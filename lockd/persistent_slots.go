@@ -11,10 +11,12 @@ import (
 // slotPollInterval is how often FreeSlots rechecks a slot that a session still holds.
 const slotPollInterval = 100 * time.Millisecond
 
-// FreeSlots removes the orphan locks that the named host has left on slots, and returns the slots'
-// paths. That host's other orphan locks are kept, because they may protect things that still exist.
-// If its session still holds a persistent lock on a slot, FreeSlots waits until the session ends or
-// ctx is done. It does not wait if the named host is the local one.
+// FreeSlots removes the orphan locks that the named host has left on semaphore slots, and returns
+// the slots' paths. It keeps that host's other orphan locks, because whatever they protect may have
+// outlived the host.
+//
+// If the named host still holds a persistent lock on a slot, FreeSlots waits until that host's
+// session ends or ctx is done. It does not wait if the named host is the local one.
 func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
 	for {
 		if _, err := h.Barrier(nil); err != nil {

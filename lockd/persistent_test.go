@@ -85,8 +85,8 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 }
 
 // Persistent locks must still become orphans after a reload. That includes a lock that was closed
-// before the reload, but could not become an orphan yet because its process still held the
-// directory.
+// before the reload while its process still held EX on the parent directory. An orphan would
+// conflict with the directory's lock, so the closed lock has to wait for that lock's release.
 func TestPersistentLocksSurviveAReload(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.lock(r.make("/d/"), queue.EX, 1)
@@ -104,8 +104,8 @@ func TestPersistentLocksSurviveAReload(t *testing.T) {
 }
 
 // A listing must find the orphan lock that blocks a request for a directory, whether there are few
-// other persistent locks or many. It cannot scan them all, because it looks up the blockers of
-// every waiting request.
+// other persistent locks or many. It must do so without scanning them all. A listing looks up the
+// blockers of every waiting request, so a scan for each would be too slow.
 func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	bubble(t, func(r *rig) {
 		leave := func(pid uint32, path string, mode queue.Mode) {
@@ -136,8 +136,8 @@ func TestWaitForDirectoryNamesOrphanLockAmongOthers(t *testing.T) {
 	})
 }
 
-// A host must not grant a file's cached lock while an Update of that file has timed out but could
-// still be applied.
+// A call to Host.Update that has timed out may still write its files later. Until the outcome is
+// known, the host must not grant a lock on those files, even from its cache.
 func TestTimedOutUpdateExcludesLaterLocks(t *testing.T) {
 	bubbleWith(t, lockd.Config{OpTimeout: time.Second}, func(r *rig) {
 		dirIno, ino := r.make("/d/"), r.make("/d/f")

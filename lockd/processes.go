@@ -22,7 +22,8 @@ type Processes interface {
 	// Comm returns a thread's name, or "" if the thread has exited. As with ReadInfo, the name may
 	// include a job; see state.SplitProcessName.
 	Comm(tid uint32) string
-	// Owner returns an Owner for testing which descriptors belong to a thread's process. See
+	// Owner returns an Owner that determines which descriptors belong to a thread's process. The
+	// second argument is the file on which the thread is making its request, or zero. See
 	// process.InheritanceCache.Owner.
 	Owner(tid uint32, through process.File) Owner
 	// FindHeir returns a process that has inherited the descriptor of an exited process, or 0. See
@@ -30,8 +31,10 @@ type Processes interface {
 	FindHeir(lost process.Descriptor, strangers []process.Descriptor) uint32
 	// Ancestors returns the ancestors of a thread's process, starting with its parent.
 	Ancestors(tid uint32) []uint32
-	// IsStuck reports whether no process can release the descriptors in q; see
-	// process.StuckChecker.IsStuck. It is never called concurrently.
+	// IsStuck reports whether the locks in q can never be released, because their holders cannot
+	// make progress. The second result changes whenever an inspected thread has run, so that two
+	// calls can be compared; see process.StuckChecker.IsStuck. IsStuck is never called
+	// concurrently.
 	IsStuck(q process.StuckQuery) (isStuck bool, sleeps uint64)
 }
 
@@ -41,13 +44,15 @@ type Owner interface {
 	// CompareWithAll makes Has slower but more thorough, so that it also finds inherited
 	// descriptors that were moved to another number.
 	CompareWithAll()
-	// AddFormerParents extends Lineage with the processes from which this one has inherited
-	// descriptors, as discovered by an earlier CompareWithAll.
+	// AddFormerParents makes the Lineage method also return non-ancestors from which the process
+	// has inherited descriptors. It finds only those that an earlier thorough search has cached;
+	// see CompareWithAll.
 	AddFormerParents()
 	// Files yields the process's open files, each with its number of descriptors. It may omit files
 	// whose descriptors cannot have been inherited.
 	Files() iter.Seq2[process.File, int]
-	// Process returns the process ID, or 0 if the process has exited.
+	// Process returns the ID of the process that this Owner describes, or 0 if that process has
+	// exited.
 	Process() uint32
 	// Lineage returns the process and its ancestors.
 	Lineage() []uint32
@@ -101,8 +106,8 @@ type mounts struct {
 	open []func(process.File) []process.Descriptor
 }
 
-// AddMount registers a mount. The open function must return the mount's open descriptors for an
-// inode, including those that hold no lock.
+// AddMount registers a mount. The callback must return the mount's open descriptors for an inode,
+// including those that hold no lock.
 func (h *Host) AddMount(open func(process.File) []process.Descriptor) {
 	h.mounts.mu.Lock()
 	defer h.mounts.mu.Unlock()

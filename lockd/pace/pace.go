@@ -14,14 +14,16 @@ import (
 const (
 	// slowdown is the ratio of total time, including pauses, to working time.
 	slowdown = 5
-	// credit is the total pause time that a Pacer skips after an idle period, so that short bursts
-	// of work run at full speed.
+	// credit is how much pausing a Pacer may skip, so that short bursts of work run at full speed.
+	// The credit is replenished while the Pacer is idle.
 	credit = 2 * time.Second
-	// maxPause caps one pause, in case a batch was slow only because it waited for something else.
+	// maxPause caps one pause. A pause is proportional to the duration of the batch before it, and
+	// a batch may have been slow only because it waited for something else.
 	maxPause = 500 * time.Millisecond
 )
 
-// A Pacer limits a stream of work to one fifth of the elapsed time. The zero value is ready to use.
+// A Pacer computes the pauses between batches of work, so that the work runs for only one fifth of
+// the time. The zero value is ready to use.
 type Pacer struct {
 	paidUntil time.Time // when the work so far would end if none of its pauses were waived
 }
@@ -42,17 +44,18 @@ type Turns struct {
 	byUser sync.Map // from uid to *Turn
 }
 
-// A Turn is a per-user lock: only the request that holds it may run.
+// A Turn is a lock that lets one user's expensive requests run only one at a time. It does not
+// affect other users. See [Turns].
 type Turn struct {
 	free        chan struct{} // holds a token while no request is admitted
 	waiterCount atomic.Int32
 
-	// These fields are accessed only by the request that holds the turn.
+	// These fields are guarded by the Turn itself: only the request that holds it may access them.
 	startedAt time.Time
 	pacer     Pacer
 }
 
-// A WaitFunc blocks until a request gets its turn. It must either receive from the free channel and
+// A WaitFunc blocks until a request may run. It must either receive from the given channel and
 // return true, or give up and return false.
 type WaitFunc func(free <-chan struct{}) bool
 
@@ -62,8 +65,9 @@ func (t *Turns) IsTaken(uid uint32) bool {
 	return isKnown && len(turn.(*Turn).free) == 0
 }
 
-// Enter acquires a user's turn; the caller must release it with Leave. If the turn is taken, Enter
-// calls the wait function, and returns nil if that function gives up.
+// Enter acquires and returns the user's [Turn], the lock that serializes that user's requests. The
+// caller must release it with Leave. If the Turn is not available, Enter calls the given WaitFunc,
+// and returns nil if that function gives up.
 func (t *Turns) Enter(uid uint32, wait WaitFunc) *Turn {
 	stored, isKnown := t.byUser.LoadOrStore(uid, &Turn{free: make(chan struct{}, 1)})
 	turn := stored.(*Turn)
@@ -85,11 +89,11 @@ func (t *Turn) await(wait WaitFunc) bool {
 	return wait(t.free)
 }
 
-// WaiterCount returns the number of requests that wait for the turn.
+// WaiterCount returns the number of requests that are waiting to acquire t.
 func (t *Turn) WaiterCount() int { return int(t.waiterCount.Load()) }
 
-// Leave passes the turn to the user's next request. If isPaced is true, that request is admitted
-// only after the pause that the Pacer computes. Leave itself does not block.
+// Leave releases t, so that the next request from the same user can run. If isPaced is true, that
+// request is admitted only after the pause that the Pacer computes. Leave itself does not block.
 func (t *Turn) Leave(isPaced bool) {
 	admit := func() { t.free <- struct{}{} }
 	if !isPaced {

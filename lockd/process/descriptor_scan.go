@@ -10,10 +10,12 @@ import (
 )
 
 // Limits on a scan of all processes' descriptors. Reading one descriptor takes a few microseconds,
-// and any user's processes can have millions. A scan therefore reads all of a process's descriptors
-// only if that keeps it within these limits. In the remaining processes, it checks only the
-// descriptor numbers under which a file's opener has the file open, because an inherited descriptor
-// keeps its number.
+// and any user's processes can have millions. A scan therefore skips any process whose descriptors
+// would exceed these limits.
+//
+// A skipped process gets a cheaper check, which relies on an inherited descriptor keeping its
+// number. The scan looks up which descriptor numbers the process that opened a file uses for it,
+// and checks only those.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15
@@ -45,9 +47,10 @@ func scanDescriptors() *descriptorScan {
 	return s
 }
 
-// readMore reads the descriptors of processes that the scan has skipped, and reports whether it
-// read any. All calls together read at most maxReadOfScan extra descriptors. It is the last attempt
-// to find a process that could release a lock, before the lock is declared stuck.
+// readMore reads the descriptors of processes that the scan skipped to stay within its limits, and
+// reports whether it read any. This is the last attempt to find a process that could release a
+// lock, before concluding that none can. All calls together read at most maxReadOfScan extra
+// descriptors.
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
@@ -80,10 +83,12 @@ func (s *descriptorScan) add(pid uint32) {
 	}
 }
 
-// heirsOf returns the processes that may share the open file d. The process that opened d may since
-// have closed it and opened the same file again, so that comparing descriptors would miss its
-// heirs. The result therefore includes each of its descendants that has the file open. isKnown is
-// false if the opener no longer has the file open.
+// heirsOf returns the processes that may share the open file that d identifies. isKnown is false if
+// the opener, the process that opened d, does not have the file open anymore.
+//
+// Comparing descriptors with the opener's is not enough. The opener may have closed the file and
+// opened it again, and then an inherited descriptor would match none of its own. The result
+// therefore also includes every descendant of the opener that has the file open.
 func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	opener := d.holderProcess()
 	if i := slices.Index(s.unread, opener); i >= 0 {

@@ -13,11 +13,12 @@ import (
 // descriptor.
 const maxComparisons = 4096
 
-// matchAmong finds the descriptors that the process pid shares with the opener of a file. The fds
-// argument lists the process's descriptors of that file, and the theirs argument lists the opener's
-// in ascending order. matchAmong returns the elements of fds that share an open file description
-// with one of the opener's descriptors. The sure result is true only if the opener has exactly one
-// descriptor, because otherwise it is unknown which of them holds the lock.
+// matchAmong returns those descriptors of process pid that share an open file description with a
+// descriptor of the opener. Each process ID is followed by that process's descriptors of one file.
+// The opener's must be in ascending order.
+//
+// The second result is true only if the opener has exactly one such descriptor. Otherwise it is
+// unknown which of them holds the lock.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	comparesAll := min(len(fds), len(theirs)) == 1 || len(fds)*len(theirs) <= maxComparisons
 	for _, ours := range fds {

@@ -11,16 +11,16 @@ import "slices"
 // the descriptor's number in that process.
 type origin struct{ pid, fd uint32 }
 
-// Limits on the cache of origins: how many of the most recent origins it keeps per file, and how
-// many files it covers.
+// Limits on the cache that records where inherited descriptors came from. It keeps the most recent
+// maxOrigins entries for each of at most maxOriginFiles files.
 const (
 	maxOrigins     = 32
 	maxOriginFiles = 1024
 )
 
-// noteOrigin caches where this process's descriptor fd was inherited from. The last argument lists
-// the opener's descriptors of the same file. noteOrigin records the one that shares an open file
-// description with fd.
+// noteOrigin caches the source of this process's inherited descriptor fd. The last two arguments
+// are the process that opened the file, and that process's descriptors for it. The source is the
+// descriptor that shares an open file description with fd.
 func (o *Owner) noteOrigin(file File, fd, opener uint32, theirs []uint32) {
 	i := slices.IndexFunc(theirs, func(their uint32) bool { return sameOpenFile(o.pid, fd, opener, their) })
 	if i < 0 {
@@ -46,10 +46,10 @@ func (t *InheritanceCache) originsOf(file File) []origin {
 	return t.origins[file]
 }
 
-// AddFormerParents extends the result of Lineage with the processes that are not ancestors of this
-// one, but from which it inherited a descriptor. It considers only the openers that were found and
-// cached after an earlier call to CompareWithAll. For each one, it verifies that this process
-// shares the cached descriptor.
+// AddFormerParents makes Lineage also return the non-ancestors from which this process has
+// inherited descriptors. It does not search for them. It only tries the processes that earlier
+// thorough searches (see CompareWithAll) have cached for the same files. Each is added only if it
+// really shares an open file description with this process.
 func (o *Owner) AddFormerParents() {
 
 	left := fewDescriptors

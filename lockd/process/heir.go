@@ -1,10 +1,11 @@
 package process
 
-// FindHeir returns a process that still has the open file d after its opener has exited, or 0 if
-// there is none. The strangers argument lists the other open files of the same inode; a process
-// that has only those is not an heir. FindHeir inspects every process on the host, which takes
-// milliseconds. The goroutine that reads the FUSE device must not call it (see the package
-// comment).
+// FindHeir returns a process that has inherited d from a process that has exited, or 0 if there is
+// none. The second argument lists the other open files of the same inode. Having one of those open
+// does not make a process an heir.
+//
+// FindHeir inspects every process on the host, which takes milliseconds. It must not be called from
+// the goroutine that reads the FUSE device (see the package comment).
 func FindHeir(d Descriptor, strangers []Descriptor) uint32 {
 	openers := make(map[uint32][]uint32) // the strangers' openers, and their descriptors of the file
 	for _, s := range strangers {

@@ -27,8 +27,8 @@ type Info struct {
 	HasPendingKill bool          // SIGKILL is pending, so it dies when its system call returns
 }
 
-// ReadInfo returns the details of a thread that appear in listings, except for its user and command
-// line. It takes about 6 µs.
+// ReadInfo returns the information that listings show about a thread, except for the user and the
+// command line. It takes about 6 µs.
 func ReadInfo(tid uint32) (Info, error) {
 	if tid == 0 {
 		return Info{}, ErrGone
@@ -57,8 +57,7 @@ func ReadInfo(tid uint32) (Info, error) {
 }
 
 // Tgid returns the process (thread group) that a thread belongs to, or 0 if the thread does not
-// exist. It takes a single system call for a process's main thread, and for other threads that were
-// looked up recently.
+// exist. It needs only one system call if the thread is a main thread or was looked up recently.
 func Tgid(tid uint32) uint32 {
 	if tid == 0 {
 		return 0
@@ -132,9 +131,10 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or "" if it has exited. For a thread named WatcherThread, it
-// returns the name of the process instead, because Go reuses threads and this one may have
-// requested a lock before it was renamed.
+// Comm returns the name of a thread, or "" if it has exited. If the thread has been renamed to the
+// marker [WatcherThread], Comm returns the name of the process instead. Go reuses threads, so the
+// marker can end up on a thread that requested a lock earlier, and it would then show up as the
+// holder's name.
 func Comm(tid uint32) string {
 	comm := readComm(tid)
 	if comm == WatcherThread {

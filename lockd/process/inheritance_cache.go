@@ -12,18 +12,20 @@ import (
 )
 
 // InheritanceCache finds the open files that processes have inherited. Reading a descriptor costs
-// about 3 µs, so if a process has many, the cache reads them once and keeps only those that may be
-// inherited. A file that was opened after the process started cannot have been inherited. The zero
-// value works, but caches no descriptors.
+// about 3 µs, so the cache reads a process with many descriptors only once. It keeps only the
+// descriptors that the process might have inherited. That rules out any file that was opened after
+// the process started. The zero value works, but caches no descriptors.
 type InheritanceCache struct {
-	// OpenFiles returns the open files of an inode that the daemon serves, including when each was
-	// opened. If it is nil, descriptors are reread on every call.
+	// OpenFiles returns the open files that refer to an inode on one of the daemon's mounts, with
+	// the time at which each was opened. If OpenFiles is nil, nothing is cached, and every query
+	// rereads the process's descriptors.
 	OpenFiles func(File) []Descriptor
 
 	lookups atomic.Uint64 // number of descriptors read
 
 	mu sync.Mutex
-	// by process ID: processes with many descriptors, and those that are being read
+	// processes holds the cached descriptors of each process, keyed by PID. An entry is created
+	// before the descriptors are read, and is kept only if there are many of them.
 	processes map[uint32]*processFiles
 	openers   map[uint32]*openerFiles // by process ID
 	origins   map[File][]origin       // see former_parents.go; the slices are immutable
@@ -38,8 +40,9 @@ type processFiles struct {
 }
 
 const (
-	// maxComparedFiles limits how many open files of one inode a process's descriptors are compared
-	// with. If the inode has more, the descriptors are simply cached as possibly inherited.
+	// maxComparedFiles limits the comparisons made to rule out that a descriptor was inherited. If
+	// its inode has more open files than this, the descriptor is simply cached as possibly
+	// inherited.
 	maxComparedFiles = 32
 	// A process with at most this many descriptors is not cached, but reread every time.
 	fewDescriptors = 64
@@ -76,8 +79,8 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 	return p.files, p.isPartial
 }
 
-// isOtherOpenFile reports whether it is certain that none of a process's descriptors fds is the
-// open file d, although they refer to the same inode. Without this check, two processes that have
+// isOtherOpenFile reports whether a process certainly does not share the open file d. fds lists the
+// process's descriptors for the same inode. Without this check, two processes that have
 // independently opened the same files would fill the cache with descriptors that were never
 // inherited.
 func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
@@ -113,7 +116,8 @@ func (t *InheritanceCache) forget(pid uint32, p *processFiles) {
 	}
 }
 
-// readFiles reads a process's descriptors, grouped by inode, and adds their number to t.lookups.
+// readFiles returns a process's descriptors, grouped by inode. It increments t.lookups once for
+// each descriptor.
 func (t *InheritanceCache) readFiles(pid uint32) map[File][]uint32 {
 	files := readDescriptors(pid)
 	t.lookups.Add(uint64(countDescriptors(files)))
@@ -142,13 +146,14 @@ func (t *InheritanceCache) stillRefersTo(pid, fd uint32, file File) bool {
 	return err == nil && file == File{Dev: unix.Mkdev(st.Dev_major, st.Dev_minor), Ino: st.Ino}
 }
 
-// startMargin exceeds the rounding error of a process's start time plus the difference between the
-// kernel's clock and ours.
+// startMargin is the tolerance for comparing a process's start time with the time at which a file
+// was opened. It covers both the rounding of the start time and the difference between the kernel's
+// clock and ours.
 const startMargin = 2 * clockTick
 
 // startedBefore reports whether a process definitely started before a file was opened. The
-// process's start time is in clock ticks. It returns false if opened is 0, which means that the
-// time is unknown.
+// process's start time is in clock ticks. The result is false if the time of the open is 0, meaning
+// unknown.
 func startedBefore(start uint64, opened time.Duration) bool {
 	return opened != 0 && time.Duration(start)*clockTick+startMargin < opened
 }

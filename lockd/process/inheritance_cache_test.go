@@ -96,9 +96,9 @@ func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
 	}
 }
 
-// TestHeirAmongManyReaders checks that Owner.Has stops reading the descriptors of unrelated
-// processes after the first few. It must still recognize a descriptor that was inherited from the
-// parent and moved to another number.
+// TestHeirAmongManyReaders checks that Owner.Has reads the descriptors of only the first few
+// unrelated processes. After that, Has must still recognize a descriptor that was inherited from
+// the parent and moved to another number.
 func TestHeirAmongManyReaders(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<"$1"; bash -c 'exec 7<&9 9<&-; echo $$; read x'; true`, path)

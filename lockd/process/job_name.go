@@ -14,14 +14,15 @@ import (
 // of an idle thread. This method needs no descriptor, so it works before the first request, and
 // also after the daemon is replaced.
 
-// WatcherThread is the name that a `lockfs run` process gives to an idle thread, to tell the daemon
-// that the process is only watching its command.
+// WatcherThread is a thread name that marks a `lockfs run` process as only monitoring its command,
+// and doing no work under the lock itself. The process gives this name to an idle thread. It can
+// then be spared when the holder's processes are killed, so that it can report the command's death.
 const WatcherThread = "lockfs-watcher"
 
 const (
 	jobMark = "/" // prefix of the thread name, which leaves 14 bytes for the job name
-	// maxJobThreads limits how many threads JobOf inspects. The thread that carries the job name is
-	// one of the first that the process starts.
+	// maxJobThreads limits how many threads JobOf inspects. A process publishes the name of its job
+	// as the name of a thread (see DeclareJob), and that thread is one of the first that it starts.
 	maxJobThreads = 16
 )
 
@@ -29,8 +30,8 @@ const (
 // request.
 func DeclareJob(name string) { <-StartNamedThread(jobMark + name) }
 
-// StartNamedThread starts an idle thread whose only purpose is to show name in /proc. The returned
-// channel is closed once the name is set.
+// StartNamedThread starts an idle thread whose only purpose is to make the given name appear in
+// /proc. The returned channel is closed once the name is set.
 func StartNamedThread(name string) <-chan struct{} {
 	isNamed := make(chan struct{})
 	var start func()

@@ -17,12 +17,14 @@ var openCalls = map[string]map[uint64]int{
 	"arm64": {56: 2, 5: 1, 8: creat, 322: 2},
 }
 
-// creat is the argument index in openCalls for creat(2), which has no flags argument.
+// creat is a sentinel in openCalls, which otherwise holds the position of a system call's flags
+// argument. It marks creat(2), which has no such argument.
 const creat = -1
 
-// lowestAddress is the lowest valid pointer in a process. A smaller first argument is a descriptor,
-// not a path. This matters because the 32-bit open(2) and creat(2) have the same numbers as
-// fstat(2) and lseek(2) on amd64.
+// lowestAddress is the lowest valid pointer in a process. It is used to tell system calls apart:
+// the 32-bit open(2) and creat(2) have the same system call numbers as fstat(2) and lseek(2) on
+// amd64. If a call's first argument is below lowestAddress, it is a descriptor and not a path, so
+// the call is not opening a file.
 const lowestAddress = 1 << 16
 
 // OpenFlags returns the flags of the open(2) call that a thread is in. The kernel does not pass
@@ -37,7 +39,9 @@ func OpenFlags(tid uint32) (flags int, known bool) {
 	return parseOpenFlags(runtime.GOARCH, readCallerSyscall(tid))
 }
 
-// parseOpenFlags parses the words of /proc/TID/syscall: a number and six arguments.
+// parseOpenFlags extracts the open(2) flags from the fields of /proc/TID/syscall, which start with
+// the system call number and six arguments. The second result is false if the thread is not in a
+// recognized call that opens a file.
 func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	if len(words) < 7 {
 		return 0, false

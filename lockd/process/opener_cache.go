@@ -11,21 +11,25 @@ import (
 // openerFiles is a cached snapshot of a process's descriptors, grouped by inode. It is kept for a
 // process that opened a lock file.
 type openerFiles struct {
-	// held while reading, so that concurrent queries share one read
+	// mu is held while the descriptors are read from /proc, so that concurrent queries share one
+	// read.
 	mu      sync.Mutex
 	readAt  time.Duration // time since boot, taken just before the read
 	files   map[File][]uint32
 	hasMany bool // if false, the descriptors are reread for every query
 }
 
-// openerCacheTTL is how long an opener's descriptors are cached. Queries about one opener come in
-// bursts, one for each of its locks that another process is waiting for.
+// openerCacheTTL is how long to cache the descriptors of a process that has opened a lock file.
+// Queries about such a process come in bursts, because there is one query for each of its locks
+// that another process is waiting for.
 const openerCacheTTL = 2 * time.Second
 
-// openerDescriptors returns the opener's descriptors of the given file, for comparison with those
-// of a possible heir. heirStart is when the heir started, in clock ticks. The heir can have
-// inherited only descriptors that were open at that time, so any cached list that was read later is
-// recent enough.
+// openerDescriptors returns the descriptors for a file in the process that opened it. The caller
+// compares them with the descriptors of a possible heir, which started at heirStart, in clock
+// ticks.
+//
+// The result may come from a cache. A process inherits descriptors only when it starts, so a list
+// that was cached after heirStart is recent enough.
 func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart uint64) []uint32 {
 	if t.OpenFiles == nil {
 		return t.readFiles(opener)[file]
@@ -44,8 +48,8 @@ func (t *InheritanceCache) openerDescriptors(opener uint32, file File, heirStart
 	return o.files[file]
 }
 
-// openerOf returns an opener's cache entry, creating it if necessary. A new entry expires after
-// openerCacheTTL.
+// openerOf returns the cache entry for a process that has opened a lock file, creating the entry if
+// necessary. A new entry expires after openerCacheTTL.
 func (t *InheritanceCache) openerOf(pid uint32) *openerFiles {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -12,8 +12,8 @@ type File struct {
 	Dev, Ino uint64
 }
 
-// Descriptor identifies an open file by its inode and by a thread of a process that has it open.
-// That is usually the thread that opened it.
+// Descriptor identifies an open file by an inode and a thread. The thread belongs to a process that
+// has the file open, and is usually the one that opened it.
 type Descriptor struct {
 	Opener         uint32
 	FallbackThread uint32 // used once Opener has exited; 0: unknown
@@ -32,9 +32,9 @@ func (d Descriptor) holderProcess() uint32 {
 	return 0
 }
 
-// Owner determines which of many open files belong to one process. It reads the process's
-// descriptors once, when it first needs them, so it should be used for a single decision and then
-// discarded.
+// Owner determines whether open files belong to a particular process. An Owner reads the process's
+// descriptors only once, on first use. Its results become stale, so use it for a single decision
+// and then discard it.
 type Owner struct {
 	cache       *InheritanceCache
 	thread      uint32
@@ -43,46 +43,52 @@ type Owner struct {
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
 	unmatched   map[File][]uint32 // overrides files with the descriptors not yet matched
-	// cached results of Has for files that other processes opened; the keys omit Opened
+	// inherited caches the results of Has for files that other processes opened. The Opened field
+	// of each key is zeroed, so descriptors that differ only in that field share an entry.
 	inherited map[Descriptor]bool
 	holders   map[[2]uint32]uint32 // the results of holderProcess, by the threads of the descriptor
 	verified  map[File]bool        // files whose cached descriptors are known to be current
 	lineage   []uint32             // nil: not read yet
-	// files came from the cache, and contains only descriptors that may be inherited
+	// isPartial is set if the files map came from the cache. The map then contains only the
+	// descriptors that the process might have inherited.
 	isPartial bool
 	// isReadAgain is set once the cached descriptors have turned out to be stale and have been
-	// reread. They are reread at most once, however many of them the process closes later.
+	// reread. They are reread at most once, even if the process closes more of them later.
 	isReadAgain bool
-	// when the process started, in clock ticks since boot; 0: not read yet
+	// startTick is when the process started, in clock ticks since boot. It is 0 until it has been
+	// read.
 	startTick uint64
-	// fullScanLimit is the value of cache.lookups at which Has stops comparing descriptors with
-	// every opener. See CompareWithAll.
+	// fullScanLimit bounds the thorough search that CompareWithAll enables. The search stops when
+	// the cache's count of descriptors read (its lookups field) reaches this value. It is 0 if
+	// CompareWithAll has not been called.
 	fullScanLimit uint64
 }
 
 // Owner returns an Owner for the process that a thread belongs to. requestFile is the file on which
-// the thread is making its request, or zero if the thread has no descriptor for that file yet. It
-// saves work: if the request's descriptor is the process's only one for the file, then the file's
-// other descriptors belong to other processes and need not be compared.
+// the thread is making its request, or zero if the thread has no descriptor for that file yet.
+//
+// Passing requestFile saves work. If the process has just one descriptor for that file, it must be
+// the one used for the request. The process then cannot have inherited any other lock on the file,
+// so no descriptors need to be compared.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
 
-// Has reports whether the open file d belongs to the process: either one of its threads opened it,
-// or it inherited the open file, as determined by kcmp(2). For most unrelated processes this takes
-// less than 1 µs. After inspecting a few other processes (fewOpeners), Has inspects only those for
-// which isLikelyHeir is true, unless CompareWithAll was called.
+// Has reports whether the open file d belongs to the process. That is the case if one of its
+// threads opened d, or if kcmp(2) shows that it inherited d. For most unrelated processes, Has
+// takes less than 1 µs. Once it has inspected a few other processes (fewOpeners), it inspects only
+// those that pass a quick test (isLikelyHeir), unless CompareWithAll was called.
 //
-// The kernel does not say which processes have an open file. The opener therefore counts as the
-// holder until the lock is released, even if it has closed its copy. If the opener has opened the
-// same name several times, its descriptors cannot be told apart. A child that shares one of them
-// then counts as the holder of all those that were opened before the child started, or up to 20 ms
-// later.
+// The kernel does not say which processes share a given open file. The process that opened d
+// therefore counts as the holder until the lock is released, even if it has closed its copy. If
+// that process has opened the same name several times, its descriptors cannot be told apart. A
+// child that shares one of them then counts as the holder of all that were open when it started.
+// Start times are imprecise, so this includes any that were opened up to 20 ms later.
 //
-// Once Opener and FallbackThread have exited or closed the file, there is nothing to compare with,
-// so Has returns false even for their heirs. (The daemon could identify the open file only by
-// copying an heir's descriptor with pidfd_getfd(2). It would then have a file on its own mount
-// open, and would delay the last close.)
+// Has recognizes an heir by comparing its descriptors with those of the threads named in d. Once
+// those threads have exited or closed the file, Has returns false even for their heirs. (The daemon
+// could identify the open file only by copying an heir's descriptor with pidfd_getfd(2). But it
+// would then hold a descriptor on its own mount, and would delay the last close.)
 //
 // The goroutine that reads the FUSE device must not call Has (see the package comment).
 func (o *Owner) Has(d Descriptor) bool {
@@ -108,9 +114,9 @@ func (o *Owner) Has(d Descriptor) bool {
 	return has
 }
 
-// hasInherited reports whether the process has a descriptor of d's inode that it shares with the
-// process that opened d. isOnlyOne is true if the opener is known to have just one descriptor of
-// that inode.
+// hasInherited reports whether the process has inherited d. It compares the process's descriptors
+// for d's inode with those of the process that opened d. isOnlyOne is true if the latter is known
+// to have just one such descriptor.
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
@@ -148,30 +154,33 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	return len(matched) > 0, sure
 }
 
-// fewOpeners limits how many other processes Owner.Has inspects unconditionally. After that many,
-// it reads another process's descriptors only if a quick test (isLikelyHeir) suggests that one of
-// them was inherited.
+// fewOpeners limits the work of checking one process against open files that many other processes
+// opened. Owner.Has reads the descriptors of this many openers unconditionally. After that, it
+// reads an opener's descriptors only if a quick test (isLikelyHeir) suggests that the file was
+// inherited.
 const fewOpeners = 8
 
 // maxFullScanLookups limits how many descriptors Owner.Has may read in its exhaustive search after
 // a call to CompareWithAll.
 const maxFullScanLookups = 1 << 15
 
-// CompareWithAll lifts the limit (fewOpeners) on how many other processes Has inspects. Has can
-// then recognize an inherited descriptor even if the process is detached from its opener and has
-// moved the descriptor to another number.
+// CompareWithAll makes Has slower but more thorough. Normally Has compares descriptors fully with
+// only a few other processes (fewOpeners). After this call, it can recognize an inherited
+// descriptor even if the heir is detached and has moved the descriptor to another number.
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
-// isLikelyHeir is a quick test, taking a few microseconds, of whether the process may have
-// inherited d. It returns true if d's opener is an ancestor of the process. It also returns true if
-// one of the descriptor numbers in fds refers to the same open file in both processes.
+// isLikelyHeir is a quick test of whether o's process may have inherited d. It takes a few
+// microseconds. It returns true if the process that opened d is an ancestor of o's process. It also
+// returns true if those two processes share an open file under one of the descriptor numbers in
+// fds.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
 		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
 	})
 }
 
-// isOfLineage reports whether a thread belongs to the process or to an ancestor.
+// isOfLineage reports whether a thread belongs to o's process or to one of that process's
+// ancestors.
 func (o *Owner) isOfLineage(thread uint32) bool {
 	if Exists(thread) {
 		return slices.Contains(o.Lineage(), thread)
@@ -194,8 +203,9 @@ func (o *Owner) holderOf(d Descriptor) uint32 {
 }
 
 // startedBefore reports whether the process started before d was opened, in which case it cannot
-// have inherited d. This test rules out most processes that compete for a lock, without checking
-// each of their descriptors. (A descriptor received over a socket does not count as inherited.)
+// have inherited d. Most processes that compete for a lock are ruled out this way, so their
+// descriptors need not be checked. (A descriptor received over a socket does not count as
+// inherited.)
 func (o *Owner) startedBefore(d Descriptor) bool {
 	return d.Opened != 0 && o.findStart() && startedBefore(o.startTick, d.Opened)
 }
@@ -218,7 +228,8 @@ func (o *Owner) Process() uint32 { return o.pid }
 // maxLineage limits the number of processes that Lineage reads.
 const maxLineage = 64
 
-// Lineage returns the process and its nearest ancestors.
+// Lineage returns the process, its parent, its grandparent and so on. It reads at most 64 processes
+// (maxLineage).
 func (o *Owner) Lineage() []uint32 {
 	if o.lineage == nil {
 		for pid := o.pid; pid != 0 && len(o.lineage) < maxLineage; pid = Parent(pid) {
@@ -238,8 +249,9 @@ func (o *Owner) HasAllFiles() bool {
 }
 
 // Files yields each file that the process has open, along with how many descriptors refer to it. It
-// skips the file on which the request is made, unless the process has another descriptor for it.
-// For a process with many descriptors, it yields only the files that may be inherited.
+// skips the requestFile that was passed to [InheritanceCache.Owner], unless the process has a
+// second descriptor for that file. If the process has many descriptors, Files yields only the files
+// that the process might have inherited.
 func (o *Owner) Files() iter.Seq2[File, int] {
 	if o.pid != 0 {
 		o.readFiles()
@@ -268,9 +280,9 @@ func (o *Owner) readFiles() {
 	}
 }
 
-// keepUnmatched records which of the process's descriptors of a file have not been matched to an
-// opener yet. If only one descriptor of o.requestFile remains, it must be the one on which the
-// process is making its request, so it is not recorded.
+// keepUnmatched records which descriptors of a file still need checking, because they have not been
+// traced to the process that opened them. If only one descriptor of o.requestFile remains, the
+// process must be making its request on that one, so it is not recorded.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	if len(fds) == 1 && file == o.requestFile {
 		fds = nil
@@ -281,8 +293,8 @@ func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	o.unmatched[file] = fds
 }
 
-// unmatchedOf returns those of the process's descriptors of a file that have not been matched to an
-// opener yet.
+// unmatchedOf returns the process's descriptors for a file. It omits any that have already been
+// traced to the process that opened them.
 func (o *Owner) unmatchedOf(file File) []uint32 {
 	if fds, ok := o.unmatched[file]; ok {
 		return fds

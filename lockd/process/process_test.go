@@ -85,8 +85,8 @@ func (c *child) number() uint32 {
 	return uint32(n)
 }
 
-// waitUntil polls for a condition that another process cannot announce itself, such as being
-// blocked.
+// waitUntil polls until a condition is true. It is for conditions that a child process has no way
+// to report, such as being blocked.
 func waitUntil(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(time.Millisecond) {
@@ -355,9 +355,9 @@ func startTime(t *testing.T, pid uint32) time.Duration {
 	return info.Started
 }
 
-// TestOwnerIgnoresRequestFile covers a process whose only descriptor of a file is the one on which
-// it makes its request. Owner must not compare that descriptor with those of the file's other
-// holders.
+// TestOwnerIgnoresRequestFile checks that Owner ignores the descriptor on which a process makes its
+// request. If the process has no other descriptor for the file, it cannot have inherited another
+// holder's lock, so there is nothing to compare.
 func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
@@ -403,15 +403,16 @@ func canRelease(d []Descriptor, k knownThreads) bool {
 func (k knownThreads) WaitOf(tid uint32) Wait         { return Wait{IsStuck: k.waits != nil && k.waits(tid)} }
 func (k knownThreads) IsSoleReleaser(tid uint32) bool { return k.alone != nil && k.alone(tid) }
 
-// TestCanRelease checks whether a lock counts as stuck for various arrangements of processes. To
-// simulate waiting for the daemon, a process blocks on a FIFO that has no writer.
+// TestCanRelease checks whether StuckChecker finds a process that can release a lock, for various
+// arrangements of processes. To simulate waiting for the daemon, a process blocks on a FIFO that
+// has no writer.
 func TestCanRelease(t *testing.T) {
 	const crowd = `ulimit -n 4096; for _ in {1..1100}; do exec {n}</dev/null; done; `
 	tests := []struct {
 		name  string
 		shell string
-		// $1 is the file and $2 the FIFO. The script prints the PID of each process that "waits for
-		// the daemon".
+		// script gets the file as $1 and the FIFO as $2. It prints the PID of each process that the
+		// test should treat as blocked in a request to the daemon.
 		script string
 		asks   int // number of lines with IDs
 		want   bool

@@ -7,15 +7,17 @@ const (
 	sigMask    = 0x7f  // the signal's number in an exit code, wait(2)
 )
 
-// IsDyingOfSignal reports whether a thread is being killed by a signal. If so, its FLUSH comes from
-// the kernel closing a killed process's descriptors, not from a close(2) call. Both PF_SIGNALED and
-// the exit code must be checked: a thread that is terminated by another thread's exit_group(2) also
-// has the flag, but its process's exit code contains no signal.
+// IsDyingOfSignal reports whether a thread is being killed by a signal. If so, a FLUSH request from
+// that thread means that the kernel is closing a killed process's descriptors, and not that the
+// program called close(2). A thread that does not exist or is not visible counts as not killed.
 //
-// The daemon calls this on every close of a descriptor that holds PW or EX. It allocates nothing,
-// takes a third of a microsecond and never blocks. A dying thread releases its memory before it
-// closes its descriptors, so a thread that still has memory is ruled out without reading /proc. A
-// thread that does not exist or is not visible counts as not killed.
+// Both PF_SIGNALED and the exit code must be checked. A thread that is terminated by another
+// thread's exit_group(2) also has the flag, but its process's exit code contains no signal.
+//
+// The daemon calls IsDyingOfSignal on every close of a descriptor that holds PW or EX. It allocates
+// nothing, takes a third of a microsecond and never blocks. A dying thread gives up its address
+// space before it closes its descriptors, so a thread that still has one is ruled out without
+// reading /proc.
 func IsDyingOfSignal(tid uint32) bool {
 	if tid == 0 || hasMemory(tid) {
 		return false

@@ -22,18 +22,23 @@ import (
 // an ancestor holds the lock and waits for its child in that way, as make -j and Python's
 // capture_output do.
 
-// A StuckRule says how much evidence IsStuck needs to declare a lock stuck.
+// A StuckRule says how much evidence IsStuck needs to conclude that no process can release a lock.
 type StuckRule uint8
 
 const (
-	// Certain applies the rules at the top of this file. In addition, it assumes that the process
-	// that opened a descriptor can make progress if it has a handler for SIGUSR1 or SIGUSR2.
+	// Certain needs the most evidence. Every thread that could release the lock must be waiting for
+	// the daemon, a child or a pipe, with no way for the wait to finish. The top of this file has
+	// the details. The process that opened the descriptor must also have no handler for SIGUSR1 or
+	// SIGUSR2, because such a signal could make it release the lock.
 	Certain StuckRule = iota
-	// Likely is like Certain, but ignores handlers for SIGUSR1 and SIGUSR2. It also treats a thread
-	// that waits for a signal as waiting for its children, because that is how dash waits for them.
+	// Likely accepts that a lock will probably never be released. Unlike Certain, it assumes that
+	// no SIGUSR1 or SIGUSR2 will arrive to wake the holder. It also treats a thread that waits for
+	// a signal as waiting for its children, because that is how dash waits for them.
 	Likely
-	// OpenerOnly is like Likely, but ignores timers and heirs, and considers a waiting parent stuck
-	// if any of its children is.
+	// OpenerOnly needs the least evidence. It checks only the process that opened the descriptor,
+	// and not its heirs. It makes the same assumptions as Likely, and also assumes that no timer,
+	// such as alarm(2), will wake a process. A parent that waits for its children counts as unable
+	// to make progress if that is true of any one child.
 	OpenerOnly
 )
 
@@ -45,14 +50,15 @@ type Waits interface {
 	IsSoleReleaser(tid uint32) bool
 }
 
-// A Wait describes the daemon request in which a thread is blocked. The zero value means that there
-// is none, or that it will finish on its own.
+// A Wait describes the lock request in which a thread is blocked. The zero value means that the
+// thread is not blocked in a request, or that the request will finish on its own.
 type Wait struct {
 	IsStuck  bool         // the query assumes that this request is stuck
 	Blockers []Descriptor // otherwise, the request is stuck if any of these locks is
 }
 
-// A StuckQuery asks whether the locks of all the given descriptors are stuck.
+// A StuckQuery asks whether the locks of the given descriptors are all stuck. A lock is stuck if no
+// process that could release it can make progress.
 type StuckQuery struct {
 	Descriptors []Descriptor
 	Waits       Waits
@@ -65,14 +71,14 @@ type StuckQuery struct {
 // use. It is not safe for concurrent use.
 type StuckChecker struct{ scan *descriptorScan }
 
-// IsStuck reports whether the locks of all of q's descriptors are stuck, meaning that nothing that
-// could release them can make progress. The second result is a hash of how often each inspected
-// thread has gone to sleep.
+// IsStuck reports whether every lock in q is stuck. A lock is stuck if no process that could
+// release it can make progress. The second result is a hash of the number of times that each
+// inspected thread has gone to sleep.
 //
 // The /proc files are not read atomically, so the caller must confirm the result with a second
-// call, setting q.Since to a time after the first. If both calls return the same hash, none of the
-// threads has run in between, and the result is reliable. The goroutine that reads the FUSE device
-// must not call IsStuck (see the package comment).
+// call. For that call, q.Since must be later than the first call. If both calls return the same
+// hash, none of the threads has run in between, and the result is reliable. The goroutine that
+// reads the FUSE device must not call IsStuck (see the package comment).
 func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	for s := (stuckCheck{StuckQuery: q, machine: m, releasable: map[any]bool{}}); ; {
 		s.seen, s.sleeps = map[any]bool{}, 0
@@ -92,8 +98,9 @@ func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	}
 }
 
-// stuckCheck is the state of one IsStuck call. To handle cycles, it assumes that every process and
-// descriptor is stuck until shown otherwise. Its maps are keyed by PIDs and Descriptors.
+// stuckCheck is the state of one IsStuck call. Processes can wait for each other in a cycle, so the
+// check starts by assuming that no process can make progress and no lock can be released. It then
+// records the exceptions that it finds. The maps are keyed by PIDs and Descriptors.
 type stuckCheck struct {
 	StuckQuery
 	machine          *StuckChecker
@@ -109,9 +116,12 @@ func all[T any](list []T, holds func(T) bool) bool {
 	return !slices.ContainsFunc(list, func(x T) bool { return !holds(x) })
 }
 
-// evaluateOnce reports whether key, a process or a descriptor, is stuck. It calls the isStuck
-// function at most once per key in each pass. A key that is still being evaluated counts as stuck;
-// StuckChecker.IsStuck repeats the pass if that turns out to be wrong.
+// evaluateOnce reports whether a process cannot make progress, or a descriptor's lock cannot be
+// released. The key is a PID or a Descriptor. The callback computes the result, and is called at
+// most once per key in each iteration of StuckChecker.IsStuck.
+//
+// The callback may recurse to a key that is still being evaluated. The result for that key is
+// assumed to be true, and IsStuck iterates again if that turns out to be wrong.
 func (s *stuckCheck) evaluateOnce(key any, isStuck func() bool) bool {
 	if !s.releasable[key] && !s.seen[key] {
 		s.seen[key] = true
@@ -223,8 +233,10 @@ func hasTimer(pid uint32) bool {
 }
 
 // expectsUserSignal reports whether a process might react to SIGUSR1 or SIGUSR2 from another
-// process. A waiting bash runs its traps only if it is waiting for background jobs. Such jobs are
-// recognized by the fact that they ignore SIGINT.
+// process. Normally it is enough that the process has a handler. But bash may install handlers for
+// every signal, and runs a trap during a wait only if it is waiting for background jobs. A process
+// that handles every signal must therefore also be waiting, and have a background job: a child that
+// ignores SIGINT.
 func expectsUserSignal(pid uint32) bool {
 	var st stat
 	isInBackground := func(child uint32) bool {

@@ -7,8 +7,8 @@ import (
 )
 
 // TestBusyShellWithAWaitingChildIsNotStuck checks that a shell that keeps running commands never
-// looks stuck. The shell also has a child that is waiting for the daemon, and between two commands
-// that is its only child.
+// looks stuck. The shell also has a background child that is waiting for the daemon. In the gaps
+// between commands, the shell has no other children.
 func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)

@@ -33,8 +33,8 @@ var addWatchCalls = map[string][]uint64{
 }
 
 // IsAddingWatch reports whether a thread is in inotify_add_watch(2) or fanotify_mark(2). It returns
-// false if the thread cannot be examined. The goroutine that reads the FUSE device must not call
-// it.
+// false if the thread cannot be examined. Calling IsAddingWatch from the goroutine that reads the
+// FUSE device can deadlock (see the package comment).
 func IsAddingWatch(tid uint32) bool {
 	if tid == 0 {
 		return false
@@ -51,8 +51,8 @@ const (
 )
 
 // readCallerSyscall returns the fields of /proc/TID/syscall for a thread that is waiting for this
-// daemon, or nil if they cannot be read. The file contains only "running" until the thread sleeps,
-// so it polls for up to sleepDelay.
+// daemon, or nil if they cannot be read. It polls for up to sleepDelay, because the file contains
+// only "running" until the thread goes to sleep.
 func readCallerSyscall(tid uint32) (words [][]byte) {
 	for began := time.Now(); ; time.Sleep(sleepPoll) {
 		// may block on exec_update_lock
@@ -78,7 +78,8 @@ func readSystemCall(tid uint32) (nr int64, first, second uint64) {
 	return parseSystemCall(bytes.Fields(text))
 }
 
-// parseSystemCall parses the words of /proc/TID/syscall.
+// parseSystemCall extracts the system call number and the first two arguments from the fields of
+// /proc/TID/syscall. The number is -1 if the fields cannot be parsed.
 func parseSystemCall(fields [][]byte) (nr int64, first, second uint64) {
 	if len(fields) < 3 {
 		return -1, 0, 0

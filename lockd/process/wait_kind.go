@@ -14,13 +14,14 @@ const (
 	_         waitKind = iota
 	waitChild          // in wait(2), for a child to exit
 	waitVfork          // in vfork(2), for a child to exec or exit
-	// in sigsuspend(2) or pause(2), for a signal such as SIGCHLD
+	// waitSignal means that the thread is in sigsuspend(2) or pause(2), waiting for a signal such
+	// as SIGCHLD.
 	waitSignal
 	waitPipe // in read(2) or write(2), perhaps of a pipe
 )
 
-// waitKindByCall maps a system call number to what a thread that is blocked in that call is waiting
-// for. There is one map per architecture. A clone(2) that blocks is a vfork(2).
+// waitKindByCall says what a blocked thread is waiting for, by architecture and system call number.
+// clone(2) is listed as waitVfork because it blocks only when it is used as a vfork(2).
 var waitKindByCall = map[string]map[int64]waitKind{
 	"amd64": {
 		61: waitChild, 247: waitChild, // wait4, waitid
@@ -40,9 +41,9 @@ var waitKindByFunction = map[string]waitKind{
 }
 
 // readWaitKind returns what a thread is waiting for. It first reads /proc/TID/wchan, which
-// unprivileged users can read for all their own processes. Linux 5.10 on x86-64 shows 0 there, in
-// which case it falls back to /proc/TID/syscall. The goroutine that reads the FUSE device must not
-// call it (see the package comment).
+// unprivileged users can read for all their own processes. If that file contains 0, as it does in
+// Linux 5.10 on x86-64, readWaitKind falls back to /proc/TID/syscall. The goroutine that reads the
+// FUSE device must not call readWaitKind (see the package comment).
 func readWaitKind(tid uint32) waitKind {
 	var path pathBuffer
 	var buf [64]byte

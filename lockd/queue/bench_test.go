@@ -6,7 +6,8 @@ import (
 	"unsafe"
 )
 
-// lock is a stand-in for a descriptor's lock, which is identified by its address.
+// lock is a stand-in for a descriptor's lock. As in the real table, a pointer to it identifies the
+// holder.
 type lock struct{ _ [8]uint64 }
 
 // crowd returns a queue with n granted CR locks, and those locks.

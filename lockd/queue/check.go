@@ -92,7 +92,8 @@ func (q *Queue[H]) checkGranted() error {
 	return nil
 }
 
-// checkWaitList checks the order and the counts of the waiting requests.
+// checkWaitList checks that the waiting requests are in a valid order, and that the wait list's
+// counters and index agree with them.
 func (q *Queue[H]) checkWaitList() error {
 	seen := make(map[H]bool)
 	var nconv uint32
@@ -153,7 +154,8 @@ func hasDuplicates[H comparable](own []H) bool {
 	return false
 }
 
-// checkBlockers verifies that no request is waiting without a blocker.
+// checkBlockers verifies that every waiting request has a reason to wait, according to
+// [Queue.Blockers].
 func (q *Queue[H]) checkBlockers() error {
 	for e := range q.WaitingEntries() {
 		held := false

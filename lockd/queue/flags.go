@@ -13,8 +13,8 @@ type Flags uint16
 const (
 	// NoQueue refuses a request that cannot be granted immediately (LCK$M_NOQUEUE).
 	NoQueue Flags = 1 << iota
-	// Expedite grants a new NL request even if other requests are waiting (LCK$M_EXPEDITE). lockfs
-	// does that for every NL request, so the queue ignores the flag.
+	// Expedite is the OpenVMS flag LCK$M_EXPEDITE, which lets a new NL request skip ahead of waiting
+	// requests. In lockfs every NL request skips ahead, so the queue ignores the flag.
 	Expedite
 	// QueCvt puts a conversion behind the waiting conversions, even if it could be granted
 	// immediately (LCK$M_QUECVT).
@@ -49,7 +49,8 @@ const (
 const (
 	// DeadlockFlags exclude a waiting request or a lock from deadlock detection.
 	DeadlockFlags = NoDlckWt | NoDlckBlk
-	// AlternateFlags accept a fallback mode if the requested one is unavailable.
+	// AlternateFlags are the flags that allow a fallback mode to be granted if the requested mode
+	// is unavailable.
 	AlternateFlags = AltPR | AltCW
 	// TryFlags are the flags that make a request fail instead of waiting for a lock that is in use.
 	TryFlags = NoQueue | Try
@@ -62,27 +63,27 @@ const (
 	// TableRequestMask selects the flags that the host's lock table passes to the queue of the
 	// requested resource.
 	TableRequestMask = QueCvt | HeadQue | DeadlockFlags
-	// TableConversionMask selects the flags that the host's lock table passes to its queue for a
-	// conversion that is not allowed to wait.
+	// TableConversionMask applies to conversions that may not wait. It selects the flags that the
+	// host's lock table passes to the queue.
 	TableConversionMask = QueCvt | DeadlockFlags
 	// TableGrantMask selects the flags that the host's lock table passes to its queue for a new
 	// lock that is granted immediately or imported.
 	TableGrantMask = DeadlockFlags
-	// IntentMask selects the flags that apply to the intents on the resource's ancestors, both in
-	// the table and in an Acquire command.
+	// IntentMask selects the flags that a request passes on to its intents on the resource's
+	// ancestors. The host's lock table and the Acquire command use the same mask.
 	IntentMask = DeadlockFlags
 	// AcquireMask selects the flags that an Acquire command carries for the requested resource.
 	AcquireMask = QueCvt | HeadQue | DeadlockFlags
 )
 
-// The replicated state's masks are part of the format level, because they determine how a command
-// is applied and what a snapshot contains. Changing one requires a new level, and older levels must
-// keep using the old mask.
+// These masks select the request flags that the replicated state uses. They are part of the format
+// level, because they determine how a command is applied and what a snapshot contains. Changing one
+// requires a new level, and older levels must keep using the old mask.
 const (
 	// StateRequestMask selects the flags passed from an Acquire command to the state's queue.
 	StateRequestMask = NoQueue | QueCvt | HeadQue | AlternateFlags
-	// StateWaitMask selects the flags that a request keeps while it waits in the state's queue.
-	// They are saved in snapshots.
+	// StateWaitMask selects the flags that the replicated state keeps for a waiting request. These
+	// flags are saved in snapshots.
 	StateWaitMask = AlternateFlags
 )
 

@@ -8,15 +8,19 @@ func TestEveryFlagIsInAMaskOrLeftOut(t *testing.T) {
 	if named := Flags(1)<<len(flagNames) - 1; named != allFlags {
 		t.Fatalf("the flags %#x have names, but allFlags is %#x", uint16(named), uint16(allFlags))
 	}
-	// The table implements these flags itself, and sets NoQueue, Try and Expedite as needed.
+	// byTable is the set of flags that the lock table implements itself instead of passing them on.
+	// The table decides for itself when its own requests need NoQueue, Try or Expedite.
 	const byTable = TryFlags | Expedite | AlternateFlags | Persistent
-	// Package lockd implements this flag when it sends notices.
+	// byHost is the flag that package lockd implements. It affects only which notices are sent.
 	const byHost = NoBAST
-	// These flags set a request's position in its own resource's queue.
+	// place is the set of flags that affect a request's position in the queue. They apply only to
+	// the requested resource, and not to its ancestors.
 	const place = QueCvt | HeadQue
-	// The state reads these from the command itself.
+	// byState is the set of flags that the state reads directly from the Acquire command, so its
+	// queue does not need them.
 	const byState = Try | Expedite
-	// The state gets these from reports and from the Persist command.
+	// byOtherCommands is the set of flags that reach the state through reports or the Persist
+	// command, rather than through Acquire.
 	const byOtherCommands = DeadlockFlags | Persistent
 
 	for _, test := range []struct {

@@ -44,7 +44,8 @@ func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	return true
 }
 
-// heldMode returns the mode that w's holder currently holds, or None if w requests an intent.
+// heldMode returns the mode in which the requester of w already holds a lock. It returns None if
+// there is no such lock, or if w is a request for an intent.
 func (q *Queue[H]) heldMode(w *waiter[H]) Mode {
 	if w.intent {
 		return None
@@ -100,9 +101,10 @@ func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	return alt
 }
 
-// isPermitted reports whether w may have mode m. The mode must be within the queue's limit (see
-// [Queue.Ceiling]), and compatible with all granted locks except those of w's holder or owner. The
-// check uses counts, so its cost does not depend on the number of holders.
+// isPermitted reports whether the request w can be granted in mode m, given the mode that the
+// requester already holds. m must be no stronger than [Queue.Ceiling] allows. It must also be
+// compatible with all granted locks, except the requester's own (see countExempt). The check uses
+// per-mode counts of the granted locks, so its cost does not depend on the number of holders.
 func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	if !q.ceilingFor(w).Covers(m) {
 		return false
@@ -121,8 +123,10 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt counts the granted locks and intents that would conflict with w, but do not block it
-// because they belong to w's holder or owner. The last argument is the set of conflicting modes.
+// countExempt counts the granted locks and intents that conflict with the request w but do not
+// block it. They are the lock that the requester already holds, and those that the caller declared
+// to have the same owner (see [Request.OwnEntries]). The last argument is the set of conflicting
+// modes.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++
@@ -206,8 +210,8 @@ func (q *Queue[H]) grantableModeAt(i int) Mode {
 	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
-// grantWaiter grants mode m to the waiter at index i. The second argument is the mode that the
-// waiter's holder had before the grant, or None.
+// grantWaiter grants mode m to the waiting request at index i. The had parameter is the mode that
+// the requester held before the grant, or None.
 func (q *Queue[H]) grantWaiter(i int, had, m Mode) Grant[H] {
 	w := q.waiters()[i]
 	q.removeWaiter(i)

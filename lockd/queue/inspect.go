@@ -79,8 +79,8 @@ func (q *Queue[H]) IsConverting(h H) bool {
 }
 
 // HasHoldingConversion reports whether any waiting conversion may itself be blocking other
-// requests. That is possible if its holder has CR or stronger, or if its owner has other locks,
-// requests or intents in this queue.
+// requests. That is possible if the lock being converted is CR or stronger. It is also possible if
+// the same process has other locks, requests or intents in this queue (see [Request.OwnEntries]).
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
@@ -126,9 +126,11 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// Overtakers yields, in queue order, the waiters that may be able to overtake other requests of the
-// same owner (see [Request.OwnEntries]). It may omit a waiter that is queued behind another owner's
-// request, unless that waiter requests NL.
+// Overtakers yields, in queue order, the waiters that might be granted out of order. A waiter can
+// skip ahead of requests from the same process (see [Request.OwnEntries]).
+//
+// A waiter that is queued behind another process's request may be omitted, but a waiter for NL is
+// not omitted for that reason.
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
@@ -185,8 +187,9 @@ func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 	}
 }
 
-// Holders yields the holders of granted locks, excluding intents. A new lock is appended at the
-// end, and only ever moves toward the front. The queue must not change during the iteration.
+// Holders yields the holders of granted locks, excluding intents. A new lock starts out last in
+// this order, and can only move earlier. A lock that was once among the first n therefore stays
+// among them. The queue must not change during the iteration.
 func (q *Queue[H]) Holders() iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := range q.granted {
@@ -212,10 +215,12 @@ func (q *Queue[H]) ConflictingHolders(m Mode) iter.Seq[H] {
 	}
 }
 
-// All yields one entry per holder: first the holders of granted locks, including any request that
-// they have pending, then the remaining waiters in queue order. The order is the same on every
-// replica that has made the same calls, or was restored from their result. The queue must not
-// change during the iteration.
+// All yields one entry for each requester that holds a lock or is waiting. Those with a granted
+// lock come first, and their entries include any pending request. The remaining waiters follow in
+// queue order.
+//
+// Replicas that have made the same calls yield the same order, and so does a queue that was
+// restored from one of them. The queue must not change during the iteration.
 func (q *Queue[H]) All() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i := range q.granted {
@@ -242,16 +247,19 @@ func (q *Queue[H]) IsAhead(first, second H) bool {
 	return i >= 0 && i < q.waiterIndex(second)
 }
 
-// isBlockedBy reports whether the granted mode m conflicts with the mode that w requests.
+// isBlockedBy reports whether another lock in mode m blocks the request w. The first argument is
+// the mode that the requester already holds, which may be combined with the requested mode.
 func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 	return !compatibleModes[w.resultingMode(had, w.mode)][m]
 }
 
-// Blockers yields everything that keeps the holder's waiting request from being granted in its
-// requested mode: the queue's limit on modes ([Queue.Ceiling]), incompatible locks and intents, and
-// all waiters ahead of it. It omits the locks and requests listed in [Request.OwnEntries]. A
-// request that is held back by [Queue.SetPaused] is reported as blocked by the limit on modes.
-// Blockers yields nothing if the holder is not waiting.
+// Blockers yields everything that keeps h's waiting request from being granted in its requested
+// mode. A blocker is an incompatible lock or intent, any waiter ahead of the request, or the
+// ceiling, which is the strongest mode that the queue may grant. A request that is held back by
+// [Queue.SetPaused] is reported as blocked by the ceiling.
+//
+// Blockers omits the locks and requests listed in [Request.OwnEntries]. It yields nothing if h is
+// not waiting.
 func (q *Queue[H]) Blockers(h H) iter.Seq[Blocker[H]] {
 	return func(yield func(Blocker[H]) bool) {
 		if j := q.waiterIndex(h); j >= 0 {
@@ -305,8 +313,9 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	}
 }
 
-// ownEntrySet tests whether a holder is in a request's OwnEntries. It starts with a linear search,
-// and builds a map only if the list is long and is searched repeatedly.
+// ownEntrySet is the set of locks and requests that come from the same process as a request (see
+// [Request.OwnEntries]). It starts with a linear search, and builds a map only if the list is long
+// and is searched repeatedly.
 type ownEntrySet[H comparable] struct {
 	list    []H
 	lookups int
@@ -335,9 +344,9 @@ func (q *Queue[H]) FirstWaiterFor(m Mode) (h H, ok bool) {
 	return q.waiters()[q.indexOfOrder(q.waitList.firstOrders[m])].holder, true
 }
 
-// HasConflictAhead reports whether the holder's request is waiting behind a request for an
-// incompatible mode. It always returns false for a request with non-empty [Request.OwnEntries]. It
-// does not scan the queue.
+// HasConflictAhead reports whether h is waiting behind a request for an incompatible mode. It does
+// not scan the queue, so it cannot tell whether that request is from h's own process and can be
+// ignored. It therefore returns false whenever h's request has a non-empty [Request.OwnEntries].
 func (q *Queue[H]) HasConflictAhead(h H) bool {
 	j := q.waiterIndex(h)
 	if j < 0 {
@@ -387,16 +396,17 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// FirstBlockedByIntents returns, for each requested mode, the first waiter that is blocked by the
-// granted intents in mode m (CR or CW). It skips a waiter whose owner holds all of those intents.
+// FirstBlockedByIntents returns waiters that are blocked by intents in mode m, which is CR or CW.
+// Among waiters that request the same mode, it returns only the first that is blocked. A waiter's
+// own intents (see [Request.OwnIntents]) do not block it.
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
 	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters yields the holders of the waiters that match the predicate. The predicate must
-// match only waiters that are blocked by a granted lock or intent in mode m, because the scan is
-// skipped if there can be no such waiter.
+// filterWaiters yields the requester of each waiting request that matches the predicate. It skips
+// the scan if no request could be blocked by mode m. The predicate must therefore match only
+// requests that are blocked by a lock or intent held in that mode.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		if q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
@@ -411,8 +421,8 @@ func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 }
 
 // firstOfEachMode returns, for each requested mode that conflicts with m, the first waiter that
-// matches the predicate. The result is in queue order. Each scan starts at the first waiter for its
-// mode, so that a grant need not walk past all the waiters that it does not block.
+// matches the predicate. The result is in queue order. The search for each mode starts at the first
+// waiter for that mode, so a long line of compatible waiters ahead of it costs nothing.
 func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []H) {
 	line, modes := q.waiters(), q.wantedModes()&conflictingModes[m]
 	found := make([]int, 0, modeCount)
@@ -454,8 +464,9 @@ func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	return true
 }
 
-// blockingModes returns the modes of the locks and intents that w's holder and owner keep while w
-// waits. Locks with NoDlckBlk are excluded.
+// blockingModes returns the modes that stay held on behalf of the request w while it waits. They
+// come from the lock being converted, and from the other locks and intents of the same process.
+// Locks that are excluded from deadlock detection (NoDlckBlk) do not count.
 func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
 	add := func(h H) {
 		if i := q.lockIndex(h); i >= 0 && q.granted[i].flags&NoDlckBlk == 0 {

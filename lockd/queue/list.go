@@ -9,7 +9,7 @@ import (
 
 // This file maintains the lists of granted locks and waiters, and their counts.
 
-// lockIndex returns the index of the holder's lock in granted, or -1.
+// lockIndex returns the index of h's lock in q.granted, or -1 if h has no lock.
 func (q *Queue[H]) lockIndex(h H) int {
 	if q.index != nil {
 		if i, ok := q.index.byHolder[h]; ok {
@@ -62,8 +62,8 @@ func (q *Queue[H]) removeLock(i int) {
 	}
 }
 
-// reuseList returns an emptied slice so that its memory can be reused. A large slice is discarded
-// instead, so that a resource does not stay at its peak memory use.
+// reuseList returns its argument truncated to length zero, so that the memory can be reused. If the
+// slice is large, it returns nil instead, so that a resource does not stay at its peak memory use.
 func reuseList[E any](emptied []E) []E {
 	if cap(emptied) > 4*indexThreshold {
 		return nil
@@ -100,8 +100,8 @@ func (q *Queue[H]) nextConflict(i int, m Mode) int {
 	return i
 }
 
-// conflictingLocks yields the granted locks that are incompatible with m, excluding intents. It
-// uses the counts to stop scanning after the last match.
+// conflictingLocks yields the granted locks that are incompatible with m, excluding intents. The
+// queue knows how many locks it has in each mode, so the scan stops after the last match.
 func (q *Queue[H]) conflictingLocks(m Mode) iter.Seq[*grantedLock[H]] {
 	return func(yield func(*grantedLock[H]) bool) {
 		left := q.ConflictCount(m)
@@ -193,13 +193,14 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// noteOwner recomputes w.hasOwner, which says whether w's owner has other locks, requests or
-// intents in the queue. The queue's ownerCounts depend on that field, so a caller must first remove
-// w from them (uncountOwner) if it has been counted.
+// noteOwner recomputes w.hasOwner, which says whether the requesting process has other locks,
+// requests or intents in the queue. The queue's ownerCounts depend on that field. If w is already
+// included in those counts, call uncountOwner before noteOwner.
 func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
-// isHolding reports whether w is a conversion whose holder or owner already has something stronger
-// than NL in this queue. See HasHoldingConversion.
+// isHolding reports whether w is a conversion that may itself be blocking other requests. That is
+// possible if the lock being converted is stronger than NL, or if the same process has other locks,
+// requests or intents in this queue.
 func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner) }
 
 // countOwner includes w in the given owner counts.
@@ -231,15 +232,18 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 }
 
-// canBeOvertaken reports whether any waiter might be allowed to overtake the given number of other
-// waiters. To do so, it must either request NL or list all of them in its [Request.OwnEntries]. The
-// count must not include waiters that are held back by [Queue.SetPaused].
+// canBeOvertaken reports whether the first count waiters could all be overtaken by a later waiter.
+// A waiter can overtake requests from its own process, which it lists in [Request.OwnEntries], and
+// a waiter for NL can overtake any request. The result is therefore false if nobody requests NL and
+// no waiter's list is long enough.
+//
+// The count must not include waiters that are held back by [Queue.SetPaused].
 func (l *waitList[H]) canBeOvertaken(count int) bool {
 	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }
 
-// nextOrder returns a sort key for a new waiter that is consistent with its insertionIndex:
-// conversions sort before new requests, and HeadQue requests first within each group.
+// nextOrder returns the sort key for a new waiter. Conversions sort before new requests, and within
+// each group, HeadQue requests sort first. This order must agree with insertionIndex.
 func (l *waitList[H]) nextOrder(w *waiter[H]) int64 {
 	l.lastOrder++
 	order := l.lastOrder

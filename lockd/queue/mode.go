@@ -20,7 +20,7 @@ const modeCount = int(EX) + 1
 
 // compatibleModes is the compatibility matrix of OpenVMS (Programming Concepts, table
 // "Compatibility of Lock Modes") and of Linux fs/dlm/lock.c (__dlm_compat_matrix). It is symmetric.
-// None is compatible with every mode.
+// The value None, meaning no lock, conflicts with nothing.
 var compatibleModes = [modeCount][modeCount]bool{
 	//     None  NL    CR     CW     PR     PW     EX
 	None: {true, true, true, true, true, true, true},

@@ -70,8 +70,9 @@ func TestModeTablesMatchDefinitions(t *testing.T) {
 	}
 }
 
-// TestJoinConflicts checks that a mode is compatible with two modes exactly if it is compatible
-// with their join. This lets a queue track only the join of a holder's modes.
+// TestJoinConflicts checks that a mode is compatible with both a and b if and only if it is
+// compatible with Join(a, b), the weakest mode that covers both. This lets a queue track a single
+// combined mode for each holder.
 func TestJoinConflicts(t *testing.T) {
 	for a := None; a <= EX; a++ {
 		for b := None; b <= EX; b++ {

@@ -172,8 +172,9 @@ func (m *model) enqueue(a modelRequest, conv bool) {
 	}
 }
 
-// promote models Queue.Promote. It moves h's conversion to the head of the queue if h's lock blocks
-// an earlier conversion, and that conversion blocks h only by being ahead of it.
+// promote models Queue.Promote for the waiting conversion of holder h. If h's lock blocks an
+// earlier conversion, promote moves h's conversion to the head of the queue. It does not do so if
+// the earlier requester's locks also block h.
 func (m *model) promote(h int) bool {
 	i := slices.IndexFunc(m.conv, func(a modelRequest) bool { return a.Holder == h })
 	j := slices.IndexFunc(m.conv, func(a modelRequest) bool { return !naiveCompatible(a.Mode, m.granted[h]) })
@@ -223,8 +224,8 @@ func (m *model) request(a modelRequest) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// blockers returns the set of things that block a request, each described in the format that the
-// names function uses.
+// blockers returns the reasons why a request has to wait. The strings have the same format as the
+// result of names in pair_test.go, so that the model can be compared with the queue.
 func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	set := map[string]bool{}
 	mode := m.resultingMode(a, a.Mode)

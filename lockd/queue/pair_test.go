@@ -60,7 +60,9 @@ func TestQueueAgainstModel(t *testing.T) {
 	})
 }
 
-// fill grants some initial locks if there are many holders, so that the queue builds its index.
+// fill grants an initial CR lock to all but about ten of the test's holders. In a test with many
+// holders, this makes the queue switch from linear search to a map. In a test with few, fill does
+// nothing.
 func (p *pair) fill() {
 	for h := 1; h < p.holders-10; h++ {
 		a := modelRequest{Request: Request[int]{Holder: h, Mode: CR, Flags: NoQueue}}

@@ -18,36 +18,42 @@ func (o Outcome) String() string { return [...]string{"refused", "waiting", "gra
 
 // Request describes a request for a lock or for a conversion.
 type Request[H comparable] struct {
-	// Holder identifies the requester. A holder has one entry in the queue.
+	// Holder identifies the requester, whether or not it holds a lock yet. Each Holder can have at
+	// most one granted lock and one waiting request in the queue.
 	Holder H
 	// Mode is the mode requested, NL to EX.
 	Mode Mode
 	// Flags are the options of the request. Check them with [Flags.Check].
 	Flags Flags
-	// Intent marks a request for an intent (mode CR or CW). Granted intents are only counted, not
-	// tracked by holder, and are released with ReleaseIntent. To strengthen an intent, request the
-	// new mode with the old intent in OwnIntents, then release the old one.
-	Intent bool
-	// OwnEntries lists other holders, granted or waiting, that have the same owner and must not
-	// block this request. It must not contain duplicates or Holder itself. The queue copies the
-	// list if the request waits.
+	// Intent is set if the request is for an intent on a directory (mode CR or CW) rather than for
+	// a lock. Granted intents are only counted, not tracked by holder, and are released with
+	// ReleaseIntent.
 	//
-	// The queue trusts the list, so the policy is up to the caller. For example, the caller lists
-	// the owner's directory lock when requesting an intent for a file below it. It does not list
-	// another lock on the same resource, because two descriptors exclude each other even within one
-	// process.
+	// An intent cannot be converted. To strengthen one, request a second intent and then release
+	// the first. Count the first in OwnIntents, so that it is known to have the same owner.
+	Intent bool
+	// OwnEntries lists the locks and waiting requests that must not block this request because they
+	// have the same owner. An owner is a process, which can have many holders, one per descriptor.
+	// The list must not contain duplicates or Holder itself. The queue copies the list if the
+	// request waits.
+	//
+	// The queue trusts the list, so the policy is up to the caller. For example, a request for an
+	// intent on a directory lists the process's own lock on that directory. A request for a lock
+	// does not list the process's other locks on the same resource, because two descriptors exclude
+	// each other even within one process.
 	OwnEntries []H
-	// OwnIntents counts the granted CR and CW intents that belong to the same owner as this
-	// request, and therefore do not block it.
+	// OwnIntents is the number of granted intents that belong to the requesting process. Element 0
+	// counts CR intents and element 1 counts CW intents. These intents do not block the request.
 	OwnIntents [2]uint32
-	// MoreOwnIntents, if not nil, returns counts to add to OwnIntents. The queue calls it on every
-	// check, so many waiting requests can share one counter. Call Recheck after the counts
-	// increase.
+	// MoreOwnIntents, if not nil, returns the number of further CR and CW intents that belong to
+	// the requesting process, beyond those in OwnIntents. The queue calls it each time it checks
+	// the request. The caller can therefore keep one counter for all of a process's waiting
+	// requests, instead of updating each. Call Recheck after the counts increase.
 	MoreOwnIntents func() [2]uint32
 	// CountsAsConversion queues the request as a conversion, as if its owner already held a lock on
 	// the resource.
 	CountsAsConversion bool
-	// Paused makes the request wait even if it could be granted, see [Queue.SetPaused].
+	// Paused makes the request wait even if it could be granted. See [Queue.SetPaused].
 	Paused bool
 }
 
@@ -62,9 +68,11 @@ type Grant[H comparable] struct {
 	Converted bool // the holder already had a lock here
 }
 
-// Queue holds the granted locks and waiting requests of one resource. The zero value grants
-// nothing, because its limit on modes ([Queue.Ceiling]) is None; see [New]. Methods that can
-// unblock waiters return the resulting grants, in order.
+// Queue holds the granted locks and waiting requests of one resource. Methods that can unblock
+// waiters return the resulting grants, in order.
+//
+// A queue grants only modes up to its [Queue.Ceiling]. The ceiling of the zero value is None, so it
+// grants nothing; see [New].
 type Queue[H comparable] struct {
 	granted      []grantedLock[H]  // excludes intents; unordered
 	index        *longListIndex[H] // indexes granted; nil while that list is short
@@ -72,8 +80,9 @@ type Queue[H comparable] struct {
 	modeCounts   [modeCount]uint32 // granted locks and intents by mode
 	intents      [2]uint32         // granted intents only: CR, CW
 	grantedModes modeSet           // modes with a count above 0
-	// overlappingIntents holds the modes of the intents that may conflict with a lock of the same
-	// owner. Check uses it to tolerate those conflicts.
+	// overlappingIntents is the set of modes in which an intent may have been granted despite a
+	// conflicting lock of the same process. Such a conflict is legal, so Check ignores intents in
+	// these modes.
 	overlappingIntents modeSet
 	ceiling            Mode
 	maxGrants          uint8 // see SetMaxGrants; 0: no limit
@@ -81,8 +90,8 @@ type Queue[H comparable] struct {
 
 // waitList holds a queue's waiting requests. It is allocated only while there are any.
 type waitList[H comparable] struct {
-	// waiters[start:] holds the conversions, then the new requests. The elements are pointers
-	// because a removal shifts many of them.
+	// waiters[start:] holds the conversions, then the new requests. A removal shifts many elements,
+	// so they are pointers, which are cheaper to move than whole waiters.
 	waiters       []*waiter[H]
 	start         uint32 // index of the first waiter
 	yieldedMode   Mode   // see YieldTo
@@ -123,8 +132,9 @@ type waiter[H comparable] struct {
 	// Otherwise the two modes are combined, as with Request.
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	// keepsLock is set if the holder had CR or stronger when its conversion was queued, or if the
-	// request had CountsAsConversion.
+	// keepsLock is set if the requester is taken to hold a lock that can block others while this
+	// request waits. That is the case for a conversion from CR or stronger, and if the caller said
+	// so with [Request.CountsAsConversion].
 	keepsLock    bool
 	hasOwner     bool // the request has own entries or intents; see noteOwner
 	fixedIntents [2]uint32
@@ -152,15 +162,19 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 
 // YieldTo makes new requests give way to a request for mode m that is waiting outside this queue,
 // for example on another host. New requests are then granted only in modes that are compatible with
-// m; conversions are not affected. Passing None lifts the restriction. Call SetCeiling afterwards
-// to collect any resulting grants. The setting is discarded when no request is waiting.
+// m; conversions are not affected. Passing None lifts the restriction. The restriction is also
+// lifted whenever this queue has no waiters.
+//
+// YieldTo itself grants nothing. To grant the requests that it has unblocked, call SetCeiling
+// afterwards, which rechecks all waiters.
 func (q *Queue[H]) YieldTo(m Mode) {
 	if q.waitList != nil {
 		q.waitList.yieldedMode = m
 	}
 }
 
-// YieldedMode returns the mode set by YieldTo, or None.
+// YieldedMode returns the mode of the outside request to which new requests must give way, or None
+// if there is no such request. See [Queue.YieldTo].
 func (q *Queue[H]) YieldedMode() Mode {
 	if q.waitList == nil {
 		return None
@@ -178,20 +192,21 @@ func (q *Queue[H]) ceilingFor(w *waiter[H]) Mode {
 
 // SetMaxGrants limits the number of grants that any one method call returns; 0 means no limit.
 // After a call that reaches the limit, grantable requests may still be waiting. The caller must
-// then suspend grants with SetCeiling(None) before making any other call, and restore the previous
-// setting when it is ready for the next batch.
+// then suspend grants with SetCeiling(None) before making any other call. To get the next batch, it
+// calls SetCeiling again with the previous mode.
 func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
-// Request requests a lock. It returns Granted with the mode (an alternate one if AltPR or AltCW was
+// Request requests a lock. It returns Granted with the mode (a fallback if AltPR or AltCW was
 // needed), Waiting, or Refused if NoQueue is set.
 //
-// If the holder already has a lock here, Request strengthens it: the request waits in the wait
-// queue like any new one, the holder keeps its lock meanwhile, and the grant joins the two modes.
-// This prevents a host that always holds an intent from starving a request for EX.
+// If the holder already has a lock here, Request strengthens it to the weakest mode that covers
+// both the old and the requested mode. The holder keeps its lock meanwhile, but waits in line like
+// any new request. If it could skip the line, as a conversion does, a host that always holds an
+// intent could starve a request for EX.
 //
-// If OwnEntries or OwnIntents show that the request's owner holds CR or stronger here, the request
-// counts as a conversion and follows the rules of Convert, because the requests ahead of it may be
-// waiting for that very lock.
+// The requesting process may also hold CR or stronger here through other descriptors, as declared
+// in OwnEntries or OwnIntents. The request then counts as a conversion and follows the rules of
+// Convert, because the requests ahead of it may be waiting for that very lock.
 //
 // A holder that is already waiting must Cancel before calling Request again; only Check detects a
 // violation. TryGrant may still grant NL to a waiting holder.
@@ -201,7 +216,8 @@ func (q *Queue[H]) Request(r Request[H]) (Outcome, Mode) {
 }
 
 // TryGrant grants a request if that is possible immediately, and otherwise changes nothing. It
-// returns the mode and whether it was granted. It allocates only when the list of locks must grow.
+// returns the granted mode and true, or None and false. It allocates only when the list of locks
+// must grow.
 func (q *Queue[H]) TryGrant(r Request[H]) (Mode, bool) {
 	w := q.newWaiter(&r)
 	m := q.grantableMode(&w)
@@ -220,10 +236,13 @@ func (q *Queue[H]) RestoreGrant(r Request[H]) {
 }
 
 // Convert changes the mode of a granted lock to r.Mode. A mode that the current one covers is
-// granted immediately. So is any other mode that is compatible with all other granted locks, even
-// while conversions are waiting, unless QueCvt is set (fs/dlm/lock.c, 6-5 to 6-7). Otherwise the
-// conversion waits in the conversion queue, ahead of new requests, and the holder keeps its lock.
-// An alternate mode is tried only if it covers the current one.
+// always granted immediately.
+//
+// Any other mode is granted immediately if it is compatible with all other granted locks. It goes
+// ahead of waiting conversions, unless QueCvt is set. (These are rules 6-5 to 6-7 in Linux's
+// fs/dlm/lock.c.) Otherwise the conversion waits in the conversion queue, ahead of new requests,
+// and the holder keeps its lock. A fallback mode (AltPR or AltCW) is tried only if it covers the
+// current mode.
 //
 // Convert panics if the holder has no lock here. The holder must not be waiting.
 func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
@@ -240,17 +259,18 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 	return out, m, q.grantWaiters()
 }
 
-// Promote moves the holder's waiting conversion to the head of the queue if the holder's lock
-// blocks a conversion ahead of it, and reports whether it did. Without the move, neither conversion
-// could ever be granted. Only the first blocked conversion is considered. If the two block each
-// other, the order is left alone, because no reordering can resolve that deadlock.
+// Promote moves h's waiting conversion to the head of the queue if h's lock blocks an earlier
+// conversion. It reports whether it did. Without the move, neither conversion could ever be
+// granted. If h's lock blocks several earlier conversions, only the first is considered. If that
+// conversion's lock also blocks h, the order is left alone, because no reordering can resolve such
+// a deadlock.
 //
-// Linux has no such rule. lockfs needs it because a conversion may have to wait where Linux would
-// grant it immediately: for the host lock to be raised, or for a lock that another host has only
-// cached.
+// The Linux DLM does not promote conversions, because it would have granted h's conversion
+// immediately. In lockfs, that conversion may first have to wait for the host lock to be raised, or
+// for another host to release a cached lock.
 //
-// Between two hosts, promotion can fail if they hold additional locks on the file, or use QUECVT or
-// HEADQUE. One of the two conversions then gets EDEADLK, as on Linux.
+// Promotion can fail between two hosts if they hold additional locks on the file, or use the QueCvt
+// or HeadQue flag. One of the conversions then gets EDEADLK, as on Linux.
 func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	i := q.waiterIndex(h)
 	if i <= 0 || !q.waiters()[i].replacesMode {
@@ -286,14 +306,15 @@ func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	return w
 }
 
-// mustBeRequestable panics if w's mode is invalid, or is not CR or CW for an intent.
+// mustBeRequestable panics if w requests an invalid mode. For an intent, only CR and CW are valid.
 func (q *Queue[H]) mustBeRequestable(w *waiter[H]) {
 	if !w.mode.Valid() || w.intent && w.mode != CR && w.mode != CW {
 		panic(fmt.Sprintf("queue: %v requests invalid mode %v (intent: %v)", w.holder, w.mode, w.intent))
 	}
 }
 
-// ownIntents returns the numbers of CR and CW intents that do not block w.
+// ownIntents returns how many CR and CW intents belong to the process that made the request w.
+// These intents do not block w.
 func (w *waiter[H]) ownIntents() [2]uint32 {
 	if w.moreIntents == nil {
 		return w.fixedIntents
@@ -424,8 +445,10 @@ func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 	return q.grantWaiters(), true
 }
 
-// SetOwn replaces the OwnEntries and OwnIntents of a waiting request, which keeps its position in
-// the queue. It does nothing if the holder is not waiting.
+// SetOwn updates which locks, requests and intents belong to the same process as r.Holder's waiting
+// request, and so do not block it. It takes them from r (see [Request.OwnEntries] and
+// [Request.OwnIntents]). The request keeps its position in the queue. SetOwn does nothing if
+// r.Holder is not waiting.
 func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	j := q.waiterIndex(r.Holder)
 	if j < 0 {
@@ -442,13 +465,14 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// Recheck grants any requests that have become grantable because the result of their MoreOwnIntents
-// has increased.
+// Recheck grants any waiting requests that have become grantable. Call it when more of the granted
+// intents turn out to belong to a waiter's own process, as reported by [Request.MoreOwnIntents].
 func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
-// paused request keeps its position in the queue but is not granted. Compatible requests may
-// overtake it, because they would otherwise have been granted together with it.
+// paused request keeps its position in the queue but is not granted. Compatible requests behind it
+// may still be granted. That does not delay the paused request, because it can hold its lock
+// alongside theirs.
 func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
 	for _, w := range q.waiters() {
 		w.isPaused = isPaused(w.holder)
