@@ -84,9 +84,10 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr fills in the attributes of an alias, except for the inode number. They are those of
-// the underlying file, with permission bits that reflect what the alias requests. It returns false
-// if the file does not exist and there is no directory to create it in.
+// fillAliasAttr fills in all attributes of an alias except the inode number. It copies them from
+// the underlying file, but replaces the permission bits: a user who has the permission that the
+// alias requires may open the alias in any access mode. It returns false if neither the file nor
+// its directory exists.
 func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 	n := f.node(al.node)
 	if n == nil {
@@ -230,8 +231,8 @@ func (f *FS) dropCachedAttr(ino uint64) {
 }
 
 // mayTouchByAlias reports whether the caller may change a file's times or size through an alias.
-// The kernel's check is not enough, because the permission bits of an alias can grant write access
-// to a user who may only read the file.
+// The kernel's check is not enough, because it uses the permission bits of the alias. Those bits
+// grant write access to everyone who may open the alias, even a user who may only read the file.
 func (f *FS) mayTouchByAlias(in *fuse.SetAttrIn, a aliasNode) bool {
 	if h, ok := f.handles.get(in.Fh).(*handle); ok && in.Valid&fuse.FATTR_FH != 0 {
 		return h.permissions.Includes(permission.Write)
@@ -331,11 +332,12 @@ func (f *FS) StatFs(_ <-chan struct{}, _ *fuse.InHeader, out *fuse.StatfsOut) fu
 }
 
 // dropSetIDBits clears a file's set-user-ID and set-group-ID bits before a non-root user changes
-// its value, as other file systems do. The kernel does so itself only for some truncations: it
-// knows nothing about aliases, ioctls or squashed users, and it leaves direct writes to the daemon.
+// its value, as other file systems do. The set-group-ID bit is kept if the caller is in the file's
+// group and the file is not group-executable.
 //
-// The set-group-ID bit is kept if the caller is in the file's group and the file is not
-// group-executable.
+// The kernel clears these bits only for some truncations, and leaves direct I/O writes to the
+// daemon. It also knows nothing about aliases, ioctls, or the user mapping of the squash-root and
+// squash-all mount options.
 func (f *FS) dropSetIDBits(c *lockd.Call, ino uint64) syscall.Errno {
 	n := f.host.View().Node(ino)
 	if c.UID == 0 || n == nil || n.Dir || n.Perm&(syscall.S_ISUID|syscall.S_ISGID) == 0 {

@@ -42,8 +42,9 @@ func (l *fixedListing) size() (bytes int) {
 // entryBytes returns the memory used by one listing entry, plus 25% for unused slice capacity.
 func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
 
-// hasReservedMemory reports whether an OPEN has already passed the memory check, either in the
-// previous daemon process or in the MKNOD that has just created the file.
+// hasReservedMemory reports whether an OPEN is exempt from the check of its user's memory limit. It
+// is exempt if the previous daemon already accepted the request, or if the check was made by the
+// MKNOD that has just created the file.
 func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	if f.kernel.HasReservedMemory(in.Unique) {
 		return true
@@ -52,16 +53,19 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
-// checkWriteMayWait is called before a write blocks. It returns ENOMEM if the user is too far over
-// their memory limit, because a blocked write ties up a large request buffer. The request loop
-// itself never refuses buffered writes, so the few that have to block are limited here.
+// checkWriteMayWait returns ENOMEM if the user is too far over their memory limit for another write
+// to block. A blocked write ties up a large request buffer.
+//
+// The request loop checks other large requests itself, but passes on all buffered writes (see
+// conn.Options.ServesAllWrites). Few of those have to block, and they must call this function
+// first.
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)
 }
 
-// addFile registers file and puts its handle ID in the reply to an OPEN or OPENDIR. If the opener
-// is over their memory limit, it closes the file and fails instead.
+// addFile registers an open file and puts its handle ID in the reply to an OPEN or OPENDIR. If the
+// user's memory limit would be exceeded, addFile closes the file and returns an error instead.
 func (f *FS) addFile(in *fuse.OpenIn, file openFile, out *fuse.OpenOut) fuse.Status {
 	if err := f.host.Memory().Check(in.Uid, fixedBytes(file)); err != nil {
 		f.closeFile(file)
@@ -128,7 +132,7 @@ func (h *handle) releaseMemory() {
 	}
 }
 
-// replyVirtual replies to an OPEN with a file whose contents the daemon generates.
+// replyVirtual completes the OPEN of a virtual file, whose contents the daemon generates.
 func (f *FS) replyVirtual(in *fuse.OpenIn, file virtualfile.File, out *fuse.OpenOut) fuse.Status {
 	out.OpenFlags = fuse.FOPEN_DIRECT_IO
 	return f.addFile(in, file, out)

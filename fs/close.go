@@ -49,8 +49,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return h.flush(f.call(&in.InHeader, cancel), in.LockOwner)
 }
 
-// needsFlush reports whether a FLUSH may have work to do: either the handle has buffered writes, or
-// it holds a write lock, in which case the holder's death must invalidate the value.
+// needsFlush reports whether a FLUSH may have work to do. It may if the handle has buffered writes
+// or holds a write lock. The lock matters because a killed process sends a FLUSH as it exits, which
+// is how the daemon learns that it must invalidate the value.
 func (h *handle) needsFlush() bool {
 	if h.lock.Mode().Writes() {
 		return true
@@ -89,10 +90,10 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 // committed it by closing the file. The daemon cannot tell whether such a process closed the file
 // itself, or whether it was killed between two writes and the kernel closed the file.
 //
-// In the dlmfs view, an invalid value reads as empty, so this would discard everything that such
-// processes write. There, the value is invalidated only if the request was interrupted. The kernel
-// sends INTERRUPT immediately if the process has a pending signal, such as SIGKILL, SIGTERM or
-// SIGINT.
+// The dlmfs view is an exception. An invalid value reads as empty there, so everything that such
+// processes write would be lost. In that view, the value is invalidated only if the FLUSH was
+// interrupted. This still catches a killed process, because the kernel sends INTERRUPT immediately
+// if a signal such as SIGKILL, SIGTERM or SIGINT is pending.
 func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 	if h.fs.rules.fixedSize != 0 {
 		select {
@@ -146,9 +147,9 @@ func (h *handle) invalidateUnlessPersistent(c *lockd.Call) {
 // Release handles the last close of a descriptor. It must not block.
 func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// close commits any remaining buffered writes and releases the handle's lock. If a commit or an
-// ioc.IvClose invalidation is needed, the work continues in a goroutine after close returns, and
-// later requests for the file wait for it.
+// close commits any remaining buffered writes and releases the handle's lock. It also marks the
+// value invalid if the holder asked for that with ioc.IvClose. A commit or invalidation continues
+// in a goroutine after close returns, and later requests for the file wait for that goroutine.
 func (h *handle) close() {
 	h.mu.Lock()
 	_, uncommitted := h.work.uncommittedValue()

@@ -24,8 +24,8 @@ func (h *handle) commit(c *lockd.Call) syscall.Errno {
 }
 
 // commitExclusively is like commit, but also blocks all writes and commits on the handle until the
-// returned function is called. The caller must call that function even after an error. This lets
-// the caller convert the lock to a read mode without a write slipping in between.
+// returned function is called. This lets the caller convert the lock to a read mode without a write
+// slipping in between. The caller must call the function even after an error.
 func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Errno) {
 	h.lockAfterCommit(c)
 	defer h.mu.Unlock()

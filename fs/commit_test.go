@@ -122,9 +122,9 @@ func TestUnmountDiscardsBufferedWrites(t *testing.T) {
 	}
 }
 
-// One goroutine writes continuously while the lock is converted to a mode that forbids writing.
-// Once the conversion has committed the write buffer, further writes must be refused, rather than
-// committed while the next holder has the lock.
+// One goroutine writes continuously while the lock is converted to a mode that forbids writing. The
+// conversion commits the write buffer, and every later write must be refused. Otherwise such a
+// write could be committed while the next holder has the lock.
 func TestWriteWhileConverted(t *testing.T) {
 	r := newRig(t)
 	node := r.makeFile(r.lock, "a")

@@ -20,8 +20,9 @@ type StatusField = controldir.StatusField
 // HostStatus describes one host of the cluster, as shown in .lockfs/hosts/NAME.
 type HostStatus = controldir.HostStatus
 
-// HiddenDirName is the name under which a real directory called .lock appears in
-// .lockfs/held/DIR/.lock and .lockfs/waiting/DIR/.lock.
+// HiddenDirName is the name under which .lockfs/held and .lockfs/waiting list a real directory
+// called .lock. In those listings, DIR/.lock already stands for the locks on DIR itself, so the
+// real directory appears one level down, as DIR/.lock/dir.
 const HiddenDirName = controldir.HiddenDirName
 
 // newControlDir creates the mount's .lockfs directory.

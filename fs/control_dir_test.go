@@ -8,7 +8,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// OnUnmount must cancel a control command that is still running. Otherwise it would hang.
+// OnUnmount must cancel a control command that is still running, rather than wait for it forever.
 func TestUnmountCancelsControlCommand(t *testing.T) {
 	r := newRig(t)
 	f := New(Options{Host: r.host, HostMounts: r.hostMounts, Control: func(ctx context.Context, _ string) (string, error) {

@@ -29,12 +29,14 @@ import (
 // permissions of a different file, or of a placeholder, so OPEN does not rely on that check. After
 // a successful OPEN, the alias's inode refers to the file that was locked.
 
-// aliasTarget is the name that an alias with the create option refers to.
+// An aliasTarget identifies a file by directory and name, because the file may not exist yet. It is
+// used for aliases that have the create option.
 type aliasTarget struct {
 	dir  uint64
 	name string
-	// uid gives each user a separate inode for the alias. Otherwise users would share its cached
-	// pages, although the successive files with this name may have different permissions.
+	// uid gives each user a separate inode for the alias. The file may be deleted and recreated
+	// with different permissions. With a shared inode, a user could then read cached pages from a
+	// file that they may not access.
 	uid uint32
 }
 
@@ -54,9 +56,9 @@ func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name 
 	return f.replyAlias(h, name, node, out)
 }
 
-// findTarget returns the file that currently has the target's name on this mount, or nil. An
-// ephemeral file that this host is releasing lazily counts as deleted, so that its replacement is
-// created in the same log entry as the release.
+// findTarget returns the file that currently has t's directory and name on this mount, or nil. An
+// ephemeral file that this host is releasing lazily counts as deleted. OPEN then creates a
+// replacement, and one log entry carries both the release and the creation.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
 		return nil
@@ -69,9 +71,10 @@ func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	return n
 }
 
-// fillPlaceholderAttr fills attr for an alias whose file does not exist yet. The mode lets every
-// user pass the kernel's check and reach OPEN. The owner is the directory's owner, because
-// fs.protected_regular would refuse O_CREAT on anybody else's file in a sticky directory.
+// fillPlaceholderAttr fills attr for an alias whose file does not exist yet. The permission bits
+// allow everyone to read and write, so that the kernel forwards every user's OPEN to the daemon.
+// The owner is the directory's owner, because fs.protected_regular would refuse O_CREAT on anybody
+// else's file in a sticky directory.
 func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
 	f.fillAttr(attr, dir.Ino, dir)
 	attr.Mode = syscall.S_IFREG | 0o666
@@ -156,9 +159,10 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	return res.Ino, err == nil, 0
 }
 
-// creationTimeout returns how long an open may wait for lockd.Host.MakeForLock to create its file.
-// If the alias has no wait= option, a blocking open keeps waiting during an outage, just as it
-// would for the lock of an existing file. A non-blocking open does not.
+// creationTimeout returns the timeout for lockd.Host.MakeForLock when an open creates its file
+// through an alias. The alias's wait= option takes precedence. Without that option, a blocking open
+// waits indefinitely during an outage, as it would for the lock of an existing file. A non-blocking
+// open gets 0, which selects the normal timeout for operations.
 func creationTimeout(wait time.Duration, isBlocking bool) time.Duration {
 	if isBlocking {
 		return cmp.Or(wait, lockd.Forever)
@@ -203,9 +207,11 @@ func newFilePerm(dir *state.Node, thread uint32) uint32 {
 	return perm &^ umask
 }
 
-// newFileOwner returns the owner and group of a file created through an alias. The file's mode is
-// copied from the directory. For that mode to admit the same users, the file must also have the
-// directory's group, and must not belong to root.
+// newFileOwner returns the owner and group of a file created through an alias. The file copies its
+// permission bits from the directory, and those bits should give access to the same users. The file
+// therefore takes the directory's group. If root creates it, the file also takes the directory's
+// owner, who could otherwise be locked out. A sticky directory follows the usual Unix rules
+// instead.
 func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 	uid, gid = c.UID, c.GID
 	if !permission.IsSticky(dir) || dir.Perm&syscall.S_ISGID != 0 {
@@ -234,8 +240,9 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	})
 }
 
-// bindAlias points the alias through which the handle was opened at the handle's file. The argument
-// is the file that the alias referred to when the OPEN started, or 0 if there was none.
+// bindAlias makes an alias refer to the file that h has opened through it. It does nothing if h was
+// not opened through an alias. The argument is the file that the alias referred to when the OPEN
+// started, or 0 if there was none.
 func (h *handle) bindAlias(former uint64) {
 	f, id := h.fs, h.nodeID()
 	file := f.fileOf(h.ino)
@@ -253,8 +260,9 @@ func (h *handle) bindAlias(former uint64) {
 	}
 }
 
-// mayReleaseLazily reports whether the release that the handle has just made may be deferred to the
-// host's next log entry. That is allowed only if the file was opened with the create option.
+// mayReleaseLazily reports whether the handle's lock may be released lazily, with the host's next
+// log entry. It is called after lockd.Host.Release, to decide whether to wait for the cluster to
+// apply the release. A lazy release is allowed only if the file was opened with the create option.
 func (h *handle) mayReleaseLazily() bool {
 	a, _ := h.fs.aliases.Get(h.nodeID())
 	return a.Create && h.fs.host.IsReleasingLazily(h.ino)

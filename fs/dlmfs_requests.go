@@ -16,10 +16,13 @@ import (
 // This file handles name operations in the dlmfs view, where each host has its own set of names.
 // See dlmfs.Names.
 
-// acquireName is called when a program looks up a name in the dlmfs view, where each host has its
-// own set of names. It adds the name to this host's set if the program has permission to do so, and
-// returns false if the name has been removed on this host. The daemon's calls on its own mount
-// never add names, because they only mirror what other hosts do.
+// acquireName is called when a program looks up a name in the dlmfs view. In that view, each host
+// lists only the names that it has claimed (see package dlmfs). acquireName claims the name for
+// this host if the program has permission, and returns false if the name has been removed on this
+// host.
+//
+// The daemon's own lookups never claim a name. They only serve to report other hosts' changes to
+// the kernel, and do not mean that a local program uses the name.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -33,22 +36,24 @@ func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	return f.hostMounts.dlmfsNames.Acquire(c, n.Ino, false)
 }
 
-// mayKeepName reports whether the caller may add a node to the names that this host shows in the
-// dlmfs view. Each such name is backed by a lock that outlives the process. Like a persistent lock,
-// it therefore requires write permission and a writable mount.
+// mayKeepName reports whether the caller may claim n's name, so that this host lists the name in
+// the dlmfs view. A claim is an NL lock that outlives the process. Like a persistent lock, it
+// therefore requires write permission and a writable mount.
 func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	v := f.permissions.VisibilityOf(c)
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
-// mayAcquireName reports whether looking up n could add it to the names that this host shows in the
-// dlmfs view. If so, the kernel must not serve the lookup from its cache.
+// mayAcquireName reports whether a lookup of n could claim its name for this host. In the dlmfs
+// view, a host claims a name when a program first looks it up. The daemon must see that lookup, so
+// the kernel must not serve it from the cache.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
-// isListed reports whether a node appears in directory listings. In the dlmfs view, each host has
-// its own set of names, and only those are listed.
+// isListed reports whether a node appears in directory listings. The dlmfs view lists only the
+// names that this host has claimed, which it does when a local program creates them or looks them
+// up.
 func (f *FS) isListed(ino uint64) bool {
 	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
 }
@@ -104,9 +109,9 @@ func (f *FS) nodeOfOtherHosts(parent uint64, name string) *state.Node {
 	return n
 }
 
-// removeDlmfsName removes a dlmfs domain (a directory) or lock file from this host's set of names.
-// The node stays in the tree if other hosts still have the name or use the node, or if it is a
-// domain in which other hosts have names.
+// removeDlmfsName removes a dlmfs domain (a directory) or lock file, as seen from this host. In the
+// dlmfs view, each host claims the names that it uses, and a removal drops only this host's claim.
+// The node stays in the tree while another host claims it, uses it, or claims a file inside it.
 func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	names := f.hostMounts.dlmfsNames
 	n := f.host.View().Lookup(h.NodeId, name)
@@ -139,7 +144,8 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	return fuse.OK
 }
 
-// hasNamesIn reports whether this host shows any names in a dlmfs domain (a directory).
+// hasNamesIn reports whether a dlmfs domain (a directory) contains any file whose name this host
+// has claimed. If not, the domain appears empty to local programs.
 func (f *FS) hasNamesIn(domain uint64) bool {
 	for n := range f.host.View().ReadDir(domain, "") {
 		if f.hostMounts.dlmfsNames.Has(n.Ino) {

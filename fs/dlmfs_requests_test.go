@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// If a dlmfs name is released just before its lock is requested, the host must keep neither the
-// name nor the lock. A rename through another mount view can cause this race.
+// A host claims a name in the dlmfs view by taking an NL lock. If the claim is dropped just before
+// that lock is requested, neither the claim nor the lock may remain. A rename through another mount
+// view can cause this race.
 func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	r := newRig(t)
 	var domain fuse.EntryOut
@@ -22,9 +23,9 @@ func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	}
 }
 
-// makeDomain creates a root-owned dlmfs domain (a directory) without using the dlmfs view. The
-// domain contains one file for each of the given permissions, named after them in octal, such as
-// "644".
+// makeDomain creates a root-owned dlmfs domain (a directory) without using the dlmfs view. It
+// creates one file in the domain per element of perms. Each file's name is its permission bits in
+// octal, such as "644".
 func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 	var out fuse.EntryOut
 	r.wantStatus("mkdir", r.lock.Mkdir(nil, &fuse.MkdirIn{InHeader: header(rootIno, 0), Mode: 0o755}, "domain", &out), fuse.OK)
@@ -36,7 +37,8 @@ func (r *rig) makeDomain(perms ...uint32) (domain uint64) {
 }
 
 // When the daemon looks up a name in order to emit an inotify event, the kernel must not cache the
-// result. Otherwise a program could use the file without the host acquiring the dlmfs name.
+// result. In the dlmfs view, a program's LOOKUP makes the host take the NL lock that keeps other
+// hosts from deleting the file. A cached result would let the program skip that LOOKUP.
 func TestDaemonsLookupLeavesNameUncached(t *testing.T) {
 	r := newRig(t)
 	h, out := header(r.makeDomain(0o666), 0), fuse.EntryOut{}

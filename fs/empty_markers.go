@@ -26,8 +26,9 @@ import (
 const emptyCloseInterval = time.Second
 
 // emptyFiles tracks the files on a mount that have never had a value and were recently created or
-// closed. Programs watch such files as markers, so closing one is recorded in the replicated log,
-// at a limited rate.
+// closed. Programs use such files to signal each other, as in `: >done`. The close commits no
+// value, so it needs a log entry of its own for watchers on other hosts to see it. These entries
+// are rate-limited.
 type emptyFiles struct {
 	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
@@ -35,13 +36,14 @@ type emptyFiles struct {
 	markers map[uint64]*marker // by inode; present while its announceEmptyCloses runs
 }
 
-// A marker tracks a recently closed file that has never had a value, so that repeated closes of the
-// file can be combined into one entry in the replicated log.
+// A marker tracks a recently closed file that has never had a value. Watchers on other hosts learn
+// of such a close only through a log entry, and the marker lets repeated closes share one entry.
 type marker struct {
 	ino        uint64
 	announceMu sync.Mutex // held from taking the pending close until it is committed
 
-	// The pending close, which has not been logged yet. Guarded by emptyFiles.mu.
+	// hasClose is true if the file has been closed and other hosts have not been told yet. This
+	// field and the next are guarded by emptyFiles.mu.
 	hasClose bool
 	origin   any // the close's lockd.Call.Origin
 }
@@ -50,9 +52,9 @@ func (e *emptyFiles) createdSlot(ino uint64) *atomic.Uint64 {
 	return &e.justCreated[ino%uint64(len(e.justCreated))]
 }
 
-// noteClose records that an empty file was closed, and that this still has to be written to the
-// replicated log. If isNew is true, the caller must start announceEmptyCloses for the returned
-// marker.
+// noteClose records that an empty file was closed, so that a log entry can later notify watchers on
+// other hosts. It returns the file's record. If the record is new, the caller must start
+// announceEmptyCloses for it.
 func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -67,8 +69,8 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	return m, isNew
 }
 
-// takeClose clears the marker's pending close, which has not been written to the replicated log
-// yet. It returns the lockd.Call.Origin of that close. ok is false if none was pending.
+// takeClose reports whether m's file has been closed since the last call, and clears that flag. It
+// also returns the lockd.Call.Origin of the most recent close.
 func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -76,8 +78,8 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	return m.origin, ok
 }
 
-// forgetUnlessClosed stops tracking an empty file, unless a close of the file still has to be
-// written to the replicated log. It reports whether it has stopped tracking the file.
+// forgetUnlessClosed stops tracking an empty file and returns true. If the file has been closed
+// again and watchers on other hosts have yet to be notified, it does nothing and returns false.
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -114,15 +116,16 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 }
 
 // marksFile reports whether the open(2) flags are typical of a program that creates an empty file
-// as a marker. Plain O_RDWR does not count: it is the usual way to take a lock, and closing such a
-// descriptor must not cost a log entry.
+// as a signal to others. Closing such a file costs a log entry, which notifies watchers on other
+// hosts. Plain O_RDWR does not count, because it is the usual way to take a lock and must stay
+// cheap.
 func marksFile(flags uint32) bool {
 	access := flags & syscall.O_ACCMODE
 	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
 }
 
-// noteEmptyClose arranges for the close of an empty marker file to be recorded in the replicated
-// log, so that watchers on other hosts see it. It does not block.
+// noteEmptyClose arranges for watchers on other hosts to be notified that the handle's empty file
+// was closed. It does not wait for the log entry that notifies them.
 func (h *handle) noteEmptyClose() {
 	f, ino := h.fs, h.ino
 	var origin any
@@ -137,18 +140,18 @@ func (h *handle) noteEmptyClose() {
 	}
 }
 
-// isEmptyMarker reports whether the close of a file should be recorded in the replicated log even
-// though it commits no value. The file must never have had a value and must still have a name, and
-// the format level must support such a log entry.
+// isEmptyMarker reports whether closing a file needs a log entry just to notify watchers on other
+// hosts. The file must never have had a value and must still have a name. The format level must
+// also support such an entry.
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
 	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
 
-// announceEmptyCloses writes the pending close of an empty marker file to the replicated log,
-// followed by at most one further close per emptyCloseInterval. It returns once an interval passes
-// in which the file was not closed.
+// announceEmptyCloses notifies watchers on other hosts that an empty file was closed. If the file
+// is closed again, it repeats the notification, at most once per emptyCloseInterval. It returns
+// after an interval in which the file was not closed.
 func (f *FS) announceEmptyCloses(m *marker) {
 	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
 		f.announceClose(m)
@@ -159,9 +162,9 @@ func (f *FS) announceEmptyCloses(m *marker) {
 	}
 }
 
-// announceClose writes the pending close of an empty marker file, if any, to the replicated log. It
-// also waits for any concurrent call to announceClose, so that no earlier close is still in flight
-// when it returns.
+// announceClose commits a log entry that tells watchers that an empty file was closed. It does
+// nothing if they have already been told. It also waits for any concurrent call, so that no such
+// entry for the file is still in flight when it returns.
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
@@ -175,8 +178,9 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announcePendingClose writes the pending close of an empty marker file, if any, to the replicated
-// log. It is called before the file is removed or renamed, so that watchers see the close first.
+// announcePendingClose immediately notifies watchers that an empty file was closed, if that
+// notification is still pending. It is called before the file is removed or renamed, so that
+// watchers see the close first.
 func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)
@@ -184,8 +188,9 @@ func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	}
 }
 
-// announcePendingCloses writes all pending closes of empty marker files to the replicated log. It
-// is called before the daemon stops serving the mount, and waits for at most emptyCloseInterval.
+// announcePendingCloses sends all pending notifications that tell watchers that an empty file was
+// closed. It is called before the daemon stops serving the mount, and waits for at most
+// emptyCloseInterval.
 func (f *FS) announcePendingCloses() {
 	var announcing await.Operations
 	for _, m := range f.emptyFiles.allMarkers() {

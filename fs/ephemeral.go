@@ -29,9 +29,9 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 }
 
 // ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
-// attributes. It succeeds if the directory already has the wanted setting. It changes the setting
-// only if the directory is empty and the setting has not been made yet, because other users of the
-// directory rely on its current behavior.
+// attributes. It succeeds if the directory already behaves as requested. It sets the attribute only
+// on an empty directory that does not have the attribute yet. Any other directory may be in use by
+// programs that rely on its current behavior.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -66,7 +66,8 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 
 // isUnlockedEphemeral reports whether n is an ephemeral file that has never been locked, such as
 // one created in the posix view. Such a file stays until a program locks and releases it, so
-// locking it amounts to deleting it. Any other ephemeral file is going to be deleted anyway.
+// callers must treat locking it as deleting it. Locking any other ephemeral file is harmless,
+// because the release of its existing locks would delete it anyway.
 func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	if !isEphemeral(v, n) {
 		return false
@@ -120,8 +121,9 @@ func (h *handle) releasePinnedFile() {
 	}
 }
 
-// wouldDeleteReadOnly reports whether the mount is read-only, and taking and releasing a lock
-// through the handle would delete its ephemeral file.
+// wouldDeleteReadOnly reports whether locking the handle's file would delete the file through a
+// read-only mount. This happens with an ephemeral file that has never been locked, because the
+// first release deletes it.
 func (h *handle) wouldDeleteReadOnly() bool {
 	if !h.fs.options.Restrictions.ReadOnly {
 		return false
@@ -131,7 +133,7 @@ func (h *handle) wouldDeleteReadOnly() bool {
 }
 
 // awaitEphemeral waits until any release that could delete the named ephemeral file has been
-// applied. With an empty name, it waits for all files in the directory.
+// applied. If the name is empty, it waits for the releases of all files in the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
 	ino := f.findEphemeral(dir, name)
 	switch {

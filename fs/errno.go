@@ -19,8 +19,9 @@ type callKind uint8
 const (
 	treeCall callKind = iota // operations on names, attributes and values
 	lockCall                 // OPEN, and ioctl(2) lock requests
-	// flockCall is flock(2), which must never return EIO because flock(1) would then reopen the
-	// file.
+	// flockCall selects the errnos for flock(2). They must not include EIO, because flock(1)
+	// responds to EIO by reopening the file for writing. In the `lock` view, such an open is itself
+	// a lock request.
 	flockCall
 	rangeCall // fcntl(2) byte-range locks
 	callKindCount

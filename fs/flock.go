@@ -48,9 +48,9 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	return st
 }
 
-// flockModes maps each flock(2) operation to two lock modes. The first is the mode of a plain
-// flock(2) lock. The second is the mode to convert to if the handle's lock came from OPEN or an
-// ioctl (see handle.ownMode).
+// flockModes maps each flock(2) operation to two lock modes. Normally, flock(2) takes a lock in the
+// first mode. If the descriptor already has a lock from OPEN or an ioctl, flock(2) instead converts
+// that lock to the second mode.
 var flockModes = map[uint32]struct{ take, convert queue.Mode }{
 	syscall.F_RDLCK: {queue.PR, queue.PR},
 	syscall.F_WRLCK: {queue.EX, queue.EX},
@@ -111,8 +111,9 @@ func (h *handle) warnOfFlockAfterWrite() {
 	}
 }
 
-// checkFlock returns an error if the handle lacks permission for a plain flock(2). In the posix
-// view, any descriptor of a file may take either mode, as on other file systems.
+// checkFlock returns an error if the handle lacks permission to take a new lock with flock(2). In
+// the `posix` view, any descriptor of a file may take a shared or exclusive lock, as on other file
+// systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
 	if h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
 		return nil
@@ -123,7 +124,8 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 // flockPlain implements the standard flock(2) semantics, in which changing the mode releases the
 // old lock before requesting the new one.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
-	// Mapped writes must be committed while the write lock is still held.
+	// Writes made through a memory mapping must be committed while the write lock is still held. If
+	// that commit fails, lost records the error.
 	var lost error
 	if h.lock.Mode().Writes() && !r.Mode.Writes() {
 		lost = h.flushMappedWrites(c)

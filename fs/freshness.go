@@ -43,13 +43,14 @@ var kernelTick = sync.OnceValue(func() time.Duration {
 })
 
 // negativeCacheTime returns how long the kernel may cache the absence of a name: about 4 ms,
-// rounded to whole ticks. A program that polls for the name in a tight loop is still served almost
-// entirely from the kernel's cache.
+// rounded to a whole number of jiffies. Although this is short, a program that polls for the name
+// in a tight loop is served almost entirely from the kernel's cache.
 func negativeCacheTime() time.Duration {
 	return max(1, (4*time.Millisecond+kernelTick()/2)/kernelTick()) * kernelTick()
 }
 
-// kernelTime returns the time of the kernel's last tick.
+// kernelTime reads CLOCK_MONOTONIC_COARSE, which advances once per jiffy, like the clock by which
+// the kernel expires its cached names.
 func kernelTime() time.Duration {
 	var now unix.Timespec
 	// This cannot fail: Linux has had the clock since 2.6.32.
@@ -57,10 +58,12 @@ func kernelTime() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the kernel can no longer report a newly created name as absent. That
-// happens in one of two ways. Either the mount's invalidations up to the given log index are
-// written to the kernel, and it returns true. Or the cached negative entries expire first, and it
-// returns false. It considers only entries that were cached at or before the given kernelTime.
+// awaitAbsentNames waits until the kernel has stopped reporting newly created names as absent. It
+// returns true once the mount's invalidations up to the given log index have been written to the
+// kernel. It returns false if the kernel's negative dentries expire first.
+//
+// The last argument is a reading of kernelTime. Dentries that were cached after that time are
+// ignored.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
@@ -73,9 +76,12 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	return true
 }
 
-// expireCaches is used instead of awaitInvalidations if the kernel holds a directory lock during
-// the request. It waits only until cached negative entries have expired. A later GETATTR waits for
-// the remaining invalidations (see awaitOverdue).
+// expireCaches keeps a program from seeing stale data in the kernel's caches after the reply to its
+// request. It is for requests during which the kernel holds a directory lock. Those cannot use
+// awaitInvalidations, because the invalidations may need that lock.
+//
+// It waits only until negative dentries have expired. It also drops the stale attributes, so that
+// the kernel must send a GETATTR, which waits for the remaining invalidations (see awaitOverdue).
 func (f *FS) expireCaches(h *fuse.InHeader) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
@@ -92,9 +98,9 @@ func (f *FS) expireCaches(h *fuse.InHeader) {
 	}
 }
 
-// expireAbsentName is called when a LOOKUP has found a name. It ensures that no other mount of the
-// host still caches the name as absent, because the kernel may turn the LOOKUP's result into EEXIST
-// without another request.
+// expireAbsentName ensures that no other mount of the host still caches a name as absent. It is
+// called when a LOOKUP has found the name, because the kernel may then return EEXIST without
+// another request. A program that has received EEXIST must be able to find the name on every mount.
 func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g == f || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
@@ -107,9 +113,9 @@ func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	}
 }
 
-// awaitOverdue makes a GETATTR wait for the invalidations that expireCaches could not wait for. The
-// wait is only brief if the caller's system call modifies the tree, because such a call may hold
-// the directory lock that those invalidations need.
+// awaitOverdue delays a GETATTR until the invalidations that expireCaches left pending have been
+// written. If the caller's system call might modify the tree, awaitOverdue gives up after a few
+// milliseconds. Such a call may hold the directory lock that those invalidations need.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	index := f.invalidations.Overdue()
 	if index == 0 {
@@ -122,9 +128,9 @@ func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	}
 }
 
-// refreshAfterRefusal returns the given status of a name operation unchanged. If the status is an
-// error that reveals whether a name exists, it first ensures that the kernel's caches show no older
-// state.
+// refreshAfterRefusal brings the kernel's caches up to date if a name operation has failed with an
+// error that reveals whether the name exists. The program's next lookup then cannot contradict the
+// error. It returns st unchanged.
 func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	switch syscall.Errno(st) {
 	case syscall.EEXIST, syscall.ENOTEMPTY, syscall.ENOENT, syscall.EISDIR, syscall.ENOTDIR:
@@ -133,8 +139,9 @@ func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 	return st
 }
 
-// refreshAfterNewName is like refreshAfterRefusal, for an operation that creates a name. If the
-// name already exists, it also tells the inotify emitter that a program has seen it.
+// refreshAfterNewName brings the kernel's caches up to date after a failed attempt to create a
+// name, as refreshAfterRefusal does. If the name already exists, the program may next wait for its
+// removal. The function therefore also makes sure that the removal will cause an inotify event.
 func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
 	if errno := syscall.Errno(f.refreshAfterRefusal(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
 		f.noteNameSeen(parent, name)
@@ -174,32 +181,32 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	return f.awaitLatestState(h)
 }
 
-// freshDirs saves a redundant linearizable read during path walks. On a mount with
+// freshDirs avoids a redundant linearizable read during path walks. On a mount with
 // Options.Linearizable, the kernel caches no attributes, so it sends a GETATTR to check a
 // directory's permissions right before each LOOKUP in it. Both requests belong to one system call,
-// so the LOOKUP can rely on the GETATTR's read. Each slot, chosen by thread ID, records the thread
-// and directory of the latest GETATTR.
+// so the LOOKUP can rely on the GETATTR's read. Each element, chosen by thread ID, records the
+// thread and directory of the latest GETATTR.
 type freshDirs [256]atomic.Uint64
 
 func (s *freshDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(freshDirKey(h)) }
 
-// take reports whether this LOOKUP follows a recorded GETATTR from the same thread for the same
-// directory. It clears the record.
+// take reports whether a LOOKUP can skip its linearizable read, because the same thread has just
+// made one in a GETATTR of the same directory. Each GETATTR counts for only one LOOKUP.
 func (s *freshDirs) take(h *fuse.InHeader) bool {
 	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(freshDirKey(h), 0)
 }
 
 func freshDirKey(h *fuse.InHeader) uint64 { return uint64(h.Pid)<<40 ^ h.NodeId }
 
-// invalidationTimeout limits how long a request waits for the kernel to accept notifications. The
-// kernel takes longer only if it is itself waiting for a program. After the timeout, a request that
-// needs the caches invalidated waits for the cached names and attributes to expire instead.
+// invalidationTimeout limits how long a request waits for the kernel to accept invalidations. The
+// kernel takes longer only if some program is blocking it. After the timeout, the request waits for
+// the cached names and attributes to expire instead.
 const invalidationTimeout = time.Second
 
 // awaitInvalidations waits until the kernel has been notified, on all mounts of the host, of every
-// change that this host has applied. The program then finds no older state in the kernel's caches
-// after the reply. It must not be called for requests during which the kernel holds a directory
-// lock; see the package comment.
+// change that this host has applied. A handler calls it before replying, so that the requesting
+// program cannot then read cached data from before those changes. It must not be called if the
+// kernel holds a directory lock during the request; see the package comment.
 func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index := f.host.View().Index()
@@ -211,9 +218,9 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
-// awaitKernel waits for pending invalidations, and then until the kernel has the correct sizes of
-// all open files. Every reply that grants a lock must call it first. A signal does not interrupt
-// the wait for invalidations, because the program gets the lock regardless.
+// awaitKernel waits until pending invalidations have been written and the kernel has the correct
+// sizes of all open files. A handler must call it before replying with a grant. A signal does not
+// interrupt the wait for invalidations, because the program gets the lock regardless.
 func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.awaitInvalidations(h, nil)
 	f.awaitSizes(h, cancel)

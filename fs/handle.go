@@ -39,12 +39,13 @@ type handle struct {
 	// mu guards the fields below. It is declared after them to avoid padding; see
 	// TestHandleIsSmall.
 
-	// ownMode is true if the lock was requested by OPEN or an ioctl. flock(2) then converts the
-	// lock, instead of acquiring and releasing it.
+	// ownMode is true if the handle has a lock mode of its own, requested by OPEN or an ioctl
+	// rather than by flock(2). On such a handle, flock(2) only converts the existing lock.
 	ownMode  bool
 	isClosed bool // guarded by noticesMu instead; once set, notices are dropped
-	// holderPID is the process that opened the handle. It is 0 until the first grant of a mode that
-	// permits writing.
+	// holderPID is the process that opened the handle, once a mode that permits writing has been
+	// granted. If that process is killed, the value is marked invalid. The field is 0 before such a
+	// grant, because a reader cannot damage the value.
 	holderPID uint32
 	work      *handleWork // nil before the first read, write or byte-range lock
 	mu        sync.Mutex
@@ -80,8 +81,8 @@ type handleWork struct {
 	pieces       partialValues
 	charge       memory.Charge // for writeBuffer and pieces
 	readMemory   memory.Share  // for partialRead
-	// rangeOwners are the lock owners that have taken byte-range locks through this handle and have
-	// not closed it yet.
+	// rangeOwners lists the FUSE lock owners that have taken byte-range locks through this handle.
+	// An owner is removed when its process closes the descriptor.
 	rangeOwners []uint64
 
 	pinnedFile *stalecall.PinnedFile // see pinForFlock
@@ -115,8 +116,8 @@ func (w *handleWork) writeBufferState() writebuffer.State {
 	return w.writeBuffer.State()
 }
 
-// commitDone returns a channel that is closed when the commit in progress finishes, or nil if there
-// is none. w may be nil.
+// commitDone returns a channel that is closed when the current commit finishes. It returns nil if
+// no commit is in progress. The receiver may be nil.
 func (w *handleWork) commitDone() chan struct{} {
 	if w == nil {
 		return nil
@@ -153,8 +154,10 @@ func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 
 // noteGrant must be called after each grant. It makes the next READ return the latest value. If the
 // lock permits writing, it also records the handle's opener as the holder, so that the value is
-// marked invalid if that process is killed. No holder is recorded for a plain flock(2) in a
-// write-through mount view, because programs there do their own crash recovery.
+// marked invalid if that process is killed.
+//
+// No holder is recorded for a lock taken with flock(2) in the posix view. Programs that use that
+// view do their own crash recovery.
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
@@ -178,7 +181,8 @@ func (h *handle) noteGrant() {
 // currentNode returns the resource's node, or nil if it was removed.
 func (h *handle) currentNode() *state.Node { return h.fs.host.View().Node(h.ino) }
 
-// currentValue is like currentNode, but also returns the value's generation as programs see it.
+// currentValue is like currentNode, but also returns the generation to report to programs. That
+// number can be higher than n.Generation if a large directory above the file has been moved.
 func (h *handle) currentValue() (n *state.Node, generation uint64) {
 	v := h.fs.host.View()
 	if n = v.Node(h.ino); n == nil {
@@ -227,8 +231,9 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 	return 0
 }
 
-// checkWrite returns an error if the handle cannot write the value right now. owner is the
-// byte-range lock owner named in the request, or 0.
+// checkWrite returns an error if the handle currently cannot write the value. The argument is the
+// FUSE lock owner named in the request, or 0. Writing is refused if that owner has lost its
+// byte-range locks.
 func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	mode := h.lock.Mode()
 	switch {
@@ -322,8 +327,9 @@ func (h *handle) addRangeOwner(owner uint64) {
 	}
 }
 
-// removeRangeOwner forgets a lock owner whose process has closed the descriptor, which releases its
-// byte-range locks.
+// removeRangeOwner removes a lock owner from the handle's list. It is called when the owner's
+// process closes the descriptor, because a close releases all of the process's byte-range locks on
+// the file.
 func (h *handle) removeRangeOwner(owner uint64) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -56,7 +56,8 @@ func (t *handleTable) add(file openFile, uid uint32) uint64 {
 	return uint64(s.uses)<<32 | uint64(index)
 }
 
-// link adds a slot to its resource's list, if the slot contains a *handle. The caller must hold mu.
+// link adds the table entry at the given index to the linked list of all handles for the same
+// resource. It does nothing unless the entry contains a *handle. The caller must hold mu.
 func (t *handleTable) link(index uint32) {
 	s := &t.slots[index]
 	h, ok := s.file.(*handle)

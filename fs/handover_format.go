@@ -59,8 +59,8 @@ type Handover struct {
 	KnowsPages  bool // if false, any file that is open for writing may be mapped
 }
 
-// AliasHandover passes the inode of an alias to the new daemon during a reload, because the kernel
-// still refers to it by its node ID.
+// AliasHandover describes an alias's inode in the handover. The new daemon needs it because the
+// kernel keeps using the inode's node ID after a reload.
 type AliasHandover struct {
 	ID, Lookups uint64
 	Node        uint64
@@ -165,13 +165,14 @@ type NodeHandover struct {
 	Xattrs                  []state.Attribute
 }
 
-// RangeOwnerHandover passes an owner of byte-range locks to the new daemon during a reload.
+// RangeOwnerHandover is the handover's record of one FUSE lock owner that has taken byte-range
+// locks on a file.
 type RangeOwnerHandover struct {
 	Ino, Owner, Session uint64
 	PID                 uint32 // 0 if unknown
 	Handle              uint64 // 0 if unknown
 }
 
-// DlmfsNameHandover passes one of the host's names in the dlmfs view to the new daemon during a
-// reload.
+// DlmfsNameHandover is the handover's record of a file name that this host has claimed or removed
+// in the dlmfs view (see package dlmfs).
 type DlmfsNameHandover dlmfs.NameHandover

@@ -116,8 +116,8 @@ func (h *Health) addJobs(c JobCounts) {
 	}
 }
 
-// group returns a single line that summarizes n similar problems, using the given singular or
-// plural wording. The banner's headline still counts all n of them.
+// group returns one line that summarizes n similar problems, in the given singular or plural
+// wording. The total in h.Headline counts that line as n problems.
 func (h *Health) group(n int, one, many string) string {
 	h.unlisted += n - 1
 	return countOf(n, one, many)
@@ -125,8 +125,9 @@ func (h *Health) group(n int, one, many string) string {
 
 func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
 
-// SetDown sets h.Down if the host is not alive and its absence is a problem. It is normal for a
-// nonvoter to be absent if it is transient or its daemon was stopped.
+// SetDown sets h.Down if the host is not alive and its absence is a problem. An absent voter is
+// always a problem. A nonvoter may be absent because its daemon was stopped, or because it is
+// transient (the cluster removes such a host automatically once it is gone).
 func (h *Host) SetDown(isTransient bool) {
 	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
 }

@@ -56,10 +56,12 @@ type Locks struct {
 	Filter       string `json:"filter"`
 	HeldTotal    int    `json:"held-total"`
 	WaitingTotal int    `json:"waiting-total"`
-	// More means that there were too many locks to read them all, so the totals are too low.
+	// More is true if the scan stopped at its limit before it had read every lock. The totals are
+	// then incomplete.
 	More bool   `json:"more"`
 	Held []Lock `json:"held"` // the oldest, up to pageRows
-	// Waiting has up to pageRows requests: those in deadlocks first, then the oldest for each file.
+	// Waiting lists at most pageRows waiting requests. Those in deadlocks come first, followed by
+	// the oldest few requests for each file, and then the rest.
 	Waiting   []Lock     `json:"waiting"`
 	Deadlocks []Deadlock `json:"deadlocks"`
 
@@ -113,12 +115,13 @@ type Process struct {
 	Name string `json:"process"` // HOST:PID
 	Comm string `json:"comm,omitempty"`
 	Job  string `json:"job,omitempty"` // the command of lockfs run
-	// Orphan means that the lock has outlived this process.
+	// Orphan is true if the lock has outlived the process that took it.
 	Orphan bool `json:"orphan,omitempty"`
-	// Kept means that the orphan lock is reserved for a command under --max-outage, which may still
-	// be running.
+	// Kept is true if the orphan lock is reserved for a command that was started with --max-outage.
+	// That command may still be running.
 	Kept bool `json:"kept,omitempty"`
-	// Holder says who took a hold, for display: the user, and the hold's owner if it has one.
+	// Holder names the user who created a hold, for display. If the hold was given an owner tag,
+	// Holder includes the tag too.
 	Holder string `json:"holder,omitempty"`
 }
 

@@ -58,8 +58,8 @@ func (c *pageCache) get(filter string) *Page {
 	return page
 }
 
-// serveHTML serves the status page. The HTML includes the contents for browsers without JavaScript,
-// and other browsers fetch them from serveJSON.
+// serveHTML serves the status page. The current status is embedded in the HTML for browsers without
+// JavaScript. Other browsers fetch the status from serveJSON.
 func (c *pageCache) serveHTML(w http.ResponseWriter, r *http.Request) {
 	c.serve(w, r, "text/html; charset=utf-8", func(b *bytes.Buffer, p *Page) error { return pageTemplate.Execute(b, p) })
 }

@@ -23,9 +23,10 @@ type Jobs struct {
 	More bool  `json:"more"` // the page leaves some out
 }
 
-// JobCounts holds the status page's totals for all jobs, including those that it hides. The totals
-// reveal no more than the metrics do. They must not depend on the page's path filter, or a viewer
-// could guess a hidden path letter by letter.
+// JobCounts holds the status page's totals for all jobs. They include hidden jobs, which the page
+// omits because not every user may read their files. The totals reveal no more than the metrics do.
+// They must not depend on the page's path filter, or a viewer could guess a hidden path letter by
+// letter.
 type JobCounts struct {
 	Total               int  `json:"total"`
 	NeedAttention       int  `json:"need-attention"`

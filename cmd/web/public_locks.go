@@ -106,9 +106,9 @@ func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 	return held, waits
 }
 
-// findOrphans returns the orphan locks that match the filter and that every user may see. findLocks
-// misses these because no host reports them. If it stops early at the pageLocksRead limit, it sets
-// *more to true.
+// findOrphans returns the orphan locks that match the filter and that every user may see. It stops
+// after reading pageLocksRead persistent locks, and sets *more to true if any remain. Orphans need
+// this separate search because no host reports them, so findLocks misses them.
 func (p *publicReader) findOrphans(more *bool) (orphans []*state.PersistentLock) {
 	read := 0
 	for x := range p.view.AllPersistentLocks() {
@@ -128,7 +128,8 @@ func (p *publicReader) matches(ino uint64) bool {
 	return p.filter == "" || strings.Contains(NewPath(p.view.Path(ino)).Text, p.filter)
 }
 
-// chooseHeld returns the oldest held and orphan locks, up to pageRows.
+// chooseHeld merges the held locks with the orphan locks, and returns at most pageRows of them,
+// oldest first.
 func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.PersistentLock) (oldest []lockd.StateLock) {
 	slices.SortFunc(held, compareAge)
 	for _, r := range firstRows(held) {
@@ -161,7 +162,8 @@ func firstRows[T any](list []T) []T { return list[:min(len(list), pageRows)] }
 
 func compareAge(a, b *state.Report) int { return cmp.Compare(a.Since, b.Since) }
 
-// describeLock converts a lock or request for the page, without its blockers.
+// describeLock returns the status page's row for a lock or request. It does not fill in the
+// blockers.
 func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 	l := Lock{Path: NewPath(p.view.Path(x.Ino)), Process: p.process(x), Mode: newMode(x), Since: time.Unix(0, x.Since), Age: timeSince(p.now, x.Since)}
 	if fence := p.view.FenceOf(x.Ino, x.Mode); fence != state.NoFence && x.Orphan == nil && x.Range == nil {
@@ -177,8 +179,8 @@ func (p *publicReader) describeLock(x lockd.StateLock) Lock {
 	return l
 }
 
-// describeWaiter converts a waiting request for the page, including its blockers and inherited
-// locks.
+// describeWaiter returns the status page's row for a waiting request, including the request's
+// blockers and inherited locks.
 func (p *publicReader) describeWaiter(r *state.Report) Lock {
 	l := p.describeLock(lockd.ReportedLock(p.view, r))
 	link, inCycle := p.cycles[r.ReportKey]
@@ -242,8 +244,8 @@ func (p *publicReader) isPublicBlocker(l *Lock, ino uint64) bool {
 	return isPublic
 }
 
-// describeBlocker converts a blocking lock or request to the form shown on the status page. The
-// caller must have checked that every user may see it.
+// describeBlocker returns the status page's description of x, a lock or request that blocks a
+// waiter. The caller must have checked that every user may see x.
 func (p *publicReader) describeBlocker(x lockd.StateLock, inCycle bool) Blocker {
 	b := Blocker{Process: p.process(x), Waits: x.IsWait, Deadlock: inCycle}
 	if x.Mode != queue.None {
@@ -284,8 +286,11 @@ func (p *publicReader) process(x lockd.StateLock) Process {
 	return process
 }
 
-// holderOf describes who took a hold: "alice", "alice (as root)" under sudo, or "pipeline-17 (as
-// ci)".
+// holderOf describes who created a hold. The result is one of:
+//
+//	alice                 the user
+//	alice (as root)       alice ran the command through sudo
+//	pipeline-17 (as ci)   the user ci set the hold's owner to pipeline-17
 func (p *publicReader) holderOf(hold *state.PersistentLock) string {
 	name, isKnown := p.users[hold.UID]
 	if !isKnown {

@@ -65,7 +65,8 @@ type alarm struct {
 	ring func(error)
 }
 
-// deadlines holds the active deadline watches of this process.
+// deadlines holds this process's active watches. Each one polls a daemon's lease and runs callbacks
+// when the deadline is reached.
 var deadlines = struct {
 	mu      sync.Mutex
 	watches map[deadlineKey]*deadlineWatch
@@ -137,7 +138,8 @@ func (w *deadlineWatch) run(ctx context.Context, first lease.Reading) {
 // errOtherSession means that the session being watched has been replaced by a new one.
 var errOtherSession = errors.New("the host has another session")
 
-// read polls the lease through the descriptor of any one of the watched locks.
+// read asks the daemon for the current state of its lease. The query needs a descriptor, which read
+// borrows from any lock that w is watching.
 func (w *deadlineWatch) read() (lease.Reading, error) {
 	l, done := w.useAnyLock()
 	if l == nil {
@@ -151,8 +153,9 @@ func (w *deadlineWatch) read() (lease.Reading, error) {
 	return r, err
 }
 
-// useAnyLock returns one of the watched locks, and keeps its descriptor open until done is called.
-// It returns nil if all of them are being unlocked.
+// useAnyLock returns any lock whose deadline w is watching, and keeps the lock's descriptor open
+// until the returned function is called. It skips locks on which Unlock has been called, and
+// returns nil if no other lock is left.
 func (w *deadlineWatch) useAnyLock() (l *HeldLock, done func()) {
 	deadlines.mu.Lock()
 	defer deadlines.mu.Unlock()

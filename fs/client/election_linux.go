@@ -66,9 +66,12 @@ func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 // errIterationStopped means that the caller of Observe has broken out of its loop.
 var errIterationStopped = errors.New("the loop has ended")
 
-// An observer tracks the leader of an election by reading the file's value after events. The value
-// may be newer than the event that triggered the read, so events from before the value was written
-// can still arrive. They must be ignored, because they say nothing about the leader that wrote it.
+// An observer tracks the leader of an election. It rereads the election file's value whenever an
+// event says that the value has changed.
+//
+// Events arrive with a delay, so a read can return a value that is newer than the events received
+// so far. The observer must then ignore the events that predate the value, because they concern
+// earlier leaders.
 type observer struct {
 	path       string
 	yield      func([]byte, error) bool
@@ -79,9 +82,9 @@ type observer struct {
 	reportedGeneration uint64
 }
 
-// follow yields the successive leaders of the file that is currently at o.path. It returns nil if
-// the path may now refer to a different file, or if events were dropped. The caller should then
-// call follow again.
+// follow passes each successive leader of the election to o.yield, for as long as o.path refers to
+// the same file. A nil result means that the caller should call follow again, either because the
+// file may have been replaced or because events were dropped.
 func (o *observer) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -147,7 +150,7 @@ func (o *observer) awaitFile(ctx context.Context) error {
 	return nil
 }
 
-// handle updates the leader in response to an event on the file.
+// handle processes an event on the election file, and records any resulting change of leader.
 func (o *observer) handle(event Event) (err error) {
 	now := o.leader
 	switch event.Kind {
@@ -168,7 +171,8 @@ func (o *observer) handle(event Event) (err error) {
 	return o.setLeader(now)
 }
 
-// setLeader records the current leader, and yields it unless it is unchanged.
+// setLeader records the current leader. It reports the leader to o.yield on the first call and
+// after every change.
 func (o *observer) setLeader(now leader) error {
 	before := o.leader
 	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)

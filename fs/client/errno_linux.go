@@ -36,9 +36,12 @@ var (
 	}
 )
 
-// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the given table maps
-// the errno to one of this package's errors, the result matches both that error and the errno. If
-// err is already a PathError, it is returned unchanged unless its errno maps to ErrDisconnected.
+// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the meanings map
+// translates the errno to one of this package's errors, the result matches both that error and the
+// errno.
+//
+// An existing PathError is normally returned unchanged. If its errno translates to ErrDisconnected,
+// it is rebuilt with the same operation and path, so that it matches ErrDisconnected too.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
 	if err == nil {
 		return nil

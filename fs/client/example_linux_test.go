@@ -190,7 +190,7 @@ func ExampleWatch() {
 	// released
 }
 
-// A function that takes a lock can be called on its own, or by a caller that already holds it.
+// A reentrant lock lets a function take a lock whether or not its caller already holds that lock.
 func ExampleLockReentrant() {
 	reindex := func(ctx context.Context) {
 		_, l, err := client.LockReentrant(ctx, "/locks/schema", client.EX)

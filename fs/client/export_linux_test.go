@@ -1,4 +1,5 @@
 package client
 
-// TakeNotices drains a lock's notices, as the poller does when the lock blocks a request.
+// TakeNotices drains a lock's notices. Tests call it to mimic the background goroutine, which does
+// the same when another process starts waiting for the lock.
 var TakeNotices = (*HeldLock).takeNotices

@@ -10,6 +10,9 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
+// keyVectors is a JSON list of keys and their expected file names. The Python and Node.js tests use
+// the same list.
+//
 //go:embed testdata/keys.json
 var keyVectors []byte
 

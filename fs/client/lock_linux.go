@@ -192,8 +192,9 @@ func (l *HeldLock) Path() string { return l.path }
 // Slot returns the slot number if the lock came from LockSlot, and 0 otherwise.
 func (l *HeldLock) Slot() int { return l.slot }
 
-// IsAdopted reports whether the lock was obtained by adopting an orphan lock. For a persistent
-// slot, this means that the host already had the slot before LockSlot was called.
+// IsAdopted reports whether the lock was obtained by adopting an orphan lock. For a slot that was
+// requested with ioc.Persistent, true means that the host already had the slot before LockSlot was
+// called.
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the lock's file descriptor, for use with package ioc or for passing to child processes

@@ -137,7 +137,8 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	return alias + ",create,nodlckwt", flags
 }
 
-// open opens an alias. If maxOpens other calls are in progress, it first waits for one to finish.
+// open opens a file by its alias. The number of concurrent opens is limited to maxOpens, so it may
+// first have to wait for another one to finish.
 func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 	select {
 	case d.opens <- struct{}{}:

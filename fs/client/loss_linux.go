@@ -37,8 +37,9 @@ func (l *HeldLock) Blocked() <-chan struct{} {
 // Err returns nil unless the lock has been lost, in which case the error matches ErrLost and gives
 // the reason. After Unlock, it reports whether the lock was held up to that point.
 //
-// Err queries the daemon, so it can report a loss before the Lost channel is closed. If the daemon
-// hangs, Err blocks until it responds or, if Lost has been called, until that channel is closed.
+// Err queries the daemon, so it can report a loss before the channel returned by [HeldLock.Lost] is
+// closed. If the daemon hangs, Err blocks until the daemon responds. If the program has called
+// Lost, Err also returns as soon as that channel is closed.
 func (l *HeldLock) Err() error {
 	if l.lostCtx.Err() != nil {
 		return context.Cause(l.lostCtx)
@@ -67,8 +68,9 @@ func (l *HeldLock) checkLoss() {
 	}
 }
 
-// firstPollMu serializes calls to watchFor. Without it, every concurrent call would block its own
-// OS thread while the daemon hangs.
+// firstPollMu lets only one goroutine at a time start watching a lock (see watchFor). Starting a
+// watch makes a system call that blocks if the daemon hangs. Without the mutex, every such
+// goroutine would tie up an OS thread.
 var firstPollMu sync.Mutex
 
 // watchFor starts watching the lock for a loss and for the given epoll events. It blocks while the

@@ -24,13 +24,13 @@ import (
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent
 
-// ownSlotPollInterval is the delay between attempts to adopt this host's persistent slot while
-// another local process still holds it. Polling is needed because a request cannot wait for a lock
-// to become an orphan.
+// ownSlotPollInterval is the delay between attempts to adopt the slot that this host holds with a
+// persistent lock. The slot can be adopted only after the local process that holds it has left it
+// as an orphan. A request cannot wait for that to happen, so we poll.
 const ownSlotPollInterval = 100 * time.Millisecond
 
-// lockPersistentSlot returns this host's persistent slot. If the host has none, it waits for a free
-// slot and makes it persistent.
+// lockPersistentSlot returns the slot in dir that this host holds with a persistent lock. If there
+// is no such slot, the function waits for a free one and makes its lock persistent.
 func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		turn, err := awaitTurnOnHost(ctx, dir, flags&ioc.NoQueue)
@@ -48,8 +48,8 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 	}
 }
 
-// errTurnLost means that the lock on DIR/.queue.HOST was lost, so another request on this host may
-// have taken a slot in the meantime.
+// errTurnLost means that the lock on DIR/.queue.HOST was lost. That lock serializes this host's
+// requests for a persistent slot, so another request may have taken a slot in the meantime.
 var errTurnLost = errors.New("the turn on this host was lost")
 
 func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
@@ -107,8 +107,9 @@ func hostName(dir string) (string, error) {
 	return "", fmt.Errorf("%s names no host", tree.ControlPath("status"))
 }
 
-// awaitOwnSlot is like adoptOwnSlot, but waits while another process on this host holds the slot,
-// unless the flags forbid waiting.
+// awaitOwnSlot adopts the slot in dir that this host holds with a persistent lock. Unlike
+// adoptOwnSlot, it waits if a local process is still using the slot, unless the flags forbid
+// waiting.
 func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		l, slot, err := adoptOwnSlot(dir, flags)
@@ -126,8 +127,9 @@ func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, 
 	}
 }
 
-// adoptOwnSlot adopts the orphaned slot that this host has left in dir. If a process on this host
-// still holds the slot, it returns the slot's number and EAGAIN.
+// adoptOwnSlot adopts the slot in dir that this host holds with a persistent lock. If that lock is
+// not an orphan because a local process is still using it, adoptOwnSlot returns the slot's number
+// and EAGAIN.
 func adoptOwnSlot(dir string, flags ioc.Flags) (l *HeldLock, slot int, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

@@ -31,13 +31,14 @@ type ReentrantLock struct {
 type reentrantKey struct{}
 
 // LockReentrant is like Lock, but lets nested calls take the same lock. It returns a context that
-// carries the lock. A call with that context, for the same file on the same mount, joins the lock
-// instead of waiting for it. Always pass the returned context on, even after a join. After Unlock,
-// the context no longer carries the lock.
+// carries the lock. A later call with that context, for the same file on the same mount, joins the
+// lock: it shares the lock instead of waiting for it. Always pass the returned context on, even if
+// the call only joined a lock. After Unlock, the context stops carrying the lock.
 //
-// Goroutines with unrelated contexts exclude each other, as with Lock. Goroutines that share a
-// context join a PW or EX lock one at a time. They do not exclude the function that gave them the
-// context, so that function must wait for them before it touches what the lock protects.
+// Goroutines with unrelated contexts exclude each other, as with Lock. If several goroutines use
+// the same context, only one of them at a time can join a PW or EX lock. However, nothing stops the
+// function that created the context from running alongside them. That function must wait for the
+// goroutines before it touches the data that the lock protects.
 //
 // A call can join a lock only if the lock's mode covers the requested mode, as EX covers PR.
 // Otherwise the error matches ErrDeadlock. If the lock has been lost, the error matches ErrLost.
@@ -66,8 +67,9 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 	return ctx, r, nil
 }
 
-// Reentrant wraps a lock that came from another function, such as Inherited or Campaign, so that
-// calls to LockReentrant can join it. From then on, use the returned lock instead of l.
+// Reentrant makes an existing lock reentrant, such as one returned by Inherited or Campaign. Calls
+// to LockReentrant with the returned context share the lock instead of waiting for it. From then
+// on, use the returned lock instead of l.
 func (l *HeldLock) Reentrant(ctx context.Context) (context.Context, *ReentrantLock) {
 	return newShare(ctx, l, l.Unlock)
 }
@@ -84,8 +86,8 @@ func innermostShare(ctx context.Context) *ReentrantLock {
 	return r
 }
 
-// Unlock releases this share, and the lock itself if no other share remains. Calls after the first
-// do nothing.
+// Unlock gives up this caller's use of the lock. The lock itself is released once every caller that
+// shares it has called Unlock. Repeated calls on the same ReentrantLock do nothing.
 func (r *ReentrantLock) Unlock() {
 	r.mu.Lock()
 	isFirst := !r.isUnlocked.Swap(true)
@@ -162,9 +164,9 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn serializes the nested calls that join the lock directly through r: it waits until the
-// previous one has finished its turn. For modes weaker than PW it does not wait, because two locks
-// in such a mode are compatible.
+// takeTurn lets only one of the calls nested directly inside r share its lock at a time. It blocks
+// until the previous call is done, and returns a function that admits the next one. It does not
+// block in modes weaker than PW, because those modes allow concurrent holders.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil
@@ -190,7 +192,8 @@ func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func
 	}
 }
 
-// addUser keeps the lock held until removeUser is called. It returns false after Unlock.
+// addUser adds a reference to r, which keeps the lock held until removeUser is called. It returns
+// false if r.Unlock has already been called.
 func (r *ReentrantLock) addUser() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -52,17 +52,17 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 	}
 }
 
-// release releases a descriptor's lock or withdraws its request, and then closes it. Closing alone
-// is not enough, because a child process that another goroutine is starting has a copy of the
-// descriptor until it calls exec.
+// release closes a descriptor, after releasing its lock or withdrawing its request. Closing alone
+// is not enough, because another goroutine may be starting a child process. The child has a copy of
+// the descriptor until it calls exec.
 func release(fd int) {
 	// If this call fails, the close releases the lock.
 	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
 	unix.Close(fd)
 }
 
-// isStillAtPath reports whether a path still refers to the file that is open as fd. In the posix
-// view, a locked file can be removed and replaced.
+// isStillAtPath reports whether a path still refers to the file that is open as fd. It may not,
+// because a mount with the `posix` view lets programs remove and replace a locked file.
 func isStillAtPath(fd int, file string) bool {
 	var open, named unix.Stat_t
 	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
@@ -126,8 +126,9 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollResult is the set of epoll events that signal a grant: either the value has become readable
-// or, for an NL lock, a Granted notice is queued.
+// pollResult is the set of epoll events that signal a grant. EPOLLIN means that the descriptor has
+// obtained a lock that permits reading the value. An NL lock does not, so its grant shows only as
+// EPOLLPRI, which means that a notice (Granted) is queued.
 const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting means that a request has been neither granted nor refused yet.

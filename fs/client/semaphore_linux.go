@@ -48,10 +48,12 @@ const (
 // are served first come, first served. If ctx is done first, the request leaves nothing behind.
 //
 // With ioc.Persistent, the slot stays with this host across a reboot. A host has at most one such
-// slot per directory: if it has an orphaned one, LockSlot returns that immediately, and if another
-// process on the host holds it, LockSlot waits. With ioc.Adopt, LockSlot takes only this host's
-// orphaned slot and never waits; the error matches ErrNoOrphanLock if there is none. In both cases,
-// Unlock releases the slot.
+// slot per directory. If that slot is an orphan, LockSlot adopts it immediately. If another process
+// on the host holds the slot, LockSlot waits.
+//
+// With ioc.Adopt, LockSlot takes only this host's orphaned slot and never waits; the error matches
+// ErrNoOrphanLock if there is none. Unlock releases the slot even if it was taken with
+// ioc.Persistent or ioc.Adopt.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {
 	if n < 1 || n > MaxSlots || joinFlags(flags)&flagsEX != 0 {
 		return nil, pathError("lock slot", dir, fmt.Errorf("%w: 1 to %d slots, always in EX", unix.EINVAL, MaxSlots), nil)
@@ -82,8 +84,8 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	return l, pathError("lock slot", dir, err, requestErrors)
 }
 
-// lockSlot queues for a slot. If the number of slots changes, it starts the search again without
-// giving up its place in the queue.
+// lockSlot waits in the directory's queue and then locks a free slot. If the number of slots
+// changes in the meantime, it requests the slots again, but keeps its place in the queue.
 func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	inherited := inheritedSlots(dir)
 	var place *queuePlace
@@ -168,8 +170,9 @@ func slotCount(dir string) (int, error) {
 	return strconv.Atoi(string(b[:size]))
 }
 
-// slotOrder returns the slots in the order in which to request them. Each host starts at a
-// different slot, so the first lock that it requests is likely to be one that it has cached.
+// slotOrder returns the slot numbers in the order in which to request them. The first slot is
+// chosen by hashing the host name and directory. A host therefore always starts at the same slot,
+// usually not the one that other hosts start at, and is likely to have that slot's lock cached.
 func slotOrder(dir string, n int) []int {
 	sum := fnv.New32a()
 	host, _ := os.Hostname()
@@ -181,7 +184,7 @@ func slotOrder(dir string, n int) []int {
 	return order
 }
 
-// withoutSlots returns a copy of a slot order from which the given slots have been removed.
+// withoutSlots returns a copy of the first list, omitting the slot numbers that are in the second.
 func withoutSlots(order, some []int) []int {
 	sorted := slices.Sorted(slices.Values(some))
 	return slices.DeleteFunc(slices.Clone(order), func(slot int) bool {

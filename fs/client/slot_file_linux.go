@@ -37,8 +37,9 @@ func openOrMakeSlot(path string) (int, error) {
 	}
 }
 
-// makeFile creates a file with exactly the given permissions, ignoring the umask. The umask is
-// shared by all threads of a process, so it is cleared on a dedicated, unshared thread.
+// makeFile creates a file with exactly the given permissions, ignoring the umask. Clearing the
+// umask would normally affect every thread of the process. makeFile therefore uses a dedicated
+// thread, which gets a private umask from unshare(2).
 func makeFile(path string, perm uint32) error {
 	result := make(chan error)
 	go func() {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The order must contain every slot exactly once.
+// slotOrder must return every slot number exactly once.
 func TestSlotOrder(t *testing.T) {
 	for _, n := range []int{1, 2, 7, MaxSlots} {
 		order := slotOrder("/l/d", n)

@@ -15,13 +15,13 @@ import (
 )
 
 const (
-	// queuePlaceTTL is the TTL of the lock on DIR/.queue. A granted slot has the same TTL until the
-	// process notices the grant and removes the TTL. If a slow process loses either lock, it
-	// requests that lock again.
+	// queuePlaceTTL is the TTL of the lock on DIR/.queue, which the first process in line for a
+	// slot holds. Slots are requested with the same TTL, and the process removes it once it notices
+	// the grant. If a slow process loses either lock, it requests that lock again.
 	queuePlaceTTL = 3 * time.Second
-	// groupInterval is how long the search waits for one group of slot requests before it requests
-	// more slots. It is long enough for a free slot to be granted. Waiting avoids creating files
-	// for the other slots, and recalling other hosts' cached locks on them.
+	// groupInterval is how long a slotSearch waits for a grant before it requests more slots. It is
+	// long enough for a free slot to be granted. The delay avoids needless requests, each of which
+	// may create a slot's file or recall another host's cached lock.
 	groupInterval = 10 * time.Millisecond
 )
 
@@ -38,8 +38,8 @@ type slotSearch struct {
 	results   chan slotResult // has capacity for one result per slot
 }
 
-// A slotResult carries the epoll events of a slot request, which indicate that it has probably been
-// granted or refused.
+// A slotResult reports epoll events on the descriptor through which a slot was requested. The
+// events mean that the request has probably been granted or refused.
 type slotResult struct {
 	slot   int
 	events uint32
@@ -51,8 +51,9 @@ type slotRequest struct {
 	watch *watch
 }
 
-// run requests one free slot, then further free slots in groups that double in size, and finally
-// the slots that are held. It returns the first slot that is granted.
+// run returns the lock of the first slot that is granted. It starts by requesting one slot that
+// appears to be free. Another host may have taken that slot, so it continues with more free slots,
+// in groups that double in size. Finally, it requests the slots that are known to be held.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	renewal := time.NewTicker(queuePlaceTTL / 3)
 	defer renewal.Stop()
@@ -106,9 +107,9 @@ func (s *slotSearch) checkSize() error {
 	return err
 }
 
-// requestGroup requests the next group of free slots, up to the given size. Once no free slots are
-// left to request, it requests all busy slots. If a slot is granted immediately, it returns that
-// slot's lock, and otherwise nil.
+// requestGroup requests more slots that appear to be free, but no more than the given number. If
+// none are left, it requests all busy slots instead. The returned lock is nil unless a request is
+// granted immediately.
 func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
 	group := s.busySlots
 	if len(s.freeSlots) > 0 {
@@ -126,8 +127,8 @@ func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, err
 	return nil, nil
 }
 
-// requestSlot requests one slot. It returns the lock if it is granted immediately, and otherwise
-// nil.
+// requestSlot requests one slot, and returns its lock if the request is granted immediately. If the
+// request has to wait, requestSlot adds it to s.pending and returns nil.
 func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL, Flags: s.flags&^ioc.HeadQue | ioc.Async | ioc.NoDlckWt, Task: s.task}
 	for {
@@ -156,7 +157,9 @@ func (s *slotSearch) requestSlot(ctx context.Context, slot int) (*HeldLock, erro
 	}
 }
 
-// await starts watching a slot request that is waiting, and sends its epoll events to s.results.
+// await adds a waiting request to s.pending and starts watching its descriptor, without blocking.
+// The descriptor becomes ready when the request is granted or refused, and its epoll events are
+// then sent to s.results.
 func (s *slotSearch) await(slot, fd int) error {
 	w, err := newWatch(fd, func(events uint32) { s.results <- slotResult{slot, events} })
 	if err != nil {
@@ -194,9 +197,11 @@ func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock,
 	return nil, s.refusalError(err)
 }
 
-// confirm finalizes a granted slot by removing its TTL. It returns ESTALE if the slot's file was
-// renamed between the open and the grant, because the lock is then on the wrong file. After the
-// grant, the file can no longer be renamed.
+// confirm makes the lock on a newly granted slot last indefinitely. Slots are requested with a
+// short TTL, so that a process that is slow to notice the grant does not keep the slot.
+//
+// It returns ESTALE if the slot's file was renamed between the open and the grant, because the lock
+// is then on the wrong file. The file cannot be renamed after the grant.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
@@ -242,7 +247,8 @@ type queuePlace struct {
 	renewedAt time.Time
 }
 
-// awaitQueueHead waits until this call is at the head of the queue.
+// awaitQueueHead waits until the caller is first in line for a slot. It does so by locking path,
+// the semaphore's .queue file.
 func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePlace, error) {
 	for {
 		fd, err := openSlot(ctx, path)
@@ -260,9 +266,9 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 	}
 }
 
-// renew extends the TTL of the queue lock once a third of the TTL has passed. Errors are harmless:
-// if the lock is lost, the next process in the queue starts requesting slots too, but its requests
-// queue behind ours.
+// renew extends the TTL of the lock on DIR/.queue once a third of the TTL has passed. Errors are
+// harmless. If the lock is lost, the next process in line starts requesting slots too, but on each
+// slot that we have already requested, it waits behind us.
 func (p *queuePlace) renew() {
 	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})

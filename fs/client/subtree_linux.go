@@ -6,12 +6,11 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 )
 
-// A subtree filters the events of the whole tree down to those for one path and everything below
-// it.
+// A subtree is an event filter. It selects the events for one path and everything below that path.
 type subtree struct{ path string } // from the root of the tree, starting with "/"
 
-// matches reports whether an event belongs to the subtree. If the event renames the subtree or a
-// directory above it, the filter follows it to the new path.
+// matches reports whether an event belongs to the subtree. If the event is a rename of the
+// subtree's root or of a directory above it, matches also updates s.path.
 func (s *subtree) matches(line string) bool {
 	kind, _, _ := strings.Cut(line, " ")
 	from, to := ioc.Field(line, "path"), ioc.Field(line, "to")

@@ -8,8 +8,8 @@ import (
 )
 
 // taskOf returns the value for ioc.Request.Task, which tells the daemon which goroutine a request
-// belongs to. If ctx carries reentrant locks, taskOf returns the value with which the innermost one
-// was requested. Otherwise it returns the calling goroutine's ID.
+// belongs to. This is normally the calling goroutine's ID. If ctx comes from LockReentrant, taskOf
+// instead reuses the Task of the innermost lock that is still held.
 func taskOf(ctx context.Context) uint32 {
 	for share := innermostShare(ctx); share != nil; share = share.outer {
 		if !share.isUnlocked.Load() {

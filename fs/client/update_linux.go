@@ -23,17 +23,20 @@ type Tx struct {
 	files map[string]ioc.FileUpdate // Value also caches files that were only read
 }
 
-// Update changes several values in a directory atomically. It waits for EX on the directory, or
-// joins that lock as [LockReentrant] does, and then calls the change callback once. If the callback
-// returns nil and ctx is not done, Update stores either all values that were set or none of them.
-// If the callback returns an error, Update returns it as is. A reader that needs a consistent set
-// of values should take PR on the directory.
+// Update changes several values in a directory atomically. It takes EX on the directory with
+// [LockReentrant], so ctx may already carry that lock, and then calls the change callback once. If
+// the callback returns nil and ctx is not done, Update commits the values that were set. It never
+// stores only some of them. If the callback returns an error, Update returns it as is. A reader
+// that needs a consistent set of values should take PR on the directory.
 //
 // The lock does not prevent writes through the posix view, or writes under locks that the callback
 // itself takes below the directory. If such a write has modified a value that was read, nothing is
 // stored and the error matches ErrChanged. After ErrLost, the values may or may not have been
 // stored. See ioc.Update for the limits and other errors; files that were only read count towards
-// those limits too. In another user's sticky directory, the lock is lost after ioc.UpdateTTL.
+// those limits too.
+//
+// In another user's sticky directory, EX is granted only for a limited time, so the lock is lost
+// after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	dir, err := lockfile.Abs(dir)
 	if err != nil {

@@ -34,7 +34,7 @@ func (l *HeldLock) SetValue(value []byte) error {
 	return nil
 }
 
-// Valid returns false if an earlier PW or EX holder was killed or lost its host, and no value has
-// been set since. The value is then the last one that was committed, and the work that it describes
-// may be only half done.
+// Valid reports whether the value can be trusted. It returns false if an earlier PW or EX holder
+// was killed or its host failed, and no value has been set since. The file then still has the last
+// committed value, but that holder may have left its work half done.
 func (l *HeldLock) Valid() bool { return l.lastGrant().valid }

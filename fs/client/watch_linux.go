@@ -18,9 +18,9 @@ import (
 )
 
 // Watch yields the events for a file, or for a directory and everything below it, starting at the
-// time of the call. If path is the mount point, it also yields events about hosts. A reader that
-// falls behind loses events and gets one of kind "overflow" instead. The watch stops when the loop
-// exits or ctx is done.
+// time of the call. If path is the mount point, it also yields events about hosts. If the caller
+// falls behind, events are dropped and replaced by one whose Kind is "overflow". The watch stops
+// when the caller stops iterating or ctx is done.
 //
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {

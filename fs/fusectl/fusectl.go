@@ -34,8 +34,8 @@ func OpenAbortSwitch(number uint32) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// Exists reports whether a connection with that number exists. If that cannot be determined, it
-// returns true.
+// Exists reports whether the kernel has a FUSE connection with the given number. If that cannot be
+// determined, it returns true.
 func Exists(number uint32) bool {
 	dir, err := openDir()
 	if err != nil {

@@ -50,8 +50,9 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 // Exporting one file takes about a quarter of this time.
 const sessionPerOpenFile = 20 * time.Microsecond
 
-// checkOpenFiles returns a refusal, and advice on fixing it, if a reload with this many open files
-// could take long enough to lose the session.
+// checkOpenFiles refuses a reload if so many files are open that the session could expire before
+// the reload finishes. It returns the reason and advice for the operator, or empty strings if the
+// reload may proceed.
 func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	if most := int(session / sessionPerOpenFile); files > most {
 		return fmt.Sprintf("%d files are open, and a session of %v allows a reload with at most %d", files, session, most),
@@ -60,6 +61,6 @@ func checkOpenFiles(files int, session time.Duration) (refusal, cure string) {
 	return "", ""
 }
 
-// firstLevelWithSecrets is used to tell whether a daemon supports --secret-file. Versions that
-// cannot read this format level do not support it.
+// firstLevelWithSecrets is the format level that was introduced in the same release as
+// --secret-file. A daemon that cannot read this level does not support the flag.
 const firstLevelWithSecrets = 4

@@ -48,11 +48,12 @@ type Source struct {
 	successor int        // PID of the daemon that has taken over
 }
 
-// NewSource returns a Source that has not handed over yet.
+// NewSource returns a Source, with which the running daemon can pass its mounts and locks to a new
+// daemon.
 func NewSource() *Source { return &Source{done: make(chan struct{})} }
 
-// HandOver hands everything over to the new daemon that sent r. If it fails, this daemon keeps
-// running.
+// HandOver passes this daemon's mounts and locks to the new daemon that sent r. If the handover
+// fails, this daemon keeps running.
 func (g *Source) HandOver(d Daemon, c *socket.Conn, r *Request) error {
 	if !g.handoverMu.TryLock() {
 		return c.Send(Response{Refused: "another daemon is already taking over", Do: "wait for it", TryAgain: true})
@@ -81,18 +82,19 @@ func (g *Source) Done() <-chan struct{} { return g.done }
 // Successor returns the PID of the daemon that has taken over. It must be called only after Close.
 func (g *Source) Successor() int { return g.successor }
 
-// SetPreviousInstances records the --instance IDs of the daemons that had handed over before this
-// one started. It must be called before the daemon accepts requests on its socket.
+// SetPreviousInstances records the --instance IDs of this daemon's predecessors. Each ID names the
+// container in which a daemon ran before a reload replaced it. SetPreviousInstances must be called
+// before the daemon accepts requests on its socket.
 func (g *Source) SetPreviousInstances(instances []string) { g.previousInstances = instances }
 
-// IsPreviousInstance reports whether the daemon with this --instance ID has already handed over to
-// a successor.
+// IsPreviousInstance reports whether an --instance ID names a container whose daemon was replaced
+// by an earlier reload.
 func (g *Source) IsPreviousInstance(instance string) bool {
 	return slices.Contains(g.previousInstances, instance)
 }
 
-// AllowHandBack lets a daemon take over even if its --instance ID is that of a daemon that has
-// already been replaced. Such a reload is normally refused.
+// AllowHandBack lets this daemon hand the mounts back to an older container, whose own daemon was
+// replaced earlier. Such a reload is normally refused, based on the container's --instance ID.
 func (g *Source) AllowHandBack() { g.allowsHandBack.Store(true) }
 
 // maxPreviousInstances is how many of its predecessors' --instance IDs a daemon remembers.
