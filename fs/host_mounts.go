@@ -20,9 +20,12 @@ import (
 type HostMounts struct {
 	host       *lockd.Host
 	dlmfsNames *dlmfs.Names
-	// pendingOps tracks, by inode, operations that later requests for the file must wait for: the
-	// final commit of a closed descriptor (close(2) does not wait for RELEASE), the deletion of an
-	// unlinked or ephemeral file, and a removal in progress.
+	// pendingOps tracks unfinished operations by inode. Later requests for the same file must wait
+	// for them. The operations are:
+	//
+	//   - the final commit of a closed descriptor, because close(2) does not wait for RELEASE;
+	//   - the deletion of an unlinked or ephemeral file;
+	//   - a removal in progress.
 	pendingOps   await.Operations
 	mappedCount  atomic.Int64 // see pages.Table
 	leaseReaders leaseReaders
@@ -95,8 +98,8 @@ func (m *HostMounts) add(f *FS) (remove func()) {
 }
 
 // emitBlockingEvent tells inotify watchers on all mounts that the handle's lock is blocking a
-// request. It is called when the holder is sent a notice to the same effect. The event is emitted a
-// moment later, and only if the lock still blocks a request then.
+// request. The event accompanies the notice that is sent to the holder. It is emitted a moment
+// later, and only if the lock is still blocking a request.
 func (m *HostMounts) emitBlockingEvent(h *handle) {
 	blocks := func() bool { return m.host.IsBlocking(&h.lock) }
 	for _, f := range m.all() {
@@ -106,9 +109,9 @@ func (m *HostMounts) emitBlockingEvent(h *handle) {
 	}
 }
 
-// awaitClosed waits until the locks of a resource's already closed descriptors have been released.
-// That takes a moment, because close(2) waits neither for RELEASE nor for the commit that RELEASE
-// triggers. It returns ctx.Err() if ctx is done first.
+// awaitClosed waits until the descriptors that programs have already closed hold no locks on a
+// resource. That takes a moment, because close(2) waits neither for RELEASE nor for the commit that
+// RELEASE triggers. It returns ctx.Err() if ctx is done first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// This fails if the mount has been detached, but files may still be open on it.

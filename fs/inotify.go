@@ -90,9 +90,9 @@ func isVisibleChange(c *state.Change) bool {
 	return c.Kind.ChangesTree() || c.Kind == state.DeadlockFound
 }
 
-// emitChanges queues the inotify events for the changes of one log entry. The kernel has already
-// emitted the events for changes made through this mount, so for those, the emitter only records
-// the names.
+// emitChanges queues the inotify events for the changes of one log entry. It queues none for
+// changes made through this mount, because the kernel has already emitted those. If such a change
+// affects a name, any older events still queued for that name are dropped.
 func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.emitSnapshotMoves(t, changes)
 	former := formerNames(changes, f.currentNames)
@@ -150,8 +150,9 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 	}
 }
 
-// emitAttrChange queues the inotify events for an attribute change. If a writer set the times, as
-// touch(1) does, it also records a write, because the writer will close the file next.
+// emitAttrChange queues the inotify events for an attribute change. A program such as touch(1) sets
+// the times while it has the file open for writing, and then closes the file. The log does not
+// record that close, so the change is treated like a write, which is followed by IN_CLOSE_WRITE.
 func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
@@ -165,9 +166,10 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 	}
 }
 
-// emitSnapshotMoves queues inotify events that remove the old names of files whose moves arrived in
-// a snapshot. A snapshot does not say which session made these moves, or in what order: two files
-// may even have swapped names. All old names are therefore removed before any new one is added.
+// emitSnapshotMoves queues a removal event for the old name of each node that a snapshot has moved.
+// A snapshot does not say which session made the moves, or in what order: two files may even have
+// swapped names. The inotify events for all old names are therefore queued before those for any new
+// name.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
@@ -176,8 +178,9 @@ func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) 
 	}
 }
 
-// isReplaced reports whether a removal is the first half of a rename that overwrites the name. That
-// is the case if the next change that affects any name moves a node to the removed name.
+// isReplaced reports whether a removal is the first half of a rename that overwrites the name. It
+// finds the next name change in the same command, and checks whether that change is a move to the
+// removed name.
 func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {
@@ -218,8 +221,8 @@ func (f *FS) emitDeadlock(t *inotify.EntryChanges, id uint64) {
 }
 
 // emitRemoval queues the inotify events for a removal. A name that was overwritten by a rename gets
-// no IN_DELETE. A file that is open on this mount only loses its name; emitLastClose emits its
-// IN_DELETE_SELF later.
+// no IN_DELETE. If the file is still open on this mount, its IN_DELETE_SELF is left for
+// emitLastClose to emit.
 func (f *FS) emitRemoval(t *inotify.EntryChanges, c *state.Change, isReplaced bool) {
 	entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 	if c.Parent != 0 && !isReplaced {

@@ -11,9 +11,9 @@ import (
 // batches, and the tree shows only the names after the last one. This file reconstructs the earlier
 // names.
 
-// formerNames works out, for each change, the names that the affected node had just before it.
-// Inotify events need these names. The result is keyed by the index of the change, and omits
-// changes whose node still has the same names.
+// formerNames returns the names that each affected node had just before each change, because
+// inotify events must use those names. The result is keyed by the index of the change. A change is
+// omitted if the node's names at that point were the same as its current names.
 func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify.Name) (former map[int][]inotify.Name) {
 	type namedNode struct {
 		names []inotify.Name
@@ -69,7 +69,7 @@ func namesBefore(c *state.Change, after []inotify.Name) (names []inotify.Name) {
 	return names
 }
 
-// changesNames reports whether changes[i] adds a name to an existing node or removes one.
+// changesNames reports whether changes[i] adds, removes or replaces a name of an existing node.
 func changesNames(changes []state.Change, i int) bool {
 	switch c := &changes[i]; c.Kind {
 	case state.NodeMoved, state.NodeRemoved, state.LinkRemoved:

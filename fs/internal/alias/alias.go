@@ -42,7 +42,8 @@ var flagOptions = map[string]ioc.Flags{
 	"async": ioc.Async, "persistent": ioc.Persistent, "adopt": ioc.Adopt, "nodlckwt": ioc.NoDlckWt,
 }
 
-// Kind says what an alias requests. The zero value means that the name is not an alias.
+// Kind says what opening an alias requests. The zero Kind stands for an ordinary file name that is
+// not an alias.
 type Kind uint8
 
 const (
@@ -68,9 +69,10 @@ var suffixes = map[string]Alias{
 	"sequencer": {Kind: Sequencer},
 }
 
-// Parse splits a name at its last "@". If a recognized suffix follows, optionally with a comma and
-// options, Parse returns the part before the "@" as base. It returns EINVAL if base is empty or the
-// options are invalid. Any other name is not an alias: a.Kind is 0 and base is the whole name.
+// Parse splits an alias, such as "job@ex,wait=5s", into its base name ("job") and the request that
+// it describes. A name is an alias if its last "@" is followed by a known suffix, and optionally by
+// a comma and options. Parse returns EINVAL if the base name is empty or the options are invalid.
+// For any other name, it returns the whole name and a zero Alias.
 func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 	at := strings.LastIndexByte(name, '@')
 	if at < 0 {
@@ -107,7 +109,8 @@ func (a *Alias) parseOptions(options string) bool {
 	return !hasLimitedOrphan && !createsInVain
 }
 
-// parseOption returns false if an option is unknown, malformed or repeated.
+// parseOption parses one option, such as "wait=5s", and sets the corresponding field of the Alias.
+// It returns false if the option is unknown, malformed or repeated.
 func (a *Alias) parseOption(option string) bool {
 	switch name, value, _ := strings.Cut(option, "="); {
 	case name == "wait" && a.Wait == 0:

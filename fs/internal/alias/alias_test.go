@@ -79,8 +79,8 @@ func TestParseAlias(t *testing.T) {
 	}
 }
 
-// FuzzAlias checks Parse against the documented grammar: an alias is the last @, followed by a
-// known suffix, followed by a comma or the end of the name.
+// FuzzAlias checks Parse against the documented grammar. A name is an alias if its last @ is
+// followed by a known suffix, and then by a comma or the end of the name.
 func FuzzAlias(f *testing.F) {
 	for _, s := range []string{"a", "a@ex", "a@ex,wait=5s", "a@ex,async", "a@ex,create,ttl=1", "a@ex,wait=soon", "@", "@@", "a@events,", "a@zz,x"} {
 		f.Add(s)

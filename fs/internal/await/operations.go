@@ -68,8 +68,8 @@ func (c *Operations) DoneOf(ino uint64) <-chan struct{} {
 	return nil
 }
 
-// AllDone returns a channel that is closed once no file has operations in progress, or nil if there
-// are none at the moment.
+// AllDone returns a channel that is closed once no file has operations in progress. If no operation
+// is in progress at the moment, it returns nil.
 func (c *Operations) AllDone() <-chan struct{} {
 	if c.count.Load() == 0 {
 		return nil

@@ -12,13 +12,17 @@ import (
 // use.
 type UserTurns struct{ turns pace.Turns }
 
-// maxUnpacedWaiters is how many requests a user may have waiting before pauses are inserted between
-// them. It keeps a single program that lists a large tree from being slowed down.
+// maxUnpacedWaiters is how many requests a user may have waiting before the user is throttled.
+// Beyond that, the daemon pauses between that user's requests to leave time for other work. A
+// single program that lists a large tree has few requests waiting at a time, so it is not slowed
+// down.
 const maxUnpacedWaiters = 4
 
 // Enter parks the request and waits for its turn among the same user's requests. It returns EINTR
-// if the request is interrupted. The caller must not have had any side effects yet, and must call
-// the returned function when it has finished.
+// if the request is interrupted. The caller must call the returned function when it has finished.
+//
+// A reload may replay a waiting request from the start, so the caller must not change anything
+// before it calls Enter.
 func (u *UserTurns) Enter(c *lockd.Call) (leave func(), _ syscall.Errno) {
 	c.ParkOnce()
 	turn := u.turns.Enter(c.UID, func(free <-chan struct{}) bool { return DoneWhileIdle(c, free) })

@@ -64,9 +64,10 @@ func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 }
 
 // NoteUnlock is called after an owner unlocks a range. If the hasUnlockedAll callback reports that
-// the owner has no ranges left, the owner's Grant is cleared. The owner is then not told of lost
-// locks when the session ends. The callback must not block, because it runs under the mutex to keep
-// out concurrent grants.
+// the owner has no ranges left, NoteUnlock forgets the owner's session. Otherwise the expiry of
+// that session would be reported to the owner as a loss of locks.
+//
+// The callback runs with the mutex held, which keeps out concurrent grants. It must not block.
 func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -104,8 +105,8 @@ func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) 
 	return false
 }
 
-// MarkLost marks all locks of a registered owner as lost, and returns the file handle recorded in
-// the owner's grant.
+// MarkLost marks all of an owner's byte-range locks as lost. It returns the file handle through
+// which the owner requested the first of them. For an unknown owner, it does nothing and returns 0.
 func (o *Owners) MarkLost(k Owner) (handle uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -128,7 +129,8 @@ func (o *Owners) Remove(k Owner) (known bool) {
 	return known
 }
 
-// set adds an owner or replaces its grant. The caller holds mu.
+// set stores an owner's [Grant] record, adding the owner if necessary, and keeps the counts up to
+// date. The caller holds mu.
 func (o *Owners) set(k Owner, g Grant) {
 	if o.grants == nil {
 		o.grants, o.processes = make(map[Owner]Grant), make(map[uint64]map[Process]int)
@@ -160,7 +162,8 @@ func (o *Owners) countProcess(k Owner, by int) {
 	}
 }
 
-// Grants returns a copy of the grants of all owners.
+// Grants returns a copy of the table of owners. Each [Grant] says in which session and process the
+// owner acquired its locks.
 func (o *Owners) Grants() map[Owner]Grant {
 	o.mu.Lock()
 	defer o.mu.Unlock()

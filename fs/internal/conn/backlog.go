@@ -13,9 +13,9 @@ type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited is set if the request still has its position in a lock queue. Only older versions of
-	// lockfs read this field. When they replay such a request, they wait until it is blocked on the
-	// lock again before they start the next one.
+	// Waited is set if the request was waiting in a lock queue, and keeps its position there across
+	// the reload. Only older versions of lockfs read this field. After replaying such a request,
+	// they do not start the next one until the first is waiting for its lock again.
 	Waited bool
 
 	// PaidBytes is the memory that the previous daemon charged to the user for this waiting
@@ -23,10 +23,12 @@ type Request struct {
 	PaidBytes int
 }
 
-// mayWaitLong reports whether a request's handler may wait for a lock, or for notifications to be
-// written to the kernel. Waiting is unsafe if the kernel holds a lock during the request and a
-// notification could need that lock. For example, the kernel keeps a page locked during a READ for
-// a memory mapping. Such a READ is recognized by having no lock owner.
+// mayWaitLong reports whether a request's handler is allowed to wait indefinitely, either for a
+// grant or for notifications to be written to the kernel.
+//
+// Waiting is unsafe if, during the request, the kernel keeps something locked that a notification
+// could need. For example, it keeps a page locked during a READ for a memory mapping. Such a READ
+// can be recognized because it has no lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -37,7 +39,9 @@ func mayWaitLong(request []byte) bool {
 	return false
 }
 
-// isUrgent reports whether a request is served even during a suspension, until the reader stops.
+// isUrgent reports whether a suspended mount serves a request instead of deferring it. Urgent
+// requests are served until the last step of Suspend, when the loop stops reading from the kernel.
+//
 // RELEASE is urgent because it may unblock another request. It can safely overtake the deferred
 // requests, because none of them can be for the same handle. The other urgent requests do not
 // modify the file system.
@@ -51,24 +55,25 @@ func isUrgent(request []byte) bool {
 
 func isAnyRequest([]byte) bool { return true }
 
-// maxBacklogBytes limits the total size of the requests that are deferred during one suspension.
-// They need their own limit because they are not charged to any user. If the limit is exceeded, the
-// suspension fails rather than the requests, because programs must not notice a suspension.
+// maxBacklogBytes limits the total size of the requests that are deferred while a mount is
+// suspended. They need their own limit because they are not charged to any user. If the limit is
+// exceeded, Suspend returns an error. No request fails, because programs must not notice a reload.
 const maxBacklogBytes = 64 << 20
 
 var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
 
-// limitBacklog resets the byte count of the deferred requests for a new suspension. The giveUp
-// callback will be called if that count exceeds maxBacklogBytes.
+// limitBacklog starts counting the size of deferred requests from zero. It is called whenever a
+// mount is about to be suspended. The giveUp callback is called if the total exceeds
+// maxBacklogBytes.
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.backlogBytes, s.abort = 0, giveUp
 }
 
-// addToBacklog defers a request if the current suspension stage does not serve it, or if older
-// deferred requests must be served first. It reports whether the request was deferred. isOwn is set
-// for requests made by the daemon's own threads.
+// addToBacklog defers a request if necessary, and reports whether it did. Suspend proceeds in
+// stages, each of which defers more kinds of requests. After Resume, a request is deferred if older
+// ones are still waiting to be served. isOwn is set for requests made by the daemon's own threads.
 func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()
@@ -122,9 +127,9 @@ func (s *suspension) takeRequest() (r Request, ok bool) {
 	return Request{}, false
 }
 
-// serveSuspended serves or defers a request that was read during a suspension, or while older
-// requests are still deferred. It returns false if the handler parked, in which case another
-// goroutine has taken over reading requests.
+// serveSuspended either serves a request or defers it. It is used from the start of a suspension
+// until all deferred requests have been served. It returns false if the handler parked, in which
+// case another goroutine has taken over reading requests.
 func (l *Loop) serveSuspended(r Request) (holdsRole bool) {
 	s := &l.suspension
 	if !s.addToBacklog(r, l.isOwnThread != nil && l.isOwnThread(header(r.Bytes).Pid)) {
@@ -154,10 +159,11 @@ func (l *Loop) pauseReader() {
 	l.role.busyPoll.reset(l.device.fd)
 }
 
-// serveBacklog serves the deferred requests, unless the loop is suspended. It returns false if a
-// handler parked. The goroutine that takes over reading then serves the remaining requests, so no
-// handler can stall them. Lock requests keep their order, provided that each handler joins the lock
-// queue before it parks.
+// serveBacklog serves the deferred requests in order, unless the loop is suspended. It returns
+// false if a handler parked. The goroutine that takes over reading then serves the rest, so a
+// blocked handler does not delay them.
+//
+// To keep lock requests in order, each handler must join the lock queue before it parks.
 func (l *Loop) serveBacklog() (holdsRole bool) {
 	for l.suspension.isActive.Load() {
 		r, ok := l.suspension.takeRequest()

@@ -268,9 +268,10 @@ func (p *piped) line(b *testing.B) string {
 	return p.out.Text()
 }
 
-// BenchmarkCalls measures the latency of each system call on each server, at several thread counts.
-// It also reports the go-fuse servers' times relative to this package's. Each iteration runs one
-// round against every server.
+// BenchmarkCalls compares the latency of system calls on three FUSE servers: this package's Loop,
+// and two from go-fuse (see benchServers). It measures each call at several thread counts, and also
+// reports the ratio of each go-fuse server's time to the Loop's. Each iteration makes a batch of
+// calls on every server.
 func BenchmarkCalls(b *testing.B) {
 	needRoot(b)
 	memory := b.TempDir()

@@ -34,7 +34,8 @@ const (
 	// to wake up and send its next request, which is 20 to 40 µs on an idle CPU in a virtual
 	// machine.
 	pollTime = 50 * time.Microsecond
-	// maxPenalty is the maximum number of polls skipped after an unsuccessful one.
+	// maxPenalty caps the backoff of busy-polling. After the loop has spun on the FUSE device and
+	// no request has arrived, it skips the spinning for at most this many reads.
 	maxPenalty = 63
 	// soleClientStreak is how many consecutive requests a thread must send to be treated as the
 	// only client. Streaks of two or three are common even with many clients.
@@ -116,8 +117,9 @@ func (p *busyPoll) poll(fd int, buf []byte, limit time.Duration) (int, error) {
 	}
 }
 
-// reset clears the client statistics and puts the device in blocking mode. It is called when
-// another daemon process may have used the device and changed its mode.
+// reset clears the request history and backoff that decide when to busy-poll, and puts the device
+// in blocking mode. It is called when another daemon process may have used the device and changed
+// its mode.
 func (p *busyPoll) reset(fd int) {
 	*p = busyPoll{isForbidden: p.isForbidden, nonBlocking: true}
 	_ = p.setNonBlocking(fd, false) // after an error, read tries again and reports it

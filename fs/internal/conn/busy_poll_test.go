@@ -43,8 +43,9 @@ func TestPollsForASoleClient(t *testing.T) {
 	}
 }
 
-// TestNoBusyPollWhileCPUIsNeeded checks that the reader does not busy-poll while the isForbidden
-// callback returns true. The callback must survive a reload, which the test simulates with reset.
+// TestNoBusyPollWhileCPUIsNeeded checks that the loop does not spin on the FUSE device while the
+// isForbidden callback returns true. The callback must survive a reload, which the test simulates
+// by calling busyPoll.reset.
 func TestNoBusyPollWhileCPUIsNeeded(t *testing.T) {
 	var isForbidden bool
 	p := busyPoll{isForbidden: func() bool { return isForbidden }}

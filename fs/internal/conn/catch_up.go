@@ -6,27 +6,28 @@ import (
 	"time"
 )
 
-// catchUpMarks tracks the barrier requests, called marks, that CatchUp calls are waiting for. The
-// loop makes the kernel send such a request. When it arrives, the loop knows that it has read every
-// earlier request.
+// catchUpMarks tracks the marks that callers of CatchUp are waiting for. A mark is a dummy request
+// that the loop makes the kernel send. The kernel delivers requests in order, so the arrival of a
+// mark proves that every earlier request has been read.
 type catchUpMarks struct {
 	last    atomic.Uint64
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
 }
 
-// firstMark is where the request IDs of CatchUp's barrier requests (marks) start. It is larger than
+// firstMark is the base for the IDs of the dummy requests that CatchUp triggers. It is larger than
 // any ID that the kernel assigns itself, since those count up from 1.
 const firstMark = 1 << 63
 
 // CatchUp waits until every request that the kernel sent before the call has completed or parked.
-// That includes RELEASE requests, which close(2) does not wait for. file must be the inode of a
-// regular file.
+// That includes RELEASE requests, which close(2) does not wait for. A request handler must call
+// Park first.
+//
+// It works by sending a NOTIFY_RETRIEVE for 0 bytes of a file's cached data. The kernel responds
+// with a request, which it queues behind all earlier ones. The first argument is the inode to use
+// for this, and must be that of a regular file.
 //
 // CatchUp returns false on timeout, if the cancel channel is closed, if the connection has ended,
-// or if the kernel has not cached the inode. A request handler must call Park first.
-//
-// It works by sending a NOTIFY_RETRIEVE for 0 bytes of the file's cached data. The kernel responds
-// with a request, which it queues behind all earlier ones.
+// or if the kernel has not cached the inode.
 func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	mark, arrived := firstMark+l.marks.last.Add(1), make(chan struct{})
 	l.marks.pending.Store(mark, arrived)
@@ -53,8 +54,8 @@ func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duratio
 	return false
 }
 
-// noteArrival wakes the CatchUp call that is waiting for the barrier request with the given ID.
-// Such requests need no reply.
+// noteArrival handles a NOTIFY_REPLY, the dummy request that CatchUp makes the kernel send. It
+// wakes the caller of CatchUp that is waiting for the given ID. The kernel expects no reply.
 func (m *catchUpMarks) noteArrival(unique uint64) {
 	if arrived, ok := m.pending.LoadAndDelete(unique); ok {
 		close(arrived.(chan struct{}))

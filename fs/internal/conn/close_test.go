@@ -39,7 +39,8 @@ func (m *mounted) awaitEnd() {
 	}
 }
 
-// TestCloseWhileParked checks that Close makes the waiting opens fail and returns.
+// TestCloseWhileParked calls Close while several opens are blocked in their handlers. Close must
+// return, and the opens must fail.
 func TestCloseWhileParked(t *testing.T) {
 	m := serveTest(t, nil)
 	holder := m.shell("exec 8<file-a; echo open; read x; cat <&8")
@@ -151,8 +152,9 @@ func TestForcedUnmount(t *testing.T) {
 	m.awaitEnd()
 }
 
-// TestOpenFailed checks that the file system is told about an open that succeeds after the
-// connection has been aborted.
+// TestOpenFailed aborts the connection while an OPEN is blocked, and then lets the handler succeed.
+// The reply cannot be delivered, so the loop must call OpenFailed to let the file system free the
+// handle.
 func TestOpenFailed(t *testing.T) {
 	m := serveTest(t, nil)
 	m.end = ErrAborted
@@ -209,8 +211,9 @@ func TestCloseDuringInvalidation(t *testing.T) {
 	_, _ = maker.wait()
 }
 
-// TestInvalidations checks that the kernel serves data and names from its cache until they are
-// invalidated, and requests them again once Wait has returned.
+// TestInvalidations checks that the kernel serves data and names from its cache until the daemon
+// invalidates them. Once the invalidation queue's Wait method has returned, the kernel must ask the
+// file system again.
 func TestInvalidations(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid = time.Hour })
 	n := m.loop.Invalidations()

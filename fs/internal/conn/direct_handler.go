@@ -87,8 +87,9 @@ var directHandlers = [opSetlkw + 1]directHandler{
 		}},
 }
 
-// findDirectHandler returns a request's direct handler, or nil if the request must go through
-// go-fuse's ProtocolServer.
+// findDirectHandler returns the fast-path handler for a request, which calls the file system
+// without involving go-fuse. It returns nil if the request must go through go-fuse's
+// ProtocolServer.
 func findDirectHandler(f *frame) *directHandler {
 	if f.opcode >= uint32(len(directHandlers)) || f.largeIn {
 		return nil

@@ -11,13 +11,15 @@ import (
 )
 
 // directoryNotifier writes the notifications that can block on a directory lock in the kernel. It
-// uses a dedicated thread and a separate device descriptor.
+// uses a dedicated thread and a separate device descriptor, so that the daemon can be killed while
+// such a notification is blocked.
 //
-// This matters if the daemon is killed while such a notification is blocked. The main descriptor,
-// from which requests are read, gets closed regardless, and that makes the pending requests fail
-// (fuse_dev_release). The kernel then unlocks the directory and the notification returns. That is
-// sufficient if the clients are killed too, as in a container. Clients that survive and queue up
-// for the directory need the aborter in package fusemount.
+// The blocked thread does not keep the main descriptor open, from which requests are read. Killing
+// the daemon therefore closes that descriptor, which makes the pending requests fail
+// (fuse_dev_release). The kernel then unlocks the directory and the notification returns.
+//
+// The daemon can exit this way if its clients are killed too, as in a container. If clients survive
+// and queue up for the directory, the aborter in package fusemount is needed as well.
 type directoryNotifier struct {
 	mu     sync.Mutex
 	thread *thread.Thread // nil once closed

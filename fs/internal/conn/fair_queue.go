@@ -32,10 +32,12 @@ type queuedRequest struct {
 }
 
 // maxUnchargedBytes is the space reserved for queuing requests of users who have reached their
-// memory limit. A request that cannot be queued starts immediately, ahead of all other users.
+// memory limit. Without it, such users would jump the queue, because a request that has been read
+// but cannot be stored must be started immediately.
 const maxUnchargedBytes = 16 << 20
 
-// maxReadAhead is the maximum number of requests read before a queued one is started.
+// maxReadAhead limits how many requests the loop reads into the fair queue before it stops to
+// handle one.
 const maxReadAhead = 256
 
 func newFairQueue(m *memory.Ledger) fairQueue {

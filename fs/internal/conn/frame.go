@@ -2,11 +2,12 @@ package conn
 
 import "sync"
 
-// frame holds the buffers and state of one in-flight request.
+// frame holds the buffers and state of one in-flight request. The request keeps its frame when it
+// parks.
 //
-// A request keeps its frame when it parks (see Loop.Park). The large request and reply buffers
-// normally belong to the goroutine that is reading requests, but a request that parks takes over
-// those that it uses. Most requests use neither buffer, so parked requests need little memory.
+// A frame has small buffers of its own. A request or reply that does not fit uses a large buffer,
+// borrowed from the goroutine that is reading requests. If the request parks, it keeps the borrowed
+// buffer. Most requests need no large buffer, so parked requests use little memory.
 type frame struct {
 	unique, node      uint64
 	opcode            uint32
@@ -46,7 +47,8 @@ func (p *framePool) init(maxWrite int) {
 
 func (p *framePool) largeBuffer() *[]byte { return p.buffers.Get().(*[]byte) }
 
-// take returns a frame for a request that was read into the large buffer.
+// take returns a frame for a request that has just been read into the pool's input buffer, p.in. A
+// small request is copied into the frame. A large one stays in p.in, and the frame points to it.
 func (p *framePool) take(request []byte) *frame {
 	h := header(request)
 	f := p.frames.Get().(*frame)
@@ -66,8 +68,8 @@ func (p *framePool) take(request []byte) *frame {
 	return f
 }
 
-// keepBuffers is called when a request parks. If the request uses the reader's large buffers, they
-// become the property of its frame, and the reader gets fresh ones.
+// keepBuffers lets a request that is parking keep any large buffers that it has borrowed from the
+// pool. The pool gets new buffers, so that the next request cannot overwrite the data.
 func (p *framePool) keepBuffers(f *frame) {
 	if f.largeIn {
 		f.keptIn, p.in = p.in, p.largeBuffer()
@@ -77,7 +79,8 @@ func (p *framePool) keepBuffers(f *frame) {
 	}
 }
 
-// put returns a frame to the pool, along with any large buffers that it took over when it parked.
+// put returns a finished request's frame to the pool, along with any large buffers that the request
+// kept while it was parked.
 func (p *framePool) put(f *frame) {
 	if f.keptIn != nil {
 		p.buffers.Put(f.keptIn)

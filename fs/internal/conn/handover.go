@@ -38,12 +38,13 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is how many request IDs CatchUp skips after a reload. The previous Loop may still
-// send barrier requests after Export, and their IDs must not collide with the new Loop's.
+// maxLateMarks is the gap that a reload leaves in the IDs of the dummy requests (marks) that
+// [Loop.CatchUp] triggers. The old daemon may still trigger such requests after Export, and their
+// IDs must not collide with the new daemon's.
 const maxLateMarks = 1 << 32
 
 // ImportLoop returns a Loop that takes over a mount from a previous Loop. It writes nothing to the
-// kernel until Serve is called, which starts by replaying the requests in the Handover (see
+// kernel until Serve is called. Serve starts by replaying the requests in the Handover (see
 // CaughtUp). A caller that decides not to call Serve must call Abandon.
 func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Options, h Handover) (*Loop, error) {
 	l := NewLoop(m, fs, poller, o)
@@ -70,13 +71,16 @@ func ImportLoop(m *fusemount.Mount, fs fuse.RawFileSystem, poller Poller, o Opti
 	return l, nil
 }
 
-// HasReservedMemory reports whether a request was already waiting in the previous daemon, in which
-// case it must not fail for lack of memory. It is valid only until the request's handler parks.
+// HasReservedMemory reports whether a request's memory was already charged to its user in the
+// previous daemon, where the request was waiting. Such a request must not fail for lack of memory.
+// Call HasReservedMemory before the request's handler parks, because afterwards it always returns
+// false.
 func (l *Loop) HasReservedMemory(unique uint64) bool {
 	return unique != 0 && l.role.current.Load() == unique && l.role.frame.hasReservedMemory
 }
 
-// minInitSize is the size of INIT before Linux 5.17, which has no second word of flags.
+// minInitSize is the size of an INIT request from a kernel older than Linux 5.17. Such a request
+// lacks the second word of flags.
 const minInitSize = inHeaderSize + 16
 
 // repeatHandshake replays the INIT request to go-fuse's server. The request is limited to the

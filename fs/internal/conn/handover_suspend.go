@@ -18,8 +18,10 @@ import (
 //
 // Suspend calls the endNotifications callback once no request can be waiting for a notification to
 // the kernel. The callback must stop the rest of this process from using the mounts until the loops
-// resume. Suspend then pauses the invalidations. Until this point, name operations such as MKNOD
-// are still served, because a notification can block on a directory that is locked for one of them.
+// resume. Suspend then stops sending cache invalidations to the kernel.
+//
+// Name operations such as MKNOD are served until all notifications have stopped. The kernel locks a
+// directory during such an operation, so deferring it could block a notification forever.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
@@ -72,8 +74,9 @@ const (
 // suspension is the state of a Loop that is being suspended, or that has resumed but has not yet
 // served all the requests that it deferred.
 type suspension struct {
-	// isActive is true during a suspension, and afterwards for as long as deferred requests remain.
-	// In normal operation, it is the only field that a request checks.
+	// isActive is true while the mount is suspended, and afterwards until all deferred requests
+	// have been served. It is atomic so that, at all other times, a request can check it and skip
+	// the mutex.
 	isActive atomic.Bool
 
 	mu         sync.Mutex
@@ -88,8 +91,9 @@ type suspension struct {
 	abort        context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
-// startStage advances a suspension to the given stage, and waits until all earlier requests have
-// completed or parked.
+// startStage moves a suspension to the given stage, in which more kinds of requests are deferred.
+// It then waits until every request that the kernel sent before the call has been deferred, has
+// completed or has parked.
 func (l *Loop) startStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -124,15 +128,16 @@ func (l *Loop) stopReader(ctx context.Context) error {
 }
 
 // AwaitEarlierRequests waits until every request that the kernel sent before the call has completed
-// or parked. Unlike CatchUp, it needs no cached file, but it fails if the mount is no longer
-// reachable at its mount point.
+// or parked. It works by calling statfs(2) on the mount, so it fails if the mount is unreachable at
+// its mount point. [Loop.CatchUp] works in that case too, but needs a file that the kernel has
+// cached.
 func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 	return l.sendMarker(ctx, func(uint32) {})
 }
 
-// sendMarker makes the kernel send a STATFS and waits for the reply, by which time all earlier
-// requests have completed or parked. It first passes the ID of the sending thread to the announce
-// callback.
+// sendMarker makes the kernel send a STATFS and waits for the reply. By then, all earlier requests
+// have completed or parked. It first passes the ID of the thread that calls statfs(2) to the
+// announce callback, so that the loop can tell this STATFS from those of other programs.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
@@ -185,9 +190,9 @@ func (l *Loop) Abandon() {
 	l.parked.cancelAll()
 }
 
-// finishSuspension lifts the suspension and unblocks the handlers that woke up during it. If the
-// abandon argument is true, they exit instead of continuing. It returns false if the loop is not
-// suspended.
+// finishSuspension undoes Suspend, and returns false if the loop is not suspended. Handlers whose
+// wait finished during the suspension have been held back. They are allowed to continue or, if the
+// argument is true, their goroutines exit.
 func (l *Loop) finishSuspension(abandon bool) bool {
 	s := &l.suspension
 	s.mu.Lock()

@@ -45,8 +45,8 @@ func newScene(m *mounted) *scene {
 	return s
 }
 
-// duringSuspension is the endNotifications callback for Suspend. It runs while lock requests are
-// being deferred, but name operations are still served.
+// duringSuspension is the endNotifications callback for Suspend. At the point where it runs, the
+// loop defers lock requests but still serves operations on names, such as MKNOD.
 func (s *scene) duringSuspension(context.Context) error {
 	s.late = s.start("open", s.dir+"/file-late")
 	until(s.T, "its OPEN is put aside", func() bool {
@@ -126,8 +126,8 @@ func (s *scene) finish() {
 	}
 }
 
-// queue returns the most recent log line for each client that is waiting for the lock, in queue
-// order.
+// queue returns the clients that are waiting for the lock, in queue order. Each is represented by
+// the latest line that testFS recorded for it in testFS.log.
 func (s *scene) queue() []string {
 	s.fs.mu.Lock()
 	defer s.fs.mu.Unlock()

@@ -30,7 +30,8 @@ import (
 const wantedCapabilities = fuse.CAP_ATOMIC_O_TRUNC | fuse.CAP_DIRECT_IO_ALLOW_MMAP | fuse.CAP_ASYNC_DIO | fuse.CAP_READDIRPLUS_AUTO |
 	fuse.CAP_REQUEST_TIMEOUT
 
-// unwantedCapabilities are turned off, because go-fuse would otherwise request them.
+// unwantedCapabilities are removed from those that go-fuse would request in INIT. They let the
+// kernel bypass the daemon for I/O, OPEN or OPENDIR, and lockfs must see all of these.
 const unwantedCapabilities = fuse.CAP_PASSTHROUGH | fuse.CAP_NO_OPEN_SUPPORT | fuse.CAP_NO_OPENDIR_SUPPORT
 
 // maxBackground is how many background requests the kernel may have in flight. It is set to the
@@ -94,8 +95,8 @@ func (l *Loop) finishHandshake() {
 	l.startNotifications()
 }
 
-// startNotifications starts writing invalidations, and signals that the daemon itself may use the
-// mount.
+// startNotifications starts sending queued cache invalidations to the kernel, and closes the
+// channel returned by [Loop.Ready]. Both have to wait until the INIT handshake is complete.
 func (l *Loop) startNotifications() {
 	l.invalidations.Start()
 	close(l.ready)

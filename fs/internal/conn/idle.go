@@ -9,14 +9,15 @@ import (
 	"slices"
 )
 
-// idleRequests tracks the parked requests that are idle, meaning that they are only waiting and can
-// be replayed after a reload (see Loop.SetIdle). It blocks their handlers during a suspension. It
-// is guarded by parkedRequests.mu.
+// idleRequests tracks the parked requests that are idle: they are only waiting, and can be replayed
+// after a reload (see Loop.SetIdle). If such a wait finishes while the mount is suspended,
+// idleRequests keeps the handler from continuing. It is guarded by parkedRequests.mu.
 type idleRequests struct {
 	lastSeq uint64              // sequence number of the newest idleWait
 	idle    map[uint64]idleWait // keyed by request ID
-	// gate blocks idle handlers that wake up during a suspension, and is closed when the suspension
-	// ends. It is nil when they are free to continue.
+	// gate holds back the handlers of idle requests if their wait finishes while the mount is
+	// suspended. They receive from the channel, so closing it lets them continue. It is nil when
+	// they need not be held back.
 	gate      chan struct{}
 	abandoned bool // handlers exit when they reach the gate
 	// changed is closed when a request completes or becomes idle. It is nil if nobody is waiting.
@@ -31,10 +32,12 @@ type idleWait struct {
 	isWoken bool   // the handler has been woken, but the gate is blocking it
 }
 
-// SetIdle marks a request's handler as idle or no longer idle. An idle handler is waiting for
-// something that may take forever, such as the release of a lock, and has had no side effects, so
-// its request can be replayed from the start. SetIdle may be called from any goroutine, even while
-// holding a mutex. The handler itself must call Park before it continues.
+// SetIdle sets whether a request is idle. A request is idle while its handler waits for something
+// that may take forever, such as the release of a lock. The handler must not have changed anything
+// yet, because a reload replays idle requests from the start.
+//
+// SetIdle may be called from any goroutine, even while holding a mutex. After the wait, the handler
+// itself must call [Loop.Park] again, which holds it back if the mount is suspended.
 //
 // An idle request that exceeds its user's memory limit is canceled and fails with ENOMEM.
 func (l *Loop) SetIdle(unique uint64, idle bool) {
@@ -43,8 +46,8 @@ func (l *Loop) SetIdle(unique uint64, idle bool) {
 	}
 }
 
-// setIdle records whether a request is idle (see Loop.SetIdle). It reports whether the request is
-// parked and exceeds its user's memory limit.
+// setIdle records whether a request is idle, that is, only waiting and safe to replay (see
+// Loop.SetIdle). It reports whether the request is parked and exceeds its user's memory limit.
 func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -66,16 +69,19 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 	return f != nil && f.isOverLimit
 }
 
-// awaitResume blocks a handler that was idle (see SetIdle) and has just woken up, for as long as
-// the loop is suspended. Other handlers do not block here. After Abandon, it exits the goroutine.
+// awaitResume blocks until the loop resumes, if the loop is suspended and the request may be
+// replayed by the new daemon (see SetIdle). Otherwise it returns immediately. If the new daemon has
+// taken over (see Abandon), the calling goroutine exits.
 func (l *Loop) awaitResume(unique uint64) {
 	if l.suspension.isActive.Load() {
 		l.parked.awaitGate(unique)
 	}
 }
 
-// awaitGate blocks an idle handler until the suspension ends, and exits the goroutine if the loop
-// was abandoned. Other handlers do not block here, because the suspension waits for them.
+// awaitGate keeps a handler from continuing while the mount is suspended. This applies only to
+// requests that were marked as safe to replay (see Loop.SetIdle). The handlers of all other
+// requests pass, because Suspend waits for them to finish. If the new daemon has taken over the
+// mount, the calling goroutine exits.
 func (p *parkedRequests) awaitGate(unique uint64) {
 	p.mu.Lock()
 	gate, abandoned := p.gate, p.abandoned
@@ -103,8 +109,8 @@ func (p *parkedRequests) noteChange() {
 	}
 }
 
-// nextChange returns a channel that is closed the next time a request completes or becomes idle.
-// The caller holds mu.
+// nextChange returns a channel that is closed the next time a request completes or is marked as
+// only waiting (see Loop.SetIdle). The caller holds mu.
 func (p *parkedRequests) nextChange() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
@@ -112,8 +118,9 @@ func (p *parkedRequests) nextChange() <-chan struct{} {
 	return p.changed
 }
 
-// awaitHandlers waits until every parked request that the isKind callback selects has completed or
-// is idle (see SetIdle). From then on, idle handlers that wake up block until the suspension ends.
+// awaitHandlers is a step of Suspend. It waits until every parked request that the isKind callback
+// selects has either completed or been marked as only waiting (see SetIdle). From then on, the
+// handlers of the marked requests cannot continue until the loop resumes.
 func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bool) error {
 	p := &l.parked
 	for {
@@ -150,8 +157,9 @@ func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	return nil
 }
 
-// release is called at the end of a suspension, and unblocks the handlers that woke up during it.
-// If the abandon argument is true, they exit instead of continuing.
+// release is called when a suspension is over. Handlers whose wait finished in the meantime have
+// been held back in awaitGate. They are allowed to continue or, if the argument is true, their
+// goroutines exit.
 func (p *parkedRequests) release(abandon bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -187,8 +195,9 @@ func (p *parkedRequests) listIdle() []Request {
 	return requests
 }
 
-// noteInterrupted records that the next request to start was interrupted while it was queued, so
-// that it is canceled if it parks.
+// noteInterrupted records that an INTERRUPT arrived for a request while the request was queued. It
+// is called just before the request's handler starts. If the handler parks, the request is
+// canceled.
 func (p *parkedRequests) noteInterrupted(unique uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,10 +17,12 @@ func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 
 // handleInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
-// The target is usually parked or queued, because an INTERRUPT cannot be read while the reader is
-// running a handler. If it is neither, its handler has just returned and the reply is being
-// written. The kernel then gets EAGAIN after a delay, and resends the INTERRUPT. During a
-// suspension there is no delay, and the target may also be one of the deferred requests.
+// The goroutine that reads requests also runs their handlers, so it reads the INTERRUPT only after
+// the target's handler has parked or returned. The target is therefore usually parked, or still
+// queued. Otherwise its reply is being written, and the kernel gets EAGAIN after a delay, which
+// makes it resend the INTERRUPT.
+//
+// While the mount is suspended, there is no delay, and the target may also be a deferred request.
 func (l *Loop) handleInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {

@@ -33,8 +33,8 @@ type Options struct {
 	ReplaceUser func(*fuse.InHeader)
 
 	// IsOwnThread, if not nil, reports whether a thread is one that the file system uses to make
-	// system calls on its own mount. Requests from these threads never wait, and Suspend keeps
-	// serving them until it has called endNotifications.
+	// system calls on its own mount. The file system must handle requests from these threads
+	// without waiting. [Suspend] keeps serving them until its callback has stopped the threads.
 	IsOwnThread func(thread uint32) bool
 
 	// IsCPUNeeded, if not nil, reports whether other work urgently needs the CPU, in which case the
@@ -42,14 +42,15 @@ type Options struct {
 	// while the mount has a single client.
 	IsCPUNeeded func() bool
 
-	// Memory accounts for the memory of waiting requests. A request over its user's limit fails
-	// with ENOMEM as soon as it becomes idle (see [Loop.SetIdle]). If such a user sends many large
-	// requests concurrently, all but a few fail immediately. If Memory is nil, there is no limit.
+	// Memory charges waiting requests to their users. If it is nil, there is no limit. Once a user
+	// is over the limit, their requests fail with ENOMEM instead of waiting indefinitely (see
+	// [Loop.SetIdle]). If that user sends many large requests concurrently, all but a few fail
+	// immediately.
 	Memory *memory.Ledger
 
-	// ServesAllWrites passes every WRITE to the file system, even if the user is out of memory. A
-	// file system that commits on close must reject such writes itself, so that it knows that part
-	// of the value is missing.
+	// ServesAllWrites, if true, makes the loop pass every WRITE to the file system, even if the
+	// user is over their memory limit. A file system that commits on close needs this. If it never
+	// saw a rejected write, it would commit a value with a part missing.
 	ServesAllWrites bool
 
 	settingsDir string // for tests; "": defaultSettingsDir
@@ -252,8 +253,8 @@ func (l *Loop) serveRequest(r Request) (holdsRole bool) {
 	return holdsRole
 }
 
-// writeParkedReply writes the reply to a request that had parked. If the loop is suspended and the
-// handler was idle, it first waits for Resume.
+// writeParkedReply writes the reply to a parked request. If the loop is suspended and the new
+// daemon may replay the request (see SetIdle), the reply is held back until Resume.
 func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.count.Add(-1)
 	l.awaitResume(f.unique)
@@ -264,10 +265,10 @@ func (l *Loop) writeParkedReply(f *frame, reply []byte) {
 	l.parked.remove(f)
 }
 
-// mayWake says which opcodes can unblock a parked handler. After such a request, the reader yields
-// before it blocks in read(2), so that the woken handler runs immediately on the same thread.
-// Otherwise the handler would stay in the blocked thread's run queue until another thread woke up
-// and stole it.
+// mayWake lists the opcodes of requests that can wake a parked handler. Go puts the woken goroutine
+// in the current thread's run queue. If that thread then blocked in read(2), the handler would wait
+// until another thread woke up and stole it. After such a request, the loop therefore yields first,
+// and the handler runs immediately.
 //
 // This saves 60 of the 105 µs between one process's unlock and the next process's lock. It costs
 // 0.2 to 0.4 µs when no handler was woken.
@@ -276,7 +277,8 @@ var mayWake = [opcodes]bool{
 	opIoctl: true,
 }
 
-// startRequest records that the reader is now handling a request, and returns a frame for it.
+// startRequest records a request as the one that the reading goroutine is handling. It returns the
+// request's buffers and state.
 func (l *Loop) startRequest(request []byte) *frame {
 	if l.replaceUser != nil {
 		l.replaceUser(header(request))

@@ -241,10 +241,10 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	}
 }
 
-// TestTryLockAfterConcurrentClosesSucceeds checks that a try-lock after a close succeeds even when
-// many threads do this concurrently. RELEASE is a background request, so by default the kernel
-// would hold back all but 12 of them while it sends later lock requests. The file system stalls in
-// FLUSH, as on a busy machine, to make the RELEASEs pile up.
+// TestTryLockAfterConcurrentClosesSucceeds has many threads each close a locked file and then try
+// to lock it again. Every try-lock must succeed. By default, the kernel allows only 12 background
+// requests in flight, and RELEASE is such a request, so later lock requests could overtake it. The
+// file system stalls in FLUSH, as on a busy machine, to make the RELEASEs pile up.
 func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {

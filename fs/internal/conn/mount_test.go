@@ -252,8 +252,7 @@ func openDevice(t *testing.T) {
 	t.Cleanup(func() { _ = unix.Unmount("/dev/fuse", unix.MNT_DETACH); _ = unix.Unmount(dir, unix.MNT_DETACH) })
 }
 
-// permitsAllowOther reports whether the fuse.conf of this machine, or namespace, lets ordinary
-// users mount with allow_other.
+// permitsAllowOther reports whether /etc/fuse.conf lets ordinary users mount with allow_other.
 func permitsAllowOther(t *testing.T) bool {
 	t.Helper()
 	conf, err := os.ReadFile("/etc/fuse.conf")

@@ -53,7 +53,8 @@ func putInvalInode(message []byte, ino uint64, offset, length int64) []byte {
 }
 
 // HasInode reports whether the kernel has cached an inode. It probes by storing 0 bytes in the
-// inode's page cache, which has no effect. For a cached directory, that fails with EINVAL.
+// inode's page cache, which has no effect. EINVAL also counts as cached, because the kernel returns
+// that error for a cached directory.
 func (w *notificationWriter) HasInode(ino uint64) bool {
 	var b [outHeaderSize + 24]byte
 	native.PutUint64(b[outHeaderSize:], ino)
@@ -105,10 +106,10 @@ func ignoreNotCached(err error) error {
 	return err
 }
 
-// isConnected reports whether the kernel accepts notifications. Before INIT and after the
-// connection has ended, recent kernels reject every notification with EINVAL, as if it were
-// malformed. To tell the two apart, isConnected sends a well-formed no-op: an invalidation of node
-// 0, which never exists.
+// isConnected reports whether the kernel accepts notifications. Recent kernels return EINVAL both
+// for a malformed notification and for one that is sent before INIT or after the connection has
+// ended. isConnected therefore sends one that is known to be well formed and harmless: an
+// invalidation of node 0, which never exists.
 func (w *notificationWriter) isConnected() bool { return errors.Is(w.dropAttributes(0), unix.ENOENT) }
 
 // invalidate writes one queued invalidation to the kernel. Failures are ignored if the connection
@@ -130,13 +131,14 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 	}
 }
 
-// invalidateInode drops the attributes and a range of the pages of an inode.
+// invalidateInode drops an inode's cached attributes and a range of its pages, after the file has
+// changed.
 //
-// The reply to a LOOKUP from before the change may still be in flight. In that case the kernel has
-// not cached the inode yet, but is about to cache the stale attributes from that reply. It holds
-// the directory lock until it has done so, and invalidating an entry waits for that lock. So after
-// an entry invalidation, the inode is either cached, and can be invalidated, or will come from a
-// later LOOKUP. We invalidate ".", which is never cached, so that waiting is the only effect.
+// If the kernel has not cached the inode, the reply to an earlier LOOKUP may still be in flight,
+// with stale attributes. The kernel holds the directory lock until it has processed that reply. To
+// wait for the lock, we invalidate the directory's "." entry, which is never cached, so waiting is
+// the only effect. We then try again. By that time, either the inode is cached and can be
+// invalidated, or a later LOOKUP will fetch fresh attributes.
 func (w *notificationWriter) invalidateInode(v *invalidation.Invalidation) error {
 	var b [outHeaderSize + 24]byte
 	message := putInvalInode(b[:], v.Ino, v.Offset, v.Length)

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/memory"
 )
 
-// parkedRequests tracks the requests whose handlers have called Loop.Park, so that they can block
-// while another goroutine reads requests.
+// parkedRequests tracks the requests whose handlers have called Loop.Park. These handlers may
+// block, because another goroutine has taken over reading requests.
 type parkedRequests struct {
 	server *fuse.ProtocolServer // owns the cancel channels of the requests that it handles
 	memory *memory.Ledger
@@ -28,9 +28,10 @@ type parkedRequests struct {
 // blocks, and must not hold any lock that another handler might need. From then on it must honor
 // its cancel channel, which is closed on INTERRUPT and when the connection ends.
 //
-// A handler that was idle (see SetIdle) must call Park again as soon as it wakes up, with no locks
-// held. During a suspension, that call blocks until [Loop.Resume], and after [Loop.Abandon] it
-// exits the goroutine. In normal operation, repeated calls do nothing.
+// After a wait that was announced with [Loop.SetIdle], the handler must immediately call Park
+// again, with no locks held. The second call normally does nothing. If the mount is suspended, it
+// blocks until [Loop.Resume], because the new daemon may replay the request. After [Loop.Abandon],
+// the calling goroutine exits.
 //
 // Park panics for a RELEASE, because requests sent after the close would overtake it.
 func (l *Loop) Park(unique uint64) {
@@ -58,9 +59,9 @@ func (l *Loop) Park(unique uint64) {
 	}
 }
 
-// refusesForMemory reports whether a request must be rejected before it starts. If the request
-// parked, it would keep its large buffers, so it is rejected if its user lacks the memory for them.
-// Small requests are never rejected, because programs need them to release resources.
+// refusesForMemory reports whether a request must be rejected because its user is over the memory
+// limit. This applies only to requests with large buffers, which stay allocated if the request
+// parks. Small requests are never rejected, because programs need them to release resources.
 func (l *Loop) refusesForMemory(f *frame) bool {
 	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
 		return false
@@ -82,8 +83,11 @@ func (l *Loop) refusesForMemory(f *frame) bool {
 func (l *Loop) ParkedCount() int { return int(l.parked.count.Load()) }
 
 // add registers a request that is about to park, and charges its memory to its user. It returns
-// true if the caller must cancel the request, which happens if the connection is ending, if the
-// request has already been interrupted, or if it is idle and over its user's memory limit.
+// true if the caller must cancel the request, for one of these reasons:
+//
+//   - The connection is ending.
+//   - The request has already been interrupted.
+//   - The request may wait indefinitely (see Loop.SetIdle), and its user is over the memory limit.
 func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	p.count.Add(1)
 	uid := header(f.in[0]).Uid

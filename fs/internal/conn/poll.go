@@ -28,8 +28,8 @@ type PollWaiters struct {
 	kh atomic.Uint64 // 0: no program waits
 }
 
-// NotePoll records a POLL request. Call it before reading the file's state, or a change in between
-// is missed.
+// NotePoll records a POLL request, so that Wake notifies the polling program. Call it before
+// reading the file's state. Otherwise a change between the read and this call would wake nobody.
 func (w *PollWaiters) NotePoll(kh uint64, flags uint32) {
 	if flags&PollScheduleNotify != 0 && w.kh.Load() != kh {
 		w.kh.Store(kh)

@@ -28,8 +28,8 @@ func TestPollWakes(t *testing.T) {
 	}
 }
 
-// TestPollEveryChange checks that an edge-triggered epoll is woken by every change, even though it
-// sends only one POLL and then relies on notifications.
+// TestPollEveryChange checks that every change wakes an edge-triggered epoll. In that mode, the
+// kernel sends only one POLL and then relies on the daemon's notifications.
 func TestPollEveryChange(t *testing.T) {
 	const times = 200
 	m := serveTest(t, nil)

@@ -21,8 +21,8 @@ type readingRole struct {
 }
 
 // maxSpareReaders is how many idle goroutines are kept ready to take over reading when a request
-// parks. A new goroutine would have to grow its stack, which accounts for about a twelfth of the
-// cost of parking.
+// parks. Reusing a goroutine avoids growing a new stack, and so saves about a twelfth of the cost
+// of parking.
 const maxSpareReaders = 64
 
 // await blocks a spare goroutine until it must take over reading requests. It returns false if
@@ -60,9 +60,9 @@ func (l *Loop) runReader() {
 }
 
 // IsAlive reports whether the loop is making progress: it is between requests, or has started a new
-// one since the last call. False means that a single handler has been running the whole time
-// without parking, which blocks all other requests. A loop that has ended counts as alive. Only one
-// goroutine may call IsAlive.
+// one since the last call. False means that the same handler has been running since the last call
+// and has not parked. Such a handler blocks all other requests. A loop that has ended counts as
+// alive. Only one goroutine may call IsAlive.
 func (l *Loop) IsAlive() bool {
 	current := l.role.current.Load()
 	return l.role.lastCurrent.Swap(current) != current || current == 0

@@ -16,11 +16,12 @@ import (
 const defaultSettingsDir = "/proc/sys/fs/fuse"
 
 // requestTimeouts holds the kernel's two FUSE timeout settings (Linux 6.16 and later), in seconds;
-// 0 means none. The kernel aborts a connection if a request gets no reply within the timeout. That
-// includes requests waiting for a lock, and the abort releases all of the mount's locks.
+// 0 means none. The kernel aborts a connection if any request, even one that is waiting for a lock,
+// gets no reply in time. The abort releases all of the mount's locks.
 //
-// The standard field applies to daemons that request no timeout in INIT, so lockfs requests the
-// longest one possible. The maximum field limits what a daemon may request.
+// The first setting is the default, which applies unless the daemon chooses a timeout in INIT. The
+// second is the longest timeout that a daemon may choose. lockfs always chooses the longest one
+// possible.
 type requestTimeouts struct{ standard, maximum uint64 }
 
 func readRequestTimeouts(dir string) requestTimeouts {
@@ -44,8 +45,9 @@ func (t requestTimeouts) longest() uint16 {
 	return 0
 }
 
-// setRequestTimeout writes the longest possible timeout into the body of the reply to INIT, if the
-// kernel has such timeouts.
+// setRequestTimeout tells the kernel to wait as long as possible for a reply before it aborts the
+// connection. It writes that timeout into the body of the reply to INIT. It does nothing if the
+// kernel lacks CAP_REQUEST_TIMEOUT.
 func (h *handshake) setRequestTimeout(capabilities uint64, body []byte) {
 	const field = 40 // offset of request_timeout in fuse_init_out
 	if capabilities&fuse.CAP_REQUEST_TIMEOUT == 0 || len(body) < field+2 {

@@ -14,10 +14,11 @@ import (
 // behavior:
 //
 //	file  has 64 bytes and supports exclusive flock(2)
-//	gate  an OPEN for writing parks until testFS.open is called or it is interrupted
+//	gate  an OPEN for writing blocks until testFS.open is called or the OPEN is interrupted
 //	poll  becomes ready for poll(2) when testFS.arm is called
 //
-// Other names can be created with MKNOD. If mknodGate is set, MKNOD parks until it is closed.
+// Other names can be created with MKNOD. If mknodGate is set, MKNOD blocks until that channel is
+// closed.
 type testFS struct {
 	fuse.RawFileSystem
 	loop  *Loop

@@ -43,9 +43,9 @@ func (commandFile) open(f *FS, _ *lockd.Call, flags uint32) (virtualfile.File, s
 	return &CommandStream{fs: f, isBlocking: flags&syscall.O_NONBLOCK == 0, run: f.options.Control}, 0
 }
 
-// CommandStream is an open .lockfs/control or .lockfs/history. A program writes a one-line command
-// and reads the response from the same descriptor. Either may take several calls, and file offsets
-// are ignored:
+// CommandStream is an open descriptor of .lockfs/control or .lockfs/history. A program writes a
+// one-line command and reads the response from the same descriptor. The command may be split over
+// several writes, and the response over several reads. File offsets are ignored:
 //
 //	exec 9<>/locks/.lockfs/control; echo "remove host2" >&9; cat <&9
 //
@@ -119,8 +119,9 @@ type commandCounts struct {
 	historyQueries quota.Counter
 }
 
-// add counts a new command, or returns false if a limit has been reached. The argument is the user
-// who is making a history query, or nil for a control command.
+// add counts one more running command, or returns false if too many are running already. For a
+// query written to .lockfs/history, the argument is the querying user, because those queries also
+// have a per-user limit. For a command written to .lockfs/control, it is nil.
 func (c *commandCounts) add(reader *permission.User) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -178,8 +179,9 @@ func (s *CommandStream) start(line string) syscall.Errno {
 	return 0
 }
 
-// chargeResponse charges a response's memory to the reader and returns the response. If the reader
-// is out of memory, it returns an error response instead. The caller holds mu.
+// chargeResponse charges a response's memory to the user who will read it, and returns the
+// response. If that would exceed the user's memory limit, it returns an error response instead. The
+// caller holds mu.
 func (s *CommandStream) chargeResponse(text []byte) []byte {
 	if s.isClosed {
 		return nil

@@ -57,10 +57,10 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	return 0
 }
 
-// locksOfName returns the locks that one directory entry stands for: a single lock or, if the entry
-// represents a file, all locks on that file. It also returns the relative path of the directory
-// that lists those locks. The kernel has not checked that the user may search that directory, so
-// locksOfName checks the permission itself.
+// locksOfName returns the locks that one entry of d stands for. An entry describes either a single
+// lock, or a file in the tree. For a file, the result is all of its locks, and prefix is the
+// subdirectory "NAME/" in which they are listed. The kernel has not checked that the user may
+// search that subdirectory, so locksOfName checks the permission itself.
 func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// readEntries calls ioc.CmdEntries on a directory under .lockfs until it is exhausted. It returns
-// the combined text and the number of calls.
+// readEntries reads a whole directory under .lockfs by calling ioc.CmdEntries repeatedly. It
+// returns the combined text and the number of calls.
 func (r *rig) readEntries(uid uint32, path string) (text string, calls int) {
 	r.t.Helper()
 	node := r.lookup(r.plain, path)

@@ -211,8 +211,8 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestListedLocksKeepTheirNames checks that after a long listing, each waiting request can be
-// looked up under its listed name, even if its queue position has changed.
+// TestListedLocksKeepTheirNames lists enough waiting requests for the listing to be cached. Each
+// request must then be found under its listed name, even if its queue position has changed.
 func TestListedLocksKeepTheirNames(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("a")

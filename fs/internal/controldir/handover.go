@@ -20,8 +20,8 @@ type NodeHandover struct {
 	File        string // file name under hosts/, held/ or waiting/; "" for a directory
 }
 
-// CommandHandover is the state of an open .lockfs/control or .lockfs/history that has no command
-// running.
+// CommandHandover is the state of an open descriptor of .lockfs/control or .lockfs/history. It is
+// handed over only after any command that was written to the descriptor has finished.
 type CommandHandover struct {
 	IsHistory   bool // if set, UID, GID and Groups identify the reader
 	UID, GID    uint32

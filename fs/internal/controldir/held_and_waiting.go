@@ -20,19 +20,20 @@ import (
 //
 //   - A file's locksDir contains one lockInfoFile per lock on the file.
 //   - A directory's locksDir lists a locksDir for each child that has locks on or below it.
-//     Children without locks are not listed, but can still be looked up. It also contains `.lock`,
-//     which shows the locks on the directory itself and on any real file named `.lock`.
-//   - If the tree has a real directory named `.lock`, its locksDir is `.lock/dir`: see
-//     HiddenDirName.
+//     Children without locks are not listed, but can still be looked up.
+//   - The locks on a directory itself are in a special entry, DIR/.lock.
+//
+// The tree may also contain a real node named DIR/.lock. If that node is a file, the special entry
+// shows its locks too. If it is a directory, its locksDir is DIR/.lock/dir (see HiddenDirName).
 type locksDir struct {
 	ino          uint64 // the resource
 	showsWaiters bool   // part of .lockfs/waiting
 	isDirLock    bool   // this is a directory's `.lock` entry
 }
 
-// hiddenDir returns the real directory named `.lock` that d hides. Under held/ and waiting/, that
-// name always shows the locks on the parent directory instead. hiddenDir returns nil if there is no
-// such directory, or if d is not a `.lock` entry.
+// hiddenDir returns the real directory DIR/.lock, if the tree has one and d is the special entry of
+// the same name. Otherwise it returns nil. In .lockfs/held and .lockfs/waiting, that entry lists
+// the locks on DIR itself, and so hides the real directory.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
@@ -40,9 +41,10 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// hiddenFile returns the real file named `.lock` that d hides. Under held/ and waiting/, that name
-// also shows the locks on the parent directory. hiddenFile returns nil if there is no such file, or
-// if d is not a `.lock` entry.
+// hiddenFile returns the real file DIR/.lock, if the tree has one and d is the special entry of the
+// same name. Otherwise it returns nil. In .lockfs/held and .lockfs/waiting, that entry lists the
+// locks on DIR itself. The real file cannot have an entry of its own, so its locks are listed there
+// too.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	if !d.isDirLock {
 		return nil

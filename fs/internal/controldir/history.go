@@ -25,13 +25,13 @@ import (
 )
 
 // historyFile is .lockfs/history, which serves queries about past lock events. A query consists of
-// a start time, absolute or relative, and a path, escaped as in notices:
+// an absolute or relative start time, followed by a path. The path is escaped as in notices:
 //
 //	exec 9<>/locks/.lockfs/history; echo "2h /db/orders" >&9; cat <&9
 //
-// The response is `ok` followed by the timestamped notices of all hosts, sorted by each host's own
-// clock. Lines starting with # explain gaps. Users see only resources that they could currently
-// stat(2).
+// The response is `ok` followed by the notices of all hosts, merged in timestamp order. Each
+// timestamp comes from the clock of the host that recorded the notice. Lines starting with #
+// explain gaps. Users see only resources that they could currently stat(2).
 type historyFile struct{}
 
 func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {

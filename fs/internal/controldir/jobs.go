@@ -12,7 +12,8 @@ import (
 )
 
 // jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job whose file the caller may
-// read. Once an owner's jobs exceed maxJobsText, a single `omitted` line replaces the rest.
+// read. The lines for the job files of any one user are limited to maxJobsText bytes, and a single
+// `omitted` line replaces the rest.
 type jobsFile struct{ publicFile }
 
 // maxJobsText limits the bytes of output per job owner, so that one user's jobs cannot crowd out

@@ -58,8 +58,9 @@ func addProcessName(add func(key, value string), prefix, name string) {
 }
 
 // formatProcesses returns a comma-separated list of processes, each as host:pid or host:pid/comm.
-// If showsJobs is set, a process that has a job name is shown with that instead of its command
-// name. A process can choose both names, so commas in them are replaced with underscores.
+// If showsJobs is set, a process's job name, if any, replaces its command name. Commas in either
+// name become underscores, because a process chooses its own names and could otherwise forge list
+// entries.
 func formatProcesses(list []notice.ProcessIdentity, showsJobs bool) string {
 	names := make([]string, len(list))
 	for i, p := range list {

@@ -16,7 +16,8 @@ import (
 // these directories makes several requests per lock, so it would take quadratic time if each
 // request scanned all locks.
 type listingCache struct {
-	// lastListing is the most recent directory listing that was worth caching, or nil.
+	// lastListing is the most recent directory listing that was long or had names with a suffix
+	// such as "#2" (see newLockListing). It may be nil.
 	lastListing    atomic.Pointer[lockListing]
 	lookupListings recent.Results[locksDir, lockListing] // listings computed for lookups
 	lockedTrees    recent.Results[bool, lockedTree]      // keyed by locksDir.showsWaiters
@@ -29,13 +30,17 @@ const minLockListing = 64
 type lockListing struct {
 	dir   locksDir
 	locks map[string]namedLock // by file name
-	// numberedNames records the names of held locks that needed a "#2"-style suffix.
+	// numberedNames records the file names that have a suffix such as "#2". Each held lock is
+	// listed as a file, and the suffix distinguishes locks whose file names would otherwise be
+	// equal.
 	numberedNames map[lockd.LockIdentity]string
 }
 
-// newLockListing builds a listing for the cache, or returns nil if it is not worth caching. A
-// listing is cached if it is long, or if held locks with identical names were given suffixes such
-// as "#2". Without the cache, those suffixes would shift when one of the locks is released.
+// newLockListing builds a listing for the cache, or returns nil if the listing need not be cached.
+// Long listings are cached for speed.
+//
+// A listing of held locks is also cached if it uses suffixes such as "#2" to distinguish locks with
+// the same file name. Without the cache, releasing one of those locks would renumber the others.
 func newLockListing(d locksDir, locks []namedLock) *lockListing {
 	isNumbered := func(l namedLock) bool { return l.hasNumber && !d.showsWaiters }
 	if len(locks) < minLockListing && !slices.ContainsFunc(locks, isNumbered) {
@@ -58,8 +63,9 @@ func byFileName(locks []namedLock) map[string]namedLock {
 	return m
 }
 
-// noteListing caches the listing of a directory that has just been read. A listing that is not
-// worth caching evicts only an older listing of the same directory.
+// noteListing is called after a directory has been read, and caches the listing if newLockListing
+// accepts it. Otherwise it drops any older listing of the same directory, but keeps a listing of
+// any other directory.
 func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	if l, last := newLockListing(d, locks), c.lastListing.Load(); l != nil || last != nil && last.dir == d {
 		c.lastListing.Store(l)
@@ -67,9 +73,9 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether this lock already appears in the cached listing under a different
-// name, with a suffix such as "#2". An entry that is out of date does not count. The receiver may
-// be nil.
+// hasOtherName reports whether the cached listing has the given lock under a different file name,
+// one with a suffix such as "#2". It returns false if the lock has changed since it was listed. The
+// receiver may be nil.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
@@ -79,8 +85,9 @@ func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	return ok && name != lock.fileName && listed.IsCurrent()
 }
 
-// find looks up a lock by file name in the cached listing, and reports whether it is present and
-// unchanged. l may be nil.
+// find returns the lock that the cached listing shows as the given file. It returns false if there
+// is no such entry, or if the lock has changed or been released since it was listed. The receiver
+// may be nil.
 func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	if l == nil || l.dir != file.dir {
 		return namedLock{}, false
@@ -89,9 +96,10 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	return lock, ok && lock.IsCurrent()
 }
 
-// find returns the lock that the file describes. A lock in the cached listing keeps its listed name
-// for as long as it exists, even if its queue position changes. In particular, such a lock never
-// takes over the name of an identical lock that has been released.
+// find returns the lock that the file describes. A lock's file name can depend on its queue
+// position, or on a suffix such as "#2", and both change as other locks are released. A lock in the
+// cached listing nevertheless keeps its listed name for as long as it exists. For example, NAME#2
+// does not become NAME when the lock listed as NAME is released.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
 	listed := f.listings.lastListing.Load()
@@ -102,7 +110,8 @@ func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	return lock, ok && !listed.hasOtherName(l.dir, &lock)
 }
 
-// findByCurrentName returns the lock that would have this file's name in a fresh listing.
+// findByCurrentName returns the lock that the file describes, going by the names that the locks
+// would get if the directory were listed again.
 func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) {
 	looked := f.listings.lookupListings.Get(l.dir)
 	isCrowded := looked == nil && l.dir.isCrowded(f)
@@ -147,9 +156,10 @@ type lockedTree struct {
 	listedDirs sync.Map // inode numbers of the directories already listed from this map
 }
 
-// lockedNodesFor returns the set of locked nodes from which a directory's listing is built. In a
-// large tree, one result is reused throughout a recursive walk. Listing the same directory again
-// counts as a new walk, and always gets fresh data.
+// lockedNodesFor returns the set of locked nodes from which a directory's listing is built.
+// Computing the set can require a scan of all locks, so a large set is cached and reused for the
+// other directories of a recursive walk. A walk lists each directory only once. A second listing of
+// the same directory therefore starts a new walk, and always gets fresh data.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes
@@ -202,8 +212,9 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	return nodes, true
 }
 
-// findLockedNodes scans the whole tree for nodes with locks or, if waiting is set, with waiting
-// requests. It also returns the number of resources and reports that it visited.
+// findLockedNodes scans the whole tree for nodes with locks or, if the argument is true, with
+// waiting requests. The second result measures the cost of the scan, as the number of lock records
+// visited.
 func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
 	v, nodes := f.host.View(), make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {

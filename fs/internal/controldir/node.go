@@ -31,7 +31,8 @@ type controlFile interface {
 type controlDir interface {
 	controlNode
 	lookup(f *FS, name string) (controlNode, bool)
-	// list returns the entries without "." and "..". See dirEntry.
+	// list returns the directory's entries, except for "." and "..". The dirEntry function explains
+	// which inode numbers they should have.
 	list(f *FS) []fuse.DirEntry
 }
 
@@ -86,9 +87,10 @@ func (f *FS) fillAttr(c *lockd.Call, node controlNode, a *fuse.Attr) bool {
 	return true
 }
 
-// dirEntry builds a directory entry. Control nodes get their inode numbers only at LOOKUP, so ino
-// is that of the resource that the entry represents. If ino is 0, List substitutes the listed
-// directory's own number, because programs ignore entries with inode 0.
+// dirEntry builds a directory entry. Nodes under .lockfs get their inode numbers only at LOOKUP, so
+// a listing cannot use those. Instead, pass the inode number of the resource that the entry
+// represents, or 0. List replaces 0 with the listed directory's own number, because programs ignore
+// entries with inode 0.
 func dirEntry(name string, dir bool, ino uint64) fuse.DirEntry {
 	mode := uint32(syscall.S_IFREG)
 	if dir {

@@ -47,9 +47,9 @@ func (f *FS) Revoke(c *lockd.Call, dir uint64, name string) error {
 	return revoke(c, lock.LockInfo, "revoked by "+user+" on "+f.host.Name())
 }
 
-// mayKillHolder reports whether the lock's fence permits the caller to revoke it. Revoking a fenced
-// lock kills its holder, which only root and the holder's own user may do. Owning the file is not
-// enough.
+// mayKillHolder reports whether the caller may revoke a lock, as far as fences are concerned.
+// Revoking a fenced lock kills its holder, so only root and the holder's own user may do so. Owning
+// the file is not enough.
 func (f *FS) mayKillHolder(c *lockd.Call, l *lockd.LockInfo) bool {
 	return c.UID == 0 || c.UID == l.UID || f.host.View().FenceOf(l.Ino, l.Mode) == state.NoFence
 }

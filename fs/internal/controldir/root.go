@@ -13,7 +13,8 @@ import (
 // rootDir is the directory .lockfs.
 type rootDir struct{}
 
-// Names of the directories in .lockfs, which the handover uses to identify the nodes below them.
+// Names of the directories in .lockfs. The handover also uses these names to say which directory a
+// node is in.
 const (
 	heldName    = "held"
 	hostsName   = "hosts"

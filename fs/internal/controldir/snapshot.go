@@ -72,7 +72,8 @@ func (snapshotFile) open(f *FS, _ *lockd.Call, _ uint32) (virtualfile.File, sysc
 // snapshotWriter is the io.Writer through which a snapshot's data is fed into a SnapshotStream.
 type snapshotWriter struct{ *SnapshotStream }
 
-// Write passes a copy of p to a reader. It blocks until a reader takes it.
+// Write passes a copy of p to the SnapshotStream. It blocks until the stream takes the data or is
+// closed.
 func (w snapshotWriter) Write(p []byte) (int, error) {
 	select {
 	case w.pieces <- append([]byte(nil), p...):

@@ -15,8 +15,8 @@ import (
 // directory's lock file, because DIR/.lock is an ordinary name there.
 type treeDir struct{ ino uint64 }
 
-// attr copies the permissions of the mirrored directory, so that a program can reach exactly the
-// lock files that it could in another mount view.
+// attr copies the permissions of the real directory that d represents. A program can therefore
+// reach DIR/.lock through .lockfs/tree exactly if it has permission to reach that file directly.
 func (d treeDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -47,9 +47,11 @@ func (d treeDir) list(f *FS) []fuse.DirEntry {
 	return entries
 }
 
-// dirLockFile is a directory's lock file. It is the only kind of file under .lockfs that is a
-// regular tree node rather than a control node.
+// dirLockFile is a `.lock` file under .lockfs/tree, through which a program locks the directory. It
+// belongs to the replicated tree, unlike all other files under .lockfs, which this package serves
+// itself.
 type dirLockFile struct{ ino uint64 }
 
-// attr is never called, because [FS.Lookup] leaves lock files to its caller.
+// attr exists only to satisfy the controlNode interface. For a directory's `.lock` file, the caller
+// of [FS.Lookup] fills in the attributes.
 func (dirLockFile) attr(*FS, *lockd.Call, *fuse.Attr) bool { return false }

@@ -37,8 +37,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Names is the set of names that a host has claimed through its `dlmfs` mounts. Each name belongs
-// to either a domain (a top-level directory) or a lock file inside a domain.
+// Names is the set of file names that a host has claimed through its `dlmfs` mounts. The host
+// claims a name with an NL lock, which keeps other hosts from deleting the node. Those mounts list
+// only claimed names. Each name belongs to either a domain (a top-level directory) or a lock file
+// inside a domain.
 type Names struct {
 	host *lockd.Host
 
@@ -48,8 +50,9 @@ type Names struct {
 	names map[uint64]*nameEntry // by inode
 }
 
-// nameEntry is a name that this host has claimed, or that it has removed locally while other hosts
-// still have it.
+// nameEntry is this host's state for one name in the `dlmfs` view. The name is either claimed, so
+// that it is listed on this host, or removed. A removed name is hidden on this host, but stays in
+// the tree while other hosts use it.
 type nameEntry struct {
 	turn     await.Turnstile // serializes requests for lock
 	lock     lockd.Lock      // the NL lock that claims the name
@@ -57,9 +60,9 @@ type nameEntry struct {
 	removals uint64          // number of removals on this host; guarded by Names.mu
 }
 
-// acquireNameTimeout limits the wait for the NL lock that claims a name, because the kernel keeps
-// the directory locked in the meantime. The NL lock only keeps other hosts from removing the name.
-// Giving up is therefore harmless if the cluster has no quorum, since no host can remove it then.
+// acquireNameTimeout limits how long Acquire waits for its NL lock, because the kernel keeps the
+// directory locked in the meantime. The lock's sole purpose is to keep other hosts from removing
+// the name. If the wait times out for lack of a quorum, no host can remove the name anyway.
 const acquireNameTimeout = time.Second
 
 // NewNames returns an empty set of names. It must be called before the host is started.
@@ -71,7 +74,8 @@ func NewNames(host *lockd.Host) *Names {
 }
 
 // IsInDomain reports whether a node is a dlmfs domain (a top-level directory) or a lock file
-// directly inside one. Other nodes can be created through the other mount views.
+// directly inside one. The `dlmfs` view can create only these, but the tree may also contain nodes
+// that were created through other mount views.
 func IsInDomain(view *state.View, n *state.Node) bool {
 	if n.Dir {
 		return n.Parent == state.Root
@@ -80,9 +84,10 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges updates the claimed names after changes to the tree. It drops the claims on
-// resources that were moved out of a dlmfs domain (a top-level directory). It also forgets deleted
-// resources, whose inode numbers are never reused.
+// applyChanges updates the set of names after changes to the tree. It releases the names of
+// resources that were moved out of a dlmfs domain (a top-level directory). It also deletes the
+// entries of deleted resources. Inode numbers are never reused, so those entries will not be needed
+// again.
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -101,9 +106,8 @@ func (d *Names) applyChanges(changes []state.Change) {
 	}
 }
 
-// releaseMoved drops this host's claim on a moved node's name if the node is no longer in a dlmfs
-// domain (a top-level directory). If the node was itself a domain, it does the same for the lock
-// files inside it.
+// releaseMoved calls releaseIfOutside for a node that has been moved to another directory. For a
+// former dlmfs domain (a top-level directory), it also does so for each file inside.
 func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	d.releaseIfOutside(ino)
 	if wasDomain {
@@ -113,8 +117,8 @@ func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	}
 }
 
-// releaseIfOutside drops this host's claim on a node's name, unless the node is a dlmfs domain (a
-// top-level directory) or a lock file in one.
+// releaseIfOutside drops a node from the set of names and releases its NL lock, unless [IsInDomain]
+// is true for the node.
 func (d *Names) releaseIfOutside(ino uint64) {
 	view := d.host.View()
 	if n := view.Node(ino); n != nil && !IsInDomain(view, n) {
@@ -122,8 +126,8 @@ func (d *Names) releaseIfOutside(ino uint64) {
 	}
 }
 
-// ReleaseAll releases all names without deleting their resources. It is called when the host shuts
-// down or its last `dlmfs` mount ends.
+// ReleaseAll empties the set of names and releases the NL lock held for each. The resources stay in
+// the tree. It is called when the host shuts down or its last `dlmfs` mount ends.
 func (d *Names) ReleaseAll() {
 	d.mu.Lock()
 	names := slices.Collect(maps.Values(d.names))
@@ -135,7 +139,8 @@ func (d *Names) ReleaseAll() {
 	d.background.Wait()
 }
 
-// Has reports whether this host has claimed a node's name.
+// Has reports whether a node is listed in this host's `dlmfs` mounts, that is, whether it has been
+// added with Acquire and not removed or released since.
 func (d *Names) Has(ino uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -143,7 +148,9 @@ func (d *Names) Has(ino uint64) bool {
 	return n != nil && !n.removed
 }
 
-// IsRemoved reports whether a name that still exists in the tree has been removed on this host.
+// IsRemoved reports whether a local program has removed a node's name through the `dlmfs` view.
+// Such a removal hides the name on this host, but the node stays in the tree while other hosts use
+// it.
 func (d *Names) IsRemoved(ino uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -151,8 +158,8 @@ func (d *Names) IsRemoved(ino uint64) bool {
 	return n != nil && n.removed
 }
 
-// IsInUse reports whether a local program has locked a node, through any mount view. The NL lock
-// that claims the name does not count.
+// IsInUse reports whether a local program has locked a node, through any mount view. It ignores the
+// NL lock that Acquire took to keep the node from being deleted.
 func (d *Names) IsInUse(ino uint64) bool {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -163,9 +170,9 @@ func (d *Names) IsInUse(ino uint64) bool {
 	return d.host.IsLocked(ino, &n.lock)
 }
 
-// Generation returns a node's FUSE generation number, which starts at 1 and increases each time its
-// name is removed on this host. A recreated name needs a new generation, because the kernel never
-// reuses a node that it has seen removed.
+// Generation returns a node's FUSE generation number. The number starts at 1, and increases each
+// time the node's name is removed on this host. A recreated name needs a new generation, because
+// the kernel never reuses an inode that it has seen removed.
 func (d *Names) Generation(ino uint64) uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -175,8 +182,9 @@ func (d *Names) Generation(ino uint64) uint64 {
 	return 1
 }
 
-// ensureEntry returns a name's entry, creating it if necessary. It returns nil if the name has been
-// removed on this host, unless the made argument says that a program is recreating the name.
+// ensureEntry returns the nameEntry for an inode, creating it if necessary. The last argument is
+// true if a program is creating the name, which undoes any earlier removal on this host. Otherwise,
+// ensureEntry returns nil for a removed name.
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -193,10 +201,12 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire claims a name in the tree for this host, by taking an NL lock on it. The made argument
-// must be true if a program is creating the name. Acquire returns false if the resource has been
-// deleted, or if the name has been removed on this host and is not being recreated. If the NL lock
-// cannot be taken for any other reason, the claim still succeeds.
+// Acquire claims a node's name, so that this host's `dlmfs` mounts list it. It takes an NL lock on
+// the node, which keeps other hosts from deleting it. The last argument is true if a program is
+// creating the name, which undoes any earlier removal on this host.
+//
+// Acquire returns false if the node has been deleted, or if the name remains removed on this host.
+// If the NL lock cannot be taken for any other reason, the claim still succeeds.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -245,10 +255,10 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// RetryUnlocked retries a removal or rename that was made through another mount view. The operation
-// may have been blocked by the NL locks with which this host claims its dlmfs names. RetryUnlocked
-// first releases those locks on the given inodes, except on inodes that a local program is using.
-// It reacquires them if the operation fails. If there is no lock to release, it does not retry.
+// RetryUnlocked retries a removal or rename that failed in another mount view, possibly because of
+// the NL locks that Acquire took. It first releases the NL lock of each given inode that no local
+// program is using. If the operation fails again, it reacquires those locks. If there is no lock to
+// release, it does not retry.
 func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
 	users := map[uint64]uint32{}
 	for _, ino := range inos {
@@ -273,7 +283,8 @@ func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok
 	}
 }
 
-// Release drops this host's claim on a name, as if the name had never been looked up.
+// Release undoes Acquire: it drops a node from the set of names and releases the node's NL lock.
+// Unlike Remove, it does not hide the name, so a later lookup can acquire it again.
 func (d *Names) Release(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -284,7 +295,8 @@ func (d *Names) Release(ino uint64) {
 	}
 }
 
-// Remove hides a name on this host and releases its NL lock.
+// Remove hides a node's name in this host's `dlmfs` mounts. It also releases the NL lock that
+// Acquire took, so that this host stops keeping the node from being deleted.
 func (d *Names) Remove(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -307,7 +319,8 @@ type NameHandover struct {
 	Lock     lockd.LockHandover
 }
 
-// Export returns all names for the next daemon.
+// Export returns the state of every name that this host has claimed or removed. A reload passes the
+// result to the new daemon.
 func (d *Names) Export() (list []NameHandover) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -317,8 +330,8 @@ func (d *Names) Export() (list []NameHandover) {
 	return list
 }
 
-// Restore imports a name from the previous daemon, unless it has already been imported through
-// another of the host's mounts.
+// Restore imports one entry that the previous daemon's Export returned. It does nothing if another
+// of the host's mounts has already imported that entry.
 func (d *Names) Restore(x NameHandover) {
 	d.mu.Lock()
 	if d.names[x.Ino] != nil {

@@ -91,9 +91,9 @@ func (m *Mount) ArmAborter() {
 	}
 }
 
-// DisarmAborter kills the aborter, so that the death of this process no longer affects the
-// connection. Call it as soon as another process has taken over the mount, and call StopAborter
-// later.
+// DisarmAborter kills the aborter, so that the death of this process does not abort the connection.
+// Call it as soon as another process has taken over the mount. StopAborter must still be called
+// later, to reap the process and free its thread and descriptors.
 func (m *Mount) DisarmAborter() {
 	if m.aborter != nil {
 		_ = m.aborter.process.Process.Kill() // fails only if the process has already exited

@@ -24,9 +24,12 @@ func init() {
 	}
 }
 
-// abortOnDaemonExit waits for the pipe on standard input to close. If the aborter was armed, it
-// then aborts the connection by writing to standard output, which is the connection's abort file in
-// fusectl. It ignores the SIGTERM that a service manager sends to all of a service's processes.
+// abortOnDaemonExit aborts the FUSE connection when the daemon exits. Standard input is a pipe from
+// the daemon, so it reaches EOF at that point. Standard output is the connection's abort file in
+// fusectl. Nothing is aborted unless the daemon has first written a byte to the pipe (see
+// Mount.ArmAborter).
+//
+// It ignores the SIGTERM that a service manager sends to all of a service's processes.
 func abortOnDaemonExit() {
 	signal.Ignore(unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM)
 	_ = os.WriteFile("/proc/self/comm", []byte(aborterName), 0) // otherwise ps shows "exe"

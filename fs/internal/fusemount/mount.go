@@ -21,7 +21,8 @@ type Options struct {
 	// Subtype is the part of the mount's file system type after "fuse.". New uses it to recognize
 	// dead mounts. The default is lockfs.
 	Subtype string
-	// AllowOther lets other users access the mount, if the system permits it: see Mount.AllowOther.
+	// AllowOther asks that other users be allowed to access the mount. The system may not permit
+	// that, so the method [Mount.AllowOther] reports the outcome.
 	AllowOther bool
 	AllowAll   bool // disable the kernel's permission checks, leaving them to the daemon
 	// MaxWrite is the size of the largest READ and WRITE in bytes, a multiple of 4096 up to 1 MiB.

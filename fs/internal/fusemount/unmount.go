@@ -49,8 +49,9 @@ func (m *Mount) Abort() error {
 	return nil
 }
 
-// forcedUnmountTime is how long we allow between the two steps of umount -f, which first aborts the
-// connection and then removes the mount.
+// forcedUnmountTime is how long the daemon waits for a mount to disappear after its connection has
+// ended. The wait is needed because umount -f first aborts the connection and then removes the
+// mount. If the mount is still there afterwards, it counts as aborted rather than unmounted.
 const forcedUnmountTime = time.Second
 
 // AwaitUnmount waits up to forcedUnmountTime for the mount to disappear, and reports whether it
@@ -80,10 +81,12 @@ func (m *Mount) awaitUnlisted() bool {
 	return true
 }
 
-// isReplaced reports whether a different mount now has our mount ID and device number, which the
-// kernel reuses. Our own connection has ended by this point, so a mount that responds must be a
-// different one. The probe accesses the mount, which would make a concurrent umount -f fail, so
-// call isReplaced only after awaitUnlisted.
+// isReplaced reports whether the kernel has reused our mount ID and device number for a different
+// mount. It checks by accessing the mount point. Our own connection has ended, so any response must
+// come from a different mount.
+//
+// The access would make a concurrent umount -f fail. Call isReplaced only after awaitUnlisted has
+// given that command time to finish.
 func (m *Mount) isReplaced() bool {
 	point := m.listedPoint()
 	if point == "" {

@@ -7,31 +7,32 @@ import (
 )
 
 const (
-	// maxUnmergedSteps is the number of pending changes (steps) at which a Backlog starts merging
-	// changes to the same name. Emitting the events of that many steps takes about a second.
+	// maxUnmergedSteps is the length at which a Backlog starts to merge changes that affect the
+	// same name. Emitting the events for that many changes takes about a second.
 	maxUnmergedSteps = 1024
 	// maxPending is the length at which a Backlog starts dropping changes. It matches the number of
 	// events that the kernel queues per watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
-	// maxOverflow limits how many nodes can have events waiting for space in a Backlog. It equals
-	// the default limit on the number of files in the tree.
+	// maxOverflow limits how many nodes can have their events set aside while a Backlog's queue is
+	// full. It equals the default limit on the number of files in the tree.
 	maxOverflow = 1 << 20
 )
 
 // A Backlog holds the changes whose inotify events have not been emitted yet, in log order. Each is
 // stored as a [Step]. A Backlog is a pure data structure, and the zero value is empty.
 //
-// A short backlog has one step per name change. In a long backlog, creating and then removing a
-// name cancel out, and the directory gets IN_ATTRIB instead. Even then, a name that a program has
-// seen still gets an event when it is removed, and a file that was renamed into place still gets
-// IN_MOVED_TO. Steps are never moved toward the back, so a constantly changing name is not starved.
+// A short backlog keeps every name change. In a long backlog, the creation of a name and its later
+// removal cancel each other out, and the directory gets IN_ATTRIB instead. Even then, a removal is
+// reported if a program has looked up the name, and a file that was renamed into place gets
+// IN_MOVED_TO. A new change never postpones a queued one, so a constantly changing name is not
+// starved.
 type Backlog struct {
 	steps        list.List // of *pendingStep
 	byName       map[Name][]*pendingStep
 	touches      map[uint64]*pendingStep // the last Touch of each node
 	deletedNodes map[uint64]Entry        // nodes with a pending DeleteSelf
-	// overflow holds each node's events that arrived while the touches map was full. They are moved
-	// to the queue of steps once there is space.
+	// overflow holds, by node, the events that arrived when maxPending nodes already had events
+	// queued. They join the queue once there is space.
 	overflow map[uint64]Events
 
 	current        *Step // the step being emitted
@@ -39,14 +40,15 @@ type Backlog struct {
 	mergeThreshold int   // overrides maxUnmergedSteps in tests; 0 for the default
 }
 
-// pendingStep is a step in a Backlog.
+// pendingStep is a change that is queued in a Backlog, waiting for its inotify events to be
+// emitted.
 type pendingStep struct {
 	Step
 	element *list.Element
 	wasSeen bool // a program has looked up the name that this step adds
 }
 
-// Len returns the number of steps that have not been started.
+// Len returns the number of queued changes, not counting the one whose events are being emitted.
 func (b *Backlog) Len() int { return b.steps.Len() }
 
 func (b *Backlog) isLong() bool { return b.Len() >= cmp.Or(b.mergeThreshold, maxUnmergedSteps) }
@@ -86,9 +88,9 @@ func (b *Backlog) DeleteNode(e Entry) {
 	b.add(Step{Kind: DeleteSelf, Entry: e})
 }
 
-// AddEvents records events for a node under its current name, n. If n is zero, the events use
-// whatever name the node has when they are emitted. They are merged with the node's pending events,
-// unless the node has been renamed in between.
+// AddEvents records events for a node. The first argument is the node's current name, or the zero
+// Name to use whatever name the node has when the events are emitted. The events are merged with
+// any that are pending for the node, unless those were recorded under a different name.
 func (b *Backlog) AddEvents(n Name, node uint64, events Events) {
 	last := b.touches[node]
 	switch {
@@ -117,8 +119,8 @@ func (b *Backlog) AddLinkEvents(n Name, events Events) {
 	}
 }
 
-// takeOverflow queues the events that were set aside while the backlog was full, stopping if it
-// fills up again.
+// takeOverflow moves events from b.overflow to the queue, until none are left or the queue is full
+// again.
 func (b *Backlog) takeOverflow() {
 	if len(b.overflow) == 0 {
 		b.overflow = nil // free the map, which never shrinks by itself
@@ -132,8 +134,9 @@ func (b *Backlog) takeOverflow() {
 	}
 }
 
-// MarkMovedSelf records that the system call for a Move step has already emitted IN_MOVE_SELF for
-// the moved directory, so that only IN_ATTRIB remains pending.
+// MarkMovedSelf records that replaying a directory's rename has already made the kernel emit
+// IN_MOVE_SELF. A rename also queues IN_MOVE_SELF and IN_ATTRIB for the moved node, and only the
+// IN_ATTRIB is still needed.
 func (b *Backlog) MarkMovedSelf(s *Step) {
 	if p := b.touches[s.Entry.Ino]; p != nil && p.Name == s.To && p.Events&MoveSelf != 0 {
 		p.Events = p.Events&^MoveSelf | Attrib
@@ -148,8 +151,8 @@ func (b *Backlog) NoteSeen(n Name) {
 	}
 }
 
-// MarkEmitted drops a name's pending events. They are obsolete once a local program's system call
-// has made the kernel emit newer events for that name.
+// MarkEmitted records that the kernel has itself emitted events for a name, because a local program
+// changed it. The name's pending events are older than those, so they are dropped.
 func (b *Backlog) MarkEmitted(n Name) {
 	if n.isNone() {
 		return
@@ -171,7 +174,8 @@ func (b *Backlog) MarkEmitted(n Name) {
 	}
 }
 
-// StartStep dequeues the next step and makes it current until FinishStep. It returns false if the
+// StartStep removes the oldest change from the queue, so that the caller can emit its events.
+// CurrentStep returns that change until FinishStep is called. StartStep returns false if the
 // backlog is empty.
 func (b *Backlog) StartStep() (Step, bool) {
 	if b.Len() == 0 {
@@ -187,13 +191,13 @@ func (b *Backlog) StartStep() (Step, bool) {
 // FinishStep completes the step that StartStep returned.
 func (b *Backlog) FinishStep() { b.current = nil }
 
-// CurrentStep returns the step that has been started but not finished, or nil.
+// CurrentStep returns the change whose inotify events are being emitted, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival is called when a name is removed. It tries to drop the pending step that added the
-// name, so that the two changes cancel out. This is allowed only if the backlog is long (see
-// maxUnmergedSteps) and no watcher needs to see either change. On success, it also removes and
-// returns the node's pending events under that name.
+// cancelArrival is called when the node e loses the name n. It tries to drop the queued change that
+// added the name, so that the two changes cancel out. This is allowed only if the backlog is long
+// (see maxUnmergedSteps) and no watcher needs to see either change. On success, it also removes and
+// returns any events that were queued for the node under that name.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
@@ -216,7 +220,7 @@ func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	return events, true
 }
 
-// lastChange returns the last step that creates, removes or moves a name, or nil.
+// lastChange returns the newest queued change that creates, removes or moves a name, or nil.
 func (b *Backlog) lastChange(n Name) *pendingStep {
 	for _, p := range slices.Backward(b.byName[n]) {
 		if p.Kind != Touch && p.Kind != TouchLink {
@@ -226,8 +230,9 @@ func (b *Backlog) lastChange(n Name) *pendingStep {
 	return nil
 }
 
-// add appends a step of any kind except Touch. If the backlog is full, it records an IN_ATTRIB
-// event instead (see addFallbackEvent).
+// add queues a change. If the backlog is full, it records an IN_ATTRIB event instead (see
+// addFallbackEvent). Changes of kind Touch, which affect a node rather than a name, must use
+// AddEvents instead.
 func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)
@@ -236,8 +241,8 @@ func (b *Backlog) add(s Step) {
 	}
 }
 
-// addFallbackEvent adds an IN_ATTRIB event in place of a step that cannot be emitted. The event
-// prompts watchers to rescan the directory.
+// addFallbackEvent queues IN_ATTRIB in place of a change whose own events cannot be emitted, for
+// example because the backlog is full. The event prompts watchers to rescan the directory.
 func (b *Backlog) addFallbackEvent(s *Step) {
 	if s.Kind == DeleteSelf {
 		b.AddEvents(Name{}, s.Entry.Ino, Attrib)
@@ -267,7 +272,7 @@ func (b *Backlog) push(s Step) {
 	}
 }
 
-// dropName modifies or removes a pending step so that it emits no event for the name n.
+// dropName modifies or removes a queued change so that it emits no event for the name n.
 func (b *Backlog) dropName(p *pendingStep, n Name) {
 	if rest, ok := p.withoutName(n); ok {
 		b.unlist(p, n)
@@ -290,7 +295,7 @@ func (b *Backlog) remove(p *pendingStep) {
 	}
 }
 
-// unlist removes a step from a name's list in the byName index.
+// unlist removes a queued change from b.byName[n].
 func (b *Backlog) unlist(p *pendingStep, n Name) {
 	b.byName[n] = slices.DeleteFunc(b.byName[n], func(q *pendingStep) bool { return q == p })
 	if len(b.byName[n]) == 0 {
