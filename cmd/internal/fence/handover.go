@@ -9,9 +9,9 @@ import (
 )
 
 // Handover is the fencing state that a daemon passes to its successor in a reload. The guard keeps
-// running across the reload; the new daemon needs this state to replace the guard if it is killed
-// later. Handover is encoded with encoding/gob, so fields may be added but must never change their
-// meaning.
+// running across the reload. If the guard is killed later, the new daemon needs this state to start
+// a replacement. Handover is encoded with encoding/gob, so fields may be added but must never
+// change their meaning.
 type Handover struct {
 	Lease    guard.Lease
 	Watchdog string               // as in Config
@@ -54,8 +54,9 @@ func (c *Client) ImportHolder(f lockd.FencedHolder) {
 	c.holders[f.ID] = &holder{FencedHolder: f, isRegistered: true, dead: make(chan struct{})}
 }
 
-// Import adds the previous daemon's lease and process lists to the holders that ImportHolder has
-// added. It returns an error if this daemon cannot fence them the way the previous one did.
+// Import restores the previous daemon's fencing state: its lease, and the processes that make up
+// each holder. The holders must already have been added with ImportHolder. Import returns an error
+// if this daemon cannot enforce the fences that those holders have.
 func (c *Client) Import(x Handover) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,9 +75,10 @@ func (c *Client) Import(x Handover) error {
 	return nil
 }
 
-// HasFormerHolders reports whether a previous daemon has left behind a guard that may still have
-// holders. If so, the client connects to that guard after Start, so that the guard reports its
-// kills to this daemon and does not kill the daemon itself.
+// HasFormerHolders reports whether a previous daemon's guard may still be responsible for any
+// holders. If so, the client connects to that guard after Start, so that this daemon learns when
+// those holders are killed. Connecting also keeps this daemon from being killed along with a
+// holder, because the guard never kills a process that is connected to it.
 func (c *Client) HasFormerHolders() bool {
 	conn, err := guard.Dial(c.config.DataDir)
 	if errors.Is(err, guard.ErrNotRunning) {

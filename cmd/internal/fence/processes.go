@@ -21,9 +21,9 @@ type Processes struct {
 	Comm    string    // the requester's command name
 	HasDied bool      // a signal killed the holder, so its remaining processes must die; see diesWith
 
-	// HasStrangers is true if the descriptor is shared with processes that do not count as holding
-	// the lock. This happens when the requesting process inherited the descriptor, but the lock
-	// belongs to that process alone.
+	// HasStrangers is true if other processes may share the descriptor without holding the lock.
+	// That happens if the lock belongs to the requesting process rather than the descriptor, as
+	// with F_SETLK, and another process opened the descriptor.
 	HasStrangers bool
 }
 
@@ -85,15 +85,20 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 	return p
 }
 
-// searchMu serializes scans of all processes, so that many concurrent grants cannot starve lease
-// renewal of CPU. Code that handles a close must never wait for this mutex, because a scan may
-// itself be waiting for an execve(2) that is blocked in that close.
+// searchMu serializes scans of all processes. Otherwise the scans for many concurrent grants could
+// leave too little CPU time for renewing the lease.
+//
+// Code that handles a close must never wait for searchMu, or it could deadlock. A scan waits for
+// any process that is in execve(2), and execve in turn waits for the daemon to handle the closing
+// of close-on-exec descriptors.
 var searchMu sync.Mutex
 
-// findSharers scans the machine for further processes that have a holder's descriptor. The scan is
-// needed if a process that inherited the descriptor closed it before the lock was requested, which
-// shows that the descriptor has been passed on. For example, date(1) does so in `exec 9>FILE; date;
-// flock 9`.
+// findSharers scans the machine for processes that have the holder's descriptor but are not yet in
+// p.
+//
+// The descriptor may have been passed on before the lock was requested. One sign of that is an
+// earlier close by a process that inherited it. For example, in `exec 9>FILE; date; flock 9`,
+// date(1) inherits the descriptor and closes it on exit.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	if p.HasStrangers {
 		return nil
@@ -119,8 +124,9 @@ func (p *Processes) has(pid uint32) bool {
 }
 
 // diesWith reports whether the death of the given process counts as the death of the whole holder.
-// It returns false while another process in p.First is alive, such as the parent shell of a dying
-// subshell.
+// It returns false while any other original process is alive, meaning the lock's requester or a
+// process that passed the descriptor to it. For example, a subshell may die while its parent shell
+// keeps using the lock.
 func (p *Processes) diesWith(pid uint32) bool {
 	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
@@ -134,11 +140,12 @@ func isAlive(p Process) bool {
 	return p.exists() && !open.IsDying()
 }
 
-// findHeirs is called when a process closes one of the lock's descriptors. The closer argument
-// identifies that process. The process may be about to exit, after which the guard could no longer
-// find its descendants. findHeirs therefore returns the descendants that the guard must be told
-// about. If the process is being killed, these are all its children. Otherwise they are its nearest
-// descendants that have the file open, as when a program daemonizes.
+// findHeirs returns the likely heirs of a process that is closing a fenced lock's descriptor. The
+// guard must be told about them immediately, because the process may be about to exit, and the
+// guard could not find them afterwards.
+//
+// If the process is being killed, findHeirs returns every child. Otherwise it returns the nearest
+// descendants that have the file open, such as the child of a program that daemonizes.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil

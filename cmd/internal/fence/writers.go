@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// A Writer is one --fence-cgroup or --fence-command setting. It lets the guard stop processes that
-// write on behalf of a lock's holder, but are neither the holder nor its descendants. It applies to
-// the locks at or below Path. Value is the cgroup that contains these processes, or the command
-// that stops them.
+// A Writer tells the guard how to stop other processes that write on behalf of a lock's holder.
+// These processes do not descend from the holder, so killing the holder would not stop them.
+//
+// Each Writer comes from one --fence-cgroup or --fence-command setting, and applies to the locks at
+// or below Path. Value is the cgroup that contains the processes, or the command that stops them.
 type Writer struct {
 	Path  string // a path in the tree, such as "/vms"; includes everything below it
 	Value string
@@ -20,7 +21,8 @@ type Writer struct {
 // the two. They tell the guard which additional processes to stop when it kills a lock's holder.
 type Writers []Writer
 
-// forPath returns the distinct values of the settings that apply to a file or one of its ancestors.
+// forPath returns the cgroups or commands that are configured for a file or for a directory above
+// it, without duplicates.
 func (w Writers) forPath(file string) (values []string) {
 	for at := path.Join("/", file); ; at = path.Dir(at) {
 		for _, writer := range w {
@@ -44,8 +46,8 @@ func findMissingCgroups(dirs []string) (missing []string) {
 	return missing
 }
 
-// MissingCgroups returns the configured cgroups that do not exist. The name may be misspelled, or
-// the cgroup's first process may not have started yet.
+// MissingCgroups returns the cgroups that are named by --fence-cgroup but do not exist. A cgroup
+// can be missing because its name is misspelled, or because its first process has not started yet.
 func (c *Client) MissingCgroups() []string {
 	var dirs []string
 	for _, w := range c.config.Cgroups {
@@ -59,8 +61,8 @@ const missingCgroupWarning = "a --fence-cgroup cgroup does not exist; if the nam
 // warningInterval is the minimum time between two warnings about the same missing cgroup.
 const warningInterval = time.Minute
 
-// checkCgroups logs a rate-limited warning for each missing cgroup that applies to a file being
-// locked.
+// checkCgroups is called when a file is being locked. It logs a rate-limited warning for each
+// cgroup that --fence-cgroup associates with the file but that does not exist.
 func (c *Client) checkCgroups(file string) {
 	for _, dir := range findMissingCgroups(c.config.Cgroups.forPath(file)) {
 		c.mu.Lock()

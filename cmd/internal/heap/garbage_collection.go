@@ -20,11 +20,15 @@ const defaultGCPercent = 100
 const minGCPercent = 50
 
 // These constants limit the headroom of a very large heap, that is, how much it may grow between
-// collections. The cost of a collection depends on how much of the heap contains pointers. Locks
-// and files contain pointers, but the files' values do not. The headroom is therefore minGCPercent
-// of just the part with pointers, which keeps the cost per lock constant. The result is clamped
-// between largeHeapHeadroom and maxHeapHeadroom, and then raised to at least leastGCPercent of the
-// whole heap.
+// collections.
+//
+// A collection's cost depends on how much of the heap contains pointers. Locks and files contain
+// pointers, but the files' values do not. The headroom is therefore a fixed share (minGCPercent) of
+// only the part with pointers. As locks are added, collections become rarer in proportion to their
+// cost, so the cost per lock stays constant.
+//
+// The result is clamped between largeHeapHeadroom and maxHeapHeadroom. Finally, leastGCPercent sets
+// a floor as a share of the whole heap.
 const (
 	largeHeapHeadroom = 256 << 20
 	maxHeapHeadroom   = 768 << 20
@@ -32,9 +36,11 @@ const (
 )
 
 // gcPercent returns the percentage by which the heap may grow before the next collection. Its
-// arguments are the size of the live heap and the size of the part that contains pointers. A small
-// heap may grow by smallHeapHeadroom minus a quarter of its own size. Because this allowance
-// shrinks as the heap grows, a daemon's first locks fit in memory that it has already allocated.
+// arguments are the size of the live heap and the size of the part that contains pointers.
+//
+// A small heap may grow by smallHeapHeadroom minus a quarter of its own size. The deduction saves
+// memory, because a daemon's first locks partly take the place of garbage. A larger heap may grow
+// by minGCPercent, and a very large one by less (see largeHeapHeadroom).
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)

@@ -21,8 +21,8 @@ import (
 
 const (
 	hugePageSize = 2 << 20
-	// leastHeapForHugePages is the minimum size, in bytes, of the part of the heap that contains
-	// pointers. Below this size, moving the heap into huge pages is not worth the cost of copying.
+	// leastHeapForHugePages is the size, in bytes, at which moving the heap into huge pages becomes
+	// worth the cost of copying. Only the part of the heap that contains pointers counts.
 	leastHeapForHugePages = 128 << 20
 	hugePageSetting       = "/sys/kernel/mm/transparent_hugepage/enabled"
 )

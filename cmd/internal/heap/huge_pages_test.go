@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestCollapseTakesNoMemory checks that a region with a non-resident page stays in small pages, and
-// that a fully resident one gets a huge page if the kernel has one.
+// TestCollapseTakesNoMemory checks that a region with a non-resident page stays in small pages. It
+// also checks that a fully resident region is moved into a huge page, if the kernel has any to
+// spare.
 func TestCollapseTakesNoMemory(t *testing.T) {
 	const whole, withHole, probe = 0, 1, 2
 	mapped, err := unix.Mmap(-1, 0, 5*hugePageSize, unix.PROT_NONE, unix.MAP_ANON|unix.MAP_PRIVATE)

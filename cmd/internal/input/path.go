@@ -15,9 +15,11 @@ var shellVariable = regexp.MustCompile(`(^|/)\$[{A-Za-z_]`)
 
 // Path normalizes a path that no shell has processed, such as one from a configuration file. It
 // strips surrounding whitespace and quotes, expands ~ and ~USER, and rejects shell variables and
-// control characters. If such a path were taken literally as the data directory, the daemon would
-// not find its data and would silently create a new cluster. For the same reason, a path that
-// exists exactly as written is returned unchanged: a daemon may already keep its data there.
+// control characters.
+//
+// This matters most for the data directory: a daemon that looks in the wrong place finds no data,
+// and silently creates a new cluster. A path that exists exactly as written is returned unchanged,
+// because a daemon may already keep its data there.
 func Path(text string) (string, error) {
 	path := Value(text)
 	if path == text && !strings.HasPrefix(path, "~") && checkPath(path) == nil {

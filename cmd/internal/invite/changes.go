@@ -40,7 +40,8 @@ func (c *changeList) undo(cause error) error {
 	return withNote(cause, "this host is unchanged")
 }
 
-// withNote returns a copy of err with note appended to its advice.
+// withNote returns a copy of err with the note appended to the part of the message that tells the
+// user what to do (exit.Error.Do).
 func withNote(err error, note string) error {
 	e := *asExitError(err)
 	if e.Do != "" {

@@ -166,8 +166,9 @@ func (i *inviter) mustOpenCluster(m *daemon.Membership) bool {
 	return bind.IsLoopback() && m.Tree.Hosts == 1 && !i.address.IsValid()
 }
 
-// openCluster stores a secret and an address that other hosts can reach, and reloads the daemon to
-// apply them. It returns the new daemon's membership information.
+// openCluster prepares a cluster to accept other hosts. It stores a secret and a reachable address
+// next to the daemon's configuration file, and reloads the daemon to apply them. It returns the new
+// daemon's membership information.
 func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemon.Membership, error) {
 	switch {
 	case m.SetupError != "":
@@ -210,8 +211,12 @@ func (i *inviter) openCluster(ctx context.Context, m *daemon.Membership) (*daemo
 	return m, nil
 }
 
-// chooseBind returns the value for the bind setting. In order of preference, that is the operator's
-// own setting, --address, a previously stored value, or the machine's only address.
+// chooseBind returns the value for the bind setting. It uses the first of these that exists:
+//
+//   - a bind setting that the operator has made
+//   - the --address flag
+//   - a previously stored bind setting
+//   - the machine's only address
 func (i *inviter) chooseBind(s settings.Setup) (string, error) {
 	if err := checkBind(s, i.address); err != nil {
 		return "", err

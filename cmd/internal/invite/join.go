@@ -151,7 +151,8 @@ type joiner struct {
 	// `lockfs join` keeps its contents.
 	isMember bool
 	// isWaiting means that the data directory belongs to a host that is still waiting to join.
-	// `lockfs join` keeps its contents, because the cluster may admit the host at any moment.
+	// `lockfs join` does not clear such a directory, because the cluster may admit the host at any
+	// moment.
 	isWaiting bool
 	settings  map[string]string // to be stored
 	changes   changeList
@@ -224,8 +225,9 @@ func (j *joiner) runsAsMember() bool {
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }
 
-// applyChanges stores the settings, starts the service and waits for the daemon. On failure it
-// rolls everything back, unless the cluster has already admitted this host.
+// applyChanges stores the settings, starts the systemd service, and waits until the daemon is ready
+// to grant locks. On failure it rolls everything back, unless the cluster has already admitted this
+// host.
 func (j *joiner) applyChanges(ctx context.Context) error {
 	if err := j.store(); err != nil {
 		return j.changes.undo(err)
@@ -314,9 +316,9 @@ func (j *joiner) startService() error {
 	return nil
 }
 
-// awaitReady waits until the daemon is ready to grant locks in the inviting cluster. The time
-// argument says when `lockfs join` started the service, and is zero if the service was already
-// running.
+// awaitReady waits until the daemon has joined the cluster named in the invitation and is ready to
+// grant locks. It is given the time at which `lockfs join` started the systemd service, or the zero
+// time if the service was already running.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()
@@ -347,9 +349,10 @@ func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	}
 }
 
-// stopUnlessAdmitted reports whether the cluster has admitted this host. If the host is not yet
-// known to be admitted, it first stops the service, so that the host cannot be admitted after the
-// check.
+// stopUnlessAdmitted stops the lockfs systemd service unless the cluster has admitted this host,
+// and reports whether the host was admitted. A running daemon could be admitted at any moment, so
+// the final check is made after the service has stopped. If that check shows that the host was
+// admitted, the service is started again.
 func (j *joiner) stopUnlessAdmitted() bool {
 	if j.daemonInfo != nil && j.daemonInfo.Cluster == j.invitation.Cluster {
 		return true

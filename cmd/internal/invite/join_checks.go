@@ -50,9 +50,11 @@ func (j *joiner) check(ctx context.Context) error {
 }
 
 // isOwnCluster reports whether the invitation is for the cluster that this host already belongs to.
-// A matching cluster ID is not enough if this host is the only member and the invitation comes from
-// another address. In that case, this machine was cloned from the image in which the inviting
-// cluster was created.
+//
+// A matching cluster ID is not always enough. If a cluster is created in a machine image, every
+// clone of the image runs a separate one-host cluster with the same ID. A host that is its
+// cluster's only member therefore counts an invitation as its own only if the invitation has the
+// host's address.
 func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 	inviter := j.invitation.Hosts[0]
 	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
@@ -89,8 +91,9 @@ func (j *joiner) checkService() (err error) {
 	return device.Close()
 }
 
-// chooseSettings fills j.settings with the settings to store. It fails if they conflict with the
-// operator's own settings.
+// chooseSettings works out what `lockfs join` must store for the daemon, and puts it in j.settings.
+// It fails if the operator has set a conflicting value in a flag, the environment or the
+// configuration file.
 func (j *joiner) chooseSettings() error {
 	s, v := j.setup, j.invitation
 	var join []string
@@ -130,7 +133,8 @@ func (j *joiner) chooseSettings() error {
 }
 
 // isKind reports whether a boolean setting, "witness" or "transient", will be true once this host
-// has joined. isAsked is the value of the `lockfs join` flag with the same name.
+// has joined. isAsked says whether the user passed the corresponding flag, --witness or
+// --transient, to `lockfs join`.
 func (j *joiner) isKind(key string, isAsked bool) bool {
 	if j.changesKind {
 		return isAsked || j.setup.Own[key].Value == "true"
@@ -138,8 +142,9 @@ func (j *joiner) isKind(key string, isAsked bool) bool {
 	return isAsked || j.setup.Value(key) == "true"
 }
 
-// chooseBind adds the bind setting to j.settings if it is needed. An existing member keeps its
-// stored address as long as the machine still has it.
+// chooseBind adds a bind address to j.settings, unless the operator has already set one. If this
+// host is already a member and --address was not passed, the stored bind address is kept, provided
+// that the machine still has that address.
 func (j *joiner) chooseBind() (err error) {
 	s, ip := j.setup, j.address
 	if err := checkBind(s, ip); err != nil {

@@ -49,8 +49,8 @@ func readCgroup(dir string) (pids []int, err error) {
 // caller's cgroup must be delegated to the caller's user. Errors are ignored: the processes stay
 // alive and Tree.Survivors reports them.
 //
-// The cgroup is not created up front, because programs look up their resource limits in their own
-// cgroup.
+// The processes could have been started in a child cgroup instead. However, programs look up their
+// resource limits in their own cgroup, so they would miss the limits that are set on the caller's.
 func killInCgroup(pids []int) {
 	if len(pids) == 0 || !isOwnProc() {
 		return

@@ -28,8 +28,8 @@ const (
 	alive
 )
 
-// A thread holds what /proc reports about one thread. The function fields are more expensive, and
-// are called only when needed.
+// A thread holds what /proc reports about one thread. Information that is expensive to read is
+// provided as functions, which are called only when needed.
 type thread struct {
 	state     byte // the state letter; 0 if the thread is not visible
 	hasMemory bool
@@ -145,9 +145,9 @@ func isOtherFUSEBusy(text string) bool {
 	})
 }
 
-// isFrozen reports whether a thread is in a fully frozen cgroup v1 freezer, given the text of its
-// /proc cgroup file. The v2 freezer needs no check, because SIGKILL kills the threads that it has
-// frozen.
+// isFrozen reports whether the cgroup v1 freezer has fully frozen a thread's cgroup, given the text
+// of the thread's /proc cgroup file. Such a thread does not die of SIGKILL until it is thawed. The
+// v2 freezer needs no check, because it does not delay SIGKILL.
 func isFrozen(cgroups string) bool {
 	_, rest, found := strings.Cut(cgroups, ":freezer:")
 	if !found {

@@ -87,7 +87,7 @@ func (p *Process) signal(sig unix.Signal) error {
 // status returns the contents of /proc/PID/status, or "" if the process was reaped or is hidden.
 func (p *Process) status() fields { return readFields(p.dir, "status") }
 
-// exists reports whether the process has not been reaped.
+// exists reports whether the process still exists. A zombie exists until it is reaped.
 func (p *Process) exists() bool {
 	if p.CountThreads() > 0 {
 		return true
@@ -117,7 +117,8 @@ func (p *Process) threadDirs() (dirs []string) {
 	return dirs
 }
 
-// ownPID returns this process's PID as shown in /proc, which may belong to an outer PID namespace.
+// ownPID returns this process's PID as shown in /proc. It can differ from os.Getpid, because /proc
+// may have been mounted in an outer PID namespace.
 var ownPID = sync.OnceValue(func() int {
 	link, _ := os.Readlink("/proc/self")
 	pid, _ := strconv.Atoi(link) // 0 if there is no /proc, which makes Open fail

@@ -14,8 +14,9 @@ const (
 	// stopTimeout limits how long Kill waits for processes to stop. Giving up is safe, because a
 	// process with SIGSTOP pending executes no more of its own code.
 	stopTimeout = 50 * time.Millisecond
-	// Await polls with exponential backoff from firstPause to lastPause, because the kernel sends
-	// no notification when a process hangs while exiting.
+	// firstPause and lastPause bound the exponential backoff with which the Await function polls.
+	// Waiting for an exit notification would not work, because the kernel sends none for a process
+	// that hangs while exiting.
 	firstPause, lastPause = 500 * time.Microsecond, 20 * time.Millisecond
 )
 

@@ -13,20 +13,23 @@ import (
 )
 
 // A Tree is a set of processes with all their descendants, or the processes in a cgroup. Until
-// Close, it remembers every process that it has seen, so they remain members after their parents
-// exit. It is not safe for concurrent use. All methods use walk, which decides membership as
-// follows:
+// Close, it remembers every process that it has seen, so a process remains a member after its
+// parent exits. A Tree is not safe for concurrent use.
 //
-//	a root                                   yes, unless it is the calling process
-//	a child of a member or of one of Parents yes, even if /proc hides it
-//	in the cgroup, with at least one thread  yes, but that does not extend to its children
-//	a member during an earlier walk          yes
-//	PID 1, Spared, and their descendants     no
-//	a watcher, with SparesWatchers           no, but its children are
+// The members are:
+//
+//   - the processes in Roots, except for the calling process
+//   - the children of any member or of any process in Parents, even if /proc hides them
+//   - if Cgroup is set, every process that has a thread in that cgroup; in this case, being a
+//     member's child is not enough
+//   - every process that was a member earlier
+//
+// PID 1, the processes in Spared, and their descendants are excluded. If SparesWatchers is set, a
+// process that has called [DeclareWatcher] is excluded too, but its children are not.
 type Tree struct {
-	// Roots lists processes that belong to the tree, along with their descendants. The caller
-	// remains responsible for closing these handles. If the calling process is listed, only its
-	// descendants belong to the tree, so it is never signaled itself.
+	// Roots lists the processes at the top of the tree. They and their descendants are members. The
+	// caller remains responsible for closing these handles. If the calling process is listed, only
+	// its descendants are members, so it never signals itself.
 	Roots []*Process
 	// Parents lists processes that do not belong to the tree themselves, but whose descendants do.
 	// If one of these processes descends from another, the descendant must be listed first.
@@ -36,8 +39,9 @@ type Tree struct {
 	Cgroup string
 	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
-	// SparesWatchers excludes from the tree any process that has called DeclareWatcher. The
-	// descendants of such a process are still included, as if it were listed in Parents.
+	// SparesWatchers, if true, excludes processes that only monitor their descendants and have
+	// declared so with DeclareWatcher. The descendants of such a process are still members of the
+	// tree.
 	SparesWatchers bool
 
 	seen      map[int]*Process
@@ -71,8 +75,9 @@ func (t *Tree) Close() {
 	t.seen = nil
 }
 
-// Members returns the PIDs of the processes in the tree and of those in t.Parents. The tree
-// remembers the processes that it finds, so they stay in it even if their parents exit.
+// Members returns the PIDs of the tree's members. The result also includes the processes listed in
+// t.Parents. The tree remembers each process that Members finds, so that reparenting does not
+// remove the process from the tree.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
 // Signal sends a signal once to each process in the tree, parents first.
@@ -120,8 +125,9 @@ func (t *Tree) Survivors() []Survivor {
 	return left
 }
 
-// findSurvivors returns the processes in the tree that can still write. It also reports whether any
-// of the other processes is still exiting.
+// findSurvivors returns the tree's members that are still alive, meaning that they could start a
+// new write to a file. It also reports whether any member is in the middle of exiting, which does
+// not count as alive.
 func (t *Tree) findSurvivors() (left []Survivor, isExiting bool) {
 	note := func(p *Process) {
 		l := p.liveness()
@@ -211,8 +217,9 @@ func (w *treeWalk) visit(p *Process) {
 
 func (w *treeWalk) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
 
-// visitPID visits the process with the given PID. If a parent is given and the tree has not seen
-// the process before, the process is skipped unless it really is that parent's child.
+// visitPID visits the process with the given PID. The PID may have been reused since the caller
+// listed it. If the caller names a parent, visitPID therefore verifies that the process is that
+// parent's child, except for a process that is already in Tree.seen.
 func (w *treeWalk) visitPID(pid int, parent *Process) {
 	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return

@@ -38,7 +38,7 @@ type script struct {
 	output *bufio.Reader
 }
 
-// startScript starts a shell and waits for its first line.
+// startScript starts a shell script, and waits for its first line of output.
 func startScript(t *testing.T, text string) (s script, line string) {
 	t.Helper()
 	cmd := exec.Command("sh", "-c", text)

@@ -6,15 +6,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// maxWatcherThreads is the most threads that a process can have and still be recognized as a
-// watcher (see DeclareWatcher). The limit avoids reading the name of every thread of a large
-// program.
+// maxWatcherThreads is the largest number of threads that a process can have for its call to
+// DeclareWatcher to count. DeclareWatcher marks the process by starting a specially named thread.
+// Finding the mark means reading the name of every thread, which would be slow for a large program.
 const maxWatcherThreads = 128
 
-// DeclareWatcher declares that the calling process will only monitor its descendants from now on:
-// it does no work under their lock and starts no more processes. When a Tree with SparesWatchers is
-// killed, this process is left alive to report the death of its descendants. Children do not
-// inherit the declaration.
+// DeclareWatcher declares that from now on the calling process only monitors its descendants. The
+// process must start no more children, and must do no work that relies on the lock that the
+// descendants hold.
+//
+// If [Tree.SparesWatchers] is set, killing the tree leaves this process alive, so that it can
+// report the death of its descendants. Children do not inherit the declaration.
 func DeclareWatcher() { process.StartNamedThread(process.WatcherThread) }
 
 // isWatcher reports whether the process has called DeclareWatcher.

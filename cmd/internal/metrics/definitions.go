@@ -97,7 +97,7 @@ var (
 	totalLimit = gauge("total_limit", "Limit on all users' combined usage of a resource. The last 5% is reserved for root.", "resource")
 )
 
-// Metrics of the log, the leader and the disk, and of this host's certificate.
+// These metrics describe the log, the leader, the disk and this host's certificate.
 var (
 	leader        = gauge("leader", "1 if this host is the leader.")
 	leaderKnown   = gauge("leader_known", "1 if this host knows which host is the leader.")

@@ -36,18 +36,20 @@ import (
 type Record struct {
 	BootID string  `json:"boot_id"` // the boot during which the mounts were made; see BootID
 	Mounts []Mount `json:"mounts"`
-	// Runs lists daemon instances by their lockd.Host.InstanceID. The record is complete for these
-	// instances: Mounts includes every mount of theirs that may still be in use. Version 0.6 and
-	// earlier leave Runs empty.
+	// Runs lists the daemon instances for which this Record is complete, by lockd.Host.InstanceID.
+	// If one of these instances has a mount that may still be in use, that mount is in Mounts.
+	// Version 0.6 and earlier leave Runs empty.
 	Runs      []uint32 `json:"runs,omitempty"`
 	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
 }
 
-// SetDirectory records the identity of the data directory that holds the record. The caller must
-// have locked the directory. Holding that lock proves that the recorded daemons have exited, but
-// only if they used the same directory. If the directory turns out to be a copy, those daemons may
-// still be running, so SetDirectory clears the mounts' serial numbers to keep FindUsers from
-// aborting the mounts.
+// SetDirectory stores the identity of the data directory in r. The caller must have locked the
+// directory.
+//
+// The lock proves that the recorded daemons have exited, but only if they used this very directory.
+// If the directory is a copy, they may still be running, and FindUsers must not abort their mounts.
+// SetDirectory then clears each Mount.Serial, because FindUsers aborts a mount only if that number
+// confirms the mount's identity.
 func (r *Record) SetDirectory(path string) error {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -238,10 +240,13 @@ func abort(m Mount) bool {
 	return err == nil
 }
 
-// isReused reports whether a live mount now has the device number of an earlier one. The kernel
-// reuses the number only once the earlier mount has no open files. A live mount at the same path
-// does not count. It could be the earlier mount itself, whose daemon may still be running if our
-// data directory is a copy.
+// isReused reports whether an earlier mount's device number has been given to a different, live
+// mount. If so, the earlier mount has no open files, because the kernel would not have reused the
+// number otherwise.
+//
+// A live mount at the same path does not count, because it could be the earlier mount itself. That
+// can happen if our data directory is a copy, and the daemon that uses the original is still
+// running.
 func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
 	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })

@@ -22,8 +22,8 @@ var errTooMany = errors.New("the processes of this machine have too many open fi
 
 // scanProcesses finds other processes that have opened or mapped a file on the given mounts. It
 // matches files by device number, so it works across mount namespaces and for detached mounts
-// (umount -l). The second argument limits how many descriptors and mappings it inspects. If there
-// are more, it returns errTooMany.
+// (umount -l). It inspects at most the given number of descriptors and mappings, and returns
+// errTooMany if there are more.
 func scanProcesses(mounts []Mount, reads int) (Users, error) {
 	var users Users
 	if len(mounts) == 0 {

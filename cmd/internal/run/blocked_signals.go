@@ -35,8 +35,9 @@ func declareSoleReleaser(fd int) (end func()) {
 }
 
 // WithSignalsBlocked runs f on a thread that has all signals blocked, so that only a fatal signal
-// interrupts its system calls. Other threads still handle the signals. f is retried on EINTR. The
-// thread is kept alive afterwards, because listings show it as the lock's holder.
+// interrupts f's system calls. Other threads still handle the signals. f is retried on EINTR. The
+// thread is kept alive afterwards, because if f takes a lock, listings show that thread as the
+// holder.
 func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 	done := make(chan struct{})
 	go func() {

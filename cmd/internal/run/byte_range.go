@@ -111,7 +111,8 @@ func (o *options) openForRange(file string) (int, error) {
 	return fd, nil
 }
 
-// lockRange locks or unlocks the byte range on fd. name identifies the file in error messages.
+// lockRange locks the byte range on fd, or unlocks it if -u was passed. The given name is used for
+// the file in error messages.
 func (o *options) lockRange(fd int, name string) error {
 	lock := unix.Flock_t{Type: unix.F_WRLCK, Start: int64(o.byteRange.start), Len: int64(o.byteRange.length)}
 	if o.unlock {

@@ -87,7 +87,7 @@ F_OFD_SETLK. Byte-range locks have no fencing token.
 To lock a file descriptor that is open in the calling shell, pass its number instead of PATH and
 omit CMD. If the descriptor already holds a lock, run converts it.`
 
-// Command returns `lockfs run`.
+// Command returns the `lockfs run` command.
 func Command(version string) *cobra.Command {
 	cmd, _ := newCommand()
 	cmd.Version = version

@@ -16,10 +16,12 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
-// A cancellation defers termination signals while `lockfs run` takes or adopts a persistent lock.
-// If the process died right after the grant, it would leave an orphan lock for a command that never
-// ran, or release the lock that it had just adopted. A cancellation can also interrupt a wait when
-// a timeout expires.
+// A cancellation lets `lockfs run` give up cleanly while it takes or adopts a persistent lock. It
+// catches termination signals and interrupts the wait for the lock, instead of letting them kill
+// the process. It can also interrupt a wait when a timeout expires.
+//
+// Dying right after the grant would change the lock even though the command never ran. A new lock
+// would be left as an orphan, and an adopted lock would be released.
 type cancellation struct {
 	signals     chan os.Signal
 	isCatching  bool
@@ -40,8 +42,8 @@ const (
 	interruptInterval = 5 * time.Millisecond
 )
 
-// catchSignals creates the signal channel. If isNeeded is true, it also starts deferring
-// termination signals.
+// catchSignals creates the c.signals channel. If its argument is true, termination signals are from
+// then on delivered to that channel instead of killing the process.
 func (c *cancellation) catchSignals(isNeeded bool) {
 	c.signals = make(chan os.Signal, 16)
 	if isNeeded {
@@ -95,8 +97,9 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 	}
 }
 
-// withCancellation returns a context that is canceled by a termination signal. The caller must call
-// the returned stop function before using c again.
+// withCancellation returns a context that is canceled by a termination signal. A goroutine waits
+// for the signal and stores it in c.caught. To avoid racing with that goroutine, call the returned
+// stop function before using c again.
 func (c *cancellation) withCancellation(parent context.Context) (ctx context.Context, stop func()) {
 	ctx, cancel := context.WithCancel(parent)
 	var watching sync.WaitGroup
@@ -129,8 +132,9 @@ func forbidRestart(sig unix.Signal) error {
 	return nil
 }
 
-// interruptAfterSignal waits until a termination signal arrives or c.timeLimit fires. It then keeps
-// interrupting the thread's system call until the caller closes the given channel.
+// interruptAfterSignal waits until a termination signal arrives or c.timeLimit fires. It then
+// repeatedly interrupts the blocking system call of the thread with the given ID. The caller must
+// close the channel when that system call has returned, which stops interruptAfterSignal.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {

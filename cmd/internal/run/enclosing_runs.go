@@ -18,14 +18,16 @@ import (
 // Python's subprocess module does.
 const runsVariable = "LOCKFS_RUNS"
 
-// enclosingRunsWith returns the value of LOCKFS_RUNS to pass to the command. It is the inherited
-// list, followed by this process's PID and lock descriptor.
+// enclosingRunsWith returns the value of LOCKFS_RUNS to pass to the command. The variable lists the
+// enclosing `lockfs run` processes as PID:FD pairs. The result is the inherited value plus a pair
+// for this process and the given lock descriptor.
 func enclosingRunsWith(fd int) string {
 	return strings.TrimSpace(fmt.Sprintf("%s %d:%d", os.Getenv(runsVariable), os.Getpid(), fd))
 }
 
-// permitNestedRuns lets this process's descendants copy its descriptors even if the Yama security
-// module would forbid it. The other ptrace(2) access rules still apply.
+// permitNestedRuns lets a nested `lockfs run` copy this process's lock descriptor with
+// pidfd_getfd(2). The Yama security module may otherwise forbid a descendant to do so. The other
+// ptrace(2) access rules still apply.
 func permitNestedRuns() {
 	_ = unix.Prctl(unix.PR_SET_PTRACER, uintptr(os.Getpid()), 0, 0, 0) // EINVAL without Yama
 }

@@ -33,7 +33,7 @@ func (f modeFlag) Set(s string) error {
 	return f.o.setMode(mode)
 }
 
-// fixedMode is a boolean flag, such as -s, that selects the lock mode m.
+// fixedMode is a boolean flag, such as -s, that selects one particular lock mode.
 type fixedMode struct {
 	o *options
 	m queue.Mode
@@ -141,7 +141,7 @@ func (s *Seconds) Set(text string) error {
 // Millis returns the duration as a poll(2) timeout, capped at about 24 days.
 func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), math.MaxInt32)) }
 
-// longestWait replaces a -w value that is too large for a time.Duration.
+// longestWait is the timeout that is used if the value of -w is too large for a time.Duration.
 const longestWait = 100 * 365 * 24 * time.Hour
 
 // waitFlag implements -w, which has the same syntax as Seconds. A value of zero means "do not

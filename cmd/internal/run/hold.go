@@ -154,8 +154,8 @@ func (o *holdOptions) limitWait() {
 	}
 }
 
-// holdFileOf returns the lock file for path, or an error if the cluster does not support holds. It
-// also declares this process's job name.
+// holdFileOf returns the lock file for path, or an error if the cluster does not support holds. As
+// a side effect, it labels this process so that listings show its lock with the name "hold".
 func holdFileOf(path string) (string, error) {
 	process.DeclareJob(holdJob)
 	file, err := lockFileOf(path)
@@ -226,8 +226,8 @@ func (o *holdOptions) releaseHold(path string) error {
 	}
 }
 
-// releaseAndClose releases the lock on fd and closes it. Unlike a plain close, it waits until the
-// daemon has processed the release.
+// releaseAndClose releases fd's lock and then closes fd. Unlike a plain close, releaseAndClose
+// waits until the daemon has processed the release.
 func releaseAndClose(fd int) {
 	_ = ioc.Release(fd) // if this fails, the close releases the lock
 	unix.Close(fd)
@@ -236,10 +236,12 @@ func releaseAndClose(fd int) {
 // isNoHold reports whether err means that holdOptions.reclaim found no hold.
 func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(err, unix.ENOENT) }
 
-// reclaim attaches the caller's existing hold to a new descriptor, and returns that descriptor and
-// the hold's mode. Without --owner or LOCKFS_OWNER, a hold that was taken on another host may
-// belong to a different job of the same user. Such a hold is therefore reclaimed only for
-// --release.
+// reclaim attaches the user's existing hold to a new descriptor, and returns that descriptor and
+// the hold's mode.
+//
+// Without --owner or LOCKFS_OWNER, nothing distinguishes the holds of one user's different scripts.
+// A hold that was taken on another host may then belong to another script, so reclaim ignores it,
+// unless the user passed --release.
 func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
@@ -264,9 +266,9 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	return fd, queue.Mode(held.Mode), err
 }
 
-// reclaimOrAwait attaches the caller's existing hold to a new descriptor, and returns that
-// descriptor. If there is no such hold, it waits for a new lock. The string result is a warning
-// about how the new options change the existing hold (see describeReplacedHold), or "".
+// reclaimOrAwait returns a descriptor that holds the lock. It reclaims the user's existing hold if
+// there is one, and otherwise waits for a new lock. If the options would change an existing hold,
+// it also returns a warning that says how (see describeReplacedHold).
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
@@ -293,8 +295,9 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 // ownHoldInterval is the polling interval of watchForOwnHold.
 const ownHoldInterval = time.Second
 
-// watchForOwnHold interrupts the wait for the lock as soon as another job with the same owner has
-// taken the hold. Otherwise, parallel jobs that queued together would wait for each other. The
+// watchForOwnHold interrupts the wait for the lock as soon as a hold with the same --owner appears.
+// Processes with the same owner are meant to share a hold. Without the interruption, two that
+// queued together would not: the second would keep waiting behind the first one's hold. The
 // interruption sets o.hasTimedOut.
 func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 	if o.owner.name == "" {

@@ -36,8 +36,11 @@ func checkHoldLevel(path string) error {
 }
 
 // findHoldAround looks for a hold or an orphaned keyed lock on the given lock file or on a
-// directory above it. For a directory's lock file, it can also search below the directory. That
-// search may have to list many locks, so it runs only if one of the given blockers is a hold.
+// directory above it.
+//
+// The blockers argument names the processes that block the user's request. If one of them is a hold
+// and the file is a directory's lock file, findHoldAround also searches below the directory. It
+// avoids that search otherwise, because there may be many locks to list.
 func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {
@@ -63,7 +66,7 @@ func findHoldAround(file string, blockers []string) (control.Mount, control.Lock
 	return m, control.Lock{}, false
 }
 
-// describeHold returns a sentence that describes a lock returned by findHoldAround.
+// describeHold returns a sentence that describes a hold or an orphaned keyed lock to the user.
 func describeHold(l control.Lock) string {
 	return output.Printable(l.Path) + " " + l.DescribeHold(time.Now())
 }

@@ -43,9 +43,12 @@ func (o *options) reportHolders(path string, describe func() string) (stop func(
 }
 
 // describeBlockers describes what blocks this process's request for path: earlier requests, and the
-// holders of locks on, above or below the resource. In a container, it may be unable to find the
-// request in the listing, because the daemon knows this process by a different PID. It then lists
-// all holders of the resource instead. It returns "" if the request has just been granted.
+// holders of locks on, above or below the resource. It returns "" if the request has just been
+// granted.
+//
+// It looks up the request by PID in .lockfs/waiting. The lookup can fail in a container, where the
+// daemon knows this process by a different PID. The description then names all holders of the
+// resource instead.
 func describeBlockers(path string) string {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {
@@ -77,9 +80,9 @@ func describeBlockers(path string) string {
 	return "behind earlier requests"
 }
 
-// If more than maxListedWaiters requests are waiting on this host, `lockfs run` does not look for
-// its own request in the listing. The daemon would be overloaded if each of many waiters listed all
-// the others.
+// maxListedWaiters is the most requests that may be waiting on this host for `lockfs run` to still
+// look up its own request in .lockfs/waiting. Each lookup lists every waiter, so the total work is
+// quadratic and could overload the daemon.
 const maxListedWaiters = 100
 
 func hasManyWaiters(m control.Mount) bool {
@@ -93,8 +96,9 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns advice to append to a message if the resource has an orphan lock, because
-// a request might wait for such a lock forever. Otherwise it returns "".
+// adviseOnOrphan returns text to append to a message about a blocked request. If the resource has
+// an orphan lock, the text points that out, because the request might otherwise wait forever. If
+// there is no orphan lock, the result is "".
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)
@@ -158,15 +162,15 @@ func listHolders(names []string) string {
 }
 
 // describeNoContact returns a message if the daemon that serves path has lost contact with its
-// cluster (see control.Mount.DescribeLostContact). The path may also be a descriptor name as
-// formatted by exit.FD.
+// cluster, and "" otherwise. Instead of a path, the argument may name a descriptor in the form "FD
+// 9" (see exit.FD).
 func describeNoContact(path string) string {
 	return queryMount(path, func(m control.Mount, _ string) string { return m.DescribeLostContact() })
 }
 
-// explainRefusal explains why a lock was not granted. It returns "" if the cause is simply that
-// someone holds it. Set hasTimedOut if a try-lock has just timed out, so that the other hosts are
-// probed too (see control.Mount.DescribeBlocker).
+// explainRefusal explains why a lock was not granted. It returns "" if the lock is simply in use.
+// Set hasTimedOut if a try-lock has just timed out. The timeout may be due to a failed host, so
+// explainRefusal then also checks whether the hosts that have the lock respond.
 func explainRefusal(path string, hasTimedOut bool) string {
 	limit := mountQueryTimeout
 	if hasTimedOut {

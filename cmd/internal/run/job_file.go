@@ -117,8 +117,9 @@ func (j *periodicJob) recordStart(fd int) error {
 	return exit.Of("run", j.path, err)
 }
 
-// recordNotStarted records that the command could not be started. It leaves the value unchanged, so
-// that another host can still run the job in this period.
+// recordNotStarted records that the command could not be started. It does not change the job file's
+// value, which holds the time of the last start. The current period thus remains unused, and
+// another host can still run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
@@ -179,8 +180,9 @@ func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	return nil
 }
 
-// loadHistory loads the job's history before a run. If the previous run is missing from the
-// history, loadHistory appends it.
+// loadHistory loads the job's history before a run. A run adds itself to the history only when it
+// finishes, so one that was killed is missing. loadHistory appends the previous run in that case,
+// using the record of the last run in the job's file.
 func (j *periodicJob) loadHistory(fd int, file job.File) {
 	j.history, _ = job.ParseHistory(file.History) // a malformed history is replaced
 	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.IsNewest(last) {
@@ -188,8 +190,8 @@ func (j *periodicJob) loadHistory(fd int, file job.File) {
 	}
 }
 
-// appendToHistory adds a run to the history. If the write fails, the next write still includes the
-// run.
+// appendToHistory adds a run to j.history, and writes the whole history to the job's file. It
+// ignores a write error, because the next call writes this run again.
 func (j *periodicJob) appendToHistory(fd int, r job.Run) {
 	j.history = j.history.With(r)
 	_, _ = WithSignalsBlocked(func() (any, error) { return nil, writeAttribute(fd, job.HistoryAttribute, j.history) })

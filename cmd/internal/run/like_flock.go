@@ -100,9 +100,9 @@ func isDirectory(fd int) bool {
 	return unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_TYPE, &st) == nil && st.Mode&unix.S_IFMT == unix.S_IFDIR
 }
 
-// suitsFlock reports whether a request that failed with EACCES can be retried with flock(2). In the
-// posix view, flock(2) takes EX on any file that the caller can read. Such a lock cannot have a TTL
-// or request flags.
+// suitsFlock reports whether a request that failed with EACCES can be retried with flock(2). The
+// retry can help in the posix view, where flock(2) takes EX on any file that the caller can read.
+// The request must be for EX, and must have no TTL or request flags, which flock(2) cannot express.
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 	// Ignore errors: the daemon itself refuses flock(2) on a .lock file.
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
@@ -138,8 +138,8 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 	}))
 }
 
-// executeUnlocked implements -u with a command. It creates the lock file, and execs the command
-// without taking a lock.
+// executeUnlocked implements `lockfs run -u PATH CMD`. It creates the lock file, and execs the
+// command without taking a lock.
 func executeUnlocked(path string, argv []string) error {
 	file, err := lockFileOf(path)
 	if err != nil {

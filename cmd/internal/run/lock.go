@@ -89,8 +89,8 @@ func lockFileOf(path string) (string, error) {
 	return file, nil
 }
 
-// openAndLock opens the file and requests the lock as the command line specifies. It retries if
-// another process removes the file between the two steps.
+// openAndLock opens the file and requests the lock as the command line specifies. It starts over if
+// another process removes the file after it is opened but before it is locked.
 func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	for {
 		fd, granted, err := o.openAndLockOnce(path)
@@ -100,11 +100,12 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 	}
 }
 
-// openAndLockOnce opens the file read-only, which takes no lock, and then requests the lock.
+// openAndLockOnce opens the file without locking it, and then requests the lock.
 //
-// That open fails for a user who has only write permission. CW, PW and EX are then requested
-// through the alias path@MODE. In a mount view without aliases, such as posix, the file is opened
-// for writing instead, which takes no lock there.
+// It normally opens the file read-only, but a user who has only write permission cannot do that.
+// For CW, PW and EX, it then falls back to the alias path@MODE. A mount view without aliases, such
+// as posix, needs a different fallback: the file is opened for writing. In such a view, opening for
+// writing does not lock the file.
 func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	open := lockfile.Open
 	if o.isAdoption() {
@@ -155,7 +156,7 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
-// openAlias locks the file at path by opening its PATH@MODE alias, which is the second argument. An
+// openAlias locks the file at path by opening the given alias, which has the form PATH@MODE. An
 // alias cannot express a TTL, a hold's owner or most request flags.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() && o.owner.name != "" {

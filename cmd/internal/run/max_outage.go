@@ -94,8 +94,8 @@ func (t *outageTolerance) markInterrupted() {
 	}
 }
 
-// releaseKey removes the lock's key, if it has one, so that the lock is released no later than when
-// its descriptor is closed.
+// releaseKey removes the lock's key, if it has one. Without a key, the lock does not outlive its
+// descriptor.
 func (t *outageTolerance) releaseKey() {
 	if t.reclaimer != nil {
 		t.reclaimer.Release()

@@ -20,9 +20,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/job"
 )
 
-// A periodicJob is one invocation of `lockfs run --once-per`. It keeps trying to start the command
-// until it succeeds or has no reason to try again. It keeps no file open between attempts, so it
-// survives a restart of the daemon.
+// A periodicJob is one invocation of `lockfs run --once-per`. It retries until the command has
+// started, or until shouldRetry gives up, for example because another host has run the job. It
+// keeps no file open between attempts, so it survives a restart of the daemon.
 type periodicJob struct {
 	schedule
 	options  *options
@@ -57,8 +57,9 @@ const (
 	// outageRetryTimeout is how long `lockfs run` keeps trying during an outage if neither -n nor
 	// -w is set.
 	outageRetryTimeout = 5 * time.Minute
-	// raceTimeout is how long an invocation with -n waits for the lock's current holder to record
-	// that it has started the job.
+	// raceTimeout limits how long `lockfs run --once-per -n` retries when several hosts start the
+	// same job together. The host that wins the lock needs a moment to record the start. The others
+	// wait for that record, so that they can skip the job instead of failing.
 	raceTimeout = 2 * time.Second
 )
 
@@ -109,7 +110,9 @@ func (j *periodicJob) run(h acquiredLock, binary string) error {
 	return err
 }
 
-// attemptStart takes the lock and records the start, provided that the job still needs to run.
+// attemptStart takes the lock and, if the job still needs to run, records the start of a run in the
+// lock file. It returns the lock and the path of the program to execute. On error, the lock is not
+// held.
 func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) {
 	if h, err = j.acquire(); err != nil {
 		return h, "", err
@@ -215,12 +218,13 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	return file, nil
 }
 
-// checkUnlocked checks the job's file without holding the lock, and returns an error if the lock
-// should not be requested. It may see stale data, so a nil result must be confirmed under the lock.
+// checkUnlocked reads the job's lock file without locking it, and returns an error if there is no
+// point in requesting the lock. It may see stale data, so a nil result must be confirmed under the
+// lock.
 //
-// An invocation that is only waiting for the outcome of another run does not queue for the lock.
-// Its request would count as a long wait in the metrics, and would trigger that run's --on-blocking
-// signal.
+// It returns errRunning if this invocation only needs the outcome of a run that is in progress. The
+// invocation then polls instead of queuing for the lock. A queued request would count as a long
+// wait in the metrics, and would trigger the other run's --on-blocking signal.
 func (j *periodicJob) checkUnlocked(fd int) error {
 	file, err := j.read(fd)
 	if err != nil {
@@ -237,8 +241,8 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	return err
 }
 
-// checkMayStart returns an error if the command must not start, given the job's file and the
-// current time.
+// checkMayStart returns an error if the command must not start. It decides by comparing the last
+// start, as recorded in the job's lock file, with this invocation's period and the current time.
 func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	start, err := job.ParseValue(file.Value)
 	if err != nil {
@@ -266,9 +270,9 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	return nil
 }
 
-// hasMissedPeriod is called when the job has already been started in a later period than this
-// invocation's. It reports whether the invocation's own period ended without a run, or with only a
-// failed run that should have been retried.
+// hasMissedPeriod reports whether the job missed the period that this invocation is for. It is
+// called when a run has already started in a later period. A period is missed if it passed without
+// a run. With --retry-failed, it is also missed if its run failed.
 func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 	runs, _ := file.Runs() // without a history, the last success decides
 	for _, r := range runs {
@@ -315,8 +319,8 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	return true
 }
 
-// mayBeLosingRace reports whether an attempt failed because another process holds the lock and may
-// be about to record that it has started the job for this period.
+// mayBeLosingRace reports whether err may mean that another process has just won the race to start
+// the job. Such a process already holds the lock, but may not have recorded the start yet.
 func (j *periodicJob) mayBeLosingRace(err error) bool {
 	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records a result
 	if errors.Is(err, errRunning) {
@@ -361,9 +365,12 @@ func (j *periodicJob) adviseOnUsedPeriod() string {
 	return j.argv[0] + " was not started, but the period may be used up; check lockfs jobs, and to allow another run: true >" + j.path
 }
 
-// explainSkip tells the user why the job was skipped. If the job's file was last used with a
-// different period, it always prints a warning. Two jobs may then be sharing the file, and the more
-// frequent one would silently keep the other from running.
+// explainSkip tells the user why the job was skipped. Normally the message appears only on a
+// terminal or with --verbose.
+//
+// If the job's lock file was last used with a different period, explainSkip prints a warning
+// regardless. Two jobs may be sharing the file, and the more frequent one would silently keep the
+// other from running.
 func (j *periodicJob) explainSkip() {
 	text := "skipped: the job was started " + j.describeLastStart()
 	switch last := j.lastRun; {
@@ -384,8 +391,8 @@ func (j *periodicJob) describeLastStart() string {
 	return "on " + j.lastRun.Host + " at " + j.lastRun.StartTime.In(j.zone).Format(time.DateTime)
 }
 
-// note prints a progress message, unless it repeats the last one. These messages appear only on a
-// terminal or with --verbose, because cron would email them to the user.
+// note prints a progress message, unless it repeats the last one. Under cron, any output causes an
+// email to the user, so note prints only on a terminal or with --verbose.
 func (j *periodicJob) note(text string) {
 	if text != j.lastNote && j.showsNotes {
 		output.Linef(os.Stderr, "lockfs: run %s: %s", j.path, text)

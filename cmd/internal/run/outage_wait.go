@@ -16,15 +16,16 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// retryThroughOutage calls a function that locks path. It retries the function while the cluster
-// has no quorum or the daemon is restarting, within the limit set by -n or -w. Retrying is
-// necessary because only a request that is already queued survives a loss of quorum. Other steps,
-// such as creating the file, fail.
+// retryThroughOutage calls a function that locks path, and retries it while the cluster has no
+// quorum or the daemon is restarting. The function must leave no descriptor open when it fails.
+// Retrying is necessary because only a lock request that is already queued survives a loss of
+// quorum. The operations that precede the request, such as creating the file, fail instead.
 //
-// Without a limit, it waits indefinitely for a quorum, and up to outageRetryTimeout for the daemon.
-// It does not retry if the daemon is already down or draining at the first attempt. Otherwise, a
-// service whose stop command takes a lock could delay a system shutdown. A failed attempt must
-// leave no descriptor open.
+// The -n and -w flags limit the retries. Without them, retryThroughOutage waits indefinitely for a
+// quorum, and up to outageRetryTimeout for the daemon.
+//
+// It does not wait for a daemon that is already down or shutting down at the first attempt. If it
+// did, a service whose stop command takes a lock could delay a system shutdown.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outageRetryTimeout, ""
@@ -103,8 +104,8 @@ func isMounted(path string) bool {
 }
 
 // usesDeadMount reports whether the working directory or an inherited descriptor is on the mount of
-// a daemon that has exited. The caller has then lost any locks of its own, so the command must not
-// start.
+// a daemon that has exited. The process that started `lockfs run` may have held locks through that
+// daemon. Those locks are lost, so the command must not start.
 func usesDeadMount() bool {
 	descriptors, _ := ownDescriptors() // without /proc, no mount would have been found
 	return slices.ContainsFunc(append(descriptors, unix.AT_FDCWD), func(fd int) bool {

@@ -60,7 +60,8 @@ func (w *holdOwner) label(note string) string {
 	return l.String()
 }
 
-// callHoldOp performs an operation on a hold on behalf of the owner.
+// callHoldOp performs the hold operation t.Op, such as setting hold options or reclaiming a hold,
+// on fd. It tags the request with the name from --owner or LOCKFS_OWNER, if there is one.
 func (w *holdOwner) callHoldOp(fd int, t ioc.Terms) error {
 	t.Note = w.label(t.Note)
 	if w.name != "" {
@@ -105,9 +106,10 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	return r, err
 }
 
-// restoreHold makes an adopted lock persistent again. If the lock was a hold, it also restores the
-// hold's owner, note and expiry time. Without this, a mistyped command would turn the hold into an
-// orphan that never expires.
+// restoreHold undoes an adoption after the command has failed to start, for example because its
+// name was mistyped. It makes the lock persistent again. If the lock was a hold, it also restores
+// the owner, note and expiry time, which the adoption cleared. Without them, the lock would become
+// an orphan that never expires.
 func (w *holdOwner) restoreHold(h acquiredLock) error {
 	_, remaining := listHolds(h.path)
 	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {

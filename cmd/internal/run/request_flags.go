@@ -39,7 +39,7 @@ func (w WaitFlags) remaining() time.Duration {
 	return max(w.Limit-time.Since(commandStart), min(w.Limit, minWait))
 }
 
-// tryLockLimit returns tryLockTimeout with -n, and 0 otherwise.
+// tryLockLimit returns tryLockTimeout if -n was passed, and 0 otherwise.
 func (w WaitFlags) tryLockLimit() time.Duration {
 	if w.NoWait {
 		return tryLockTimeout
@@ -54,9 +54,10 @@ const minWait = 100 * time.Millisecond
 // under -n or -w.
 var errNoResponse = fmt.Errorf("%s: %w", control.NoResponseReason, unix.ETIMEDOUT)
 
-// openWithTimeout calls a function that opens a file, and applies the timeout from -n or -w to it,
-// because creating a file needs the cluster and can block. It always allows at least
-// tryLockTimeout. A call that times out keeps running in the background.
+// openWithTimeout calls a function that opens a file, and gives up when the timeout from -n or -w
+// expires. A timeout is needed because creating a file involves the cluster and can block. The
+// timeout is never shorter than tryLockTimeout. A call that times out keeps running in the
+// background.
 func (o *options) openWithTimeout(open func() (int, error)) (int, error) {
 	if !o.waitFlags.NoWait && o.waitFlags.Limit == 0 {
 		return open()
@@ -93,8 +94,9 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.Lookup("timeout").Hidden = true
 }
 
-// Error converts the error from a lock request into the error that the command exits with. op is
-// the command's name. If the lock is busy, the exit code is the one set with -E.
+// Error turns a failed lock request into an error with the right message and exit code. op is the
+// name of the lockfs subcommand. If the request gave up on a conflicting lock, the exit code is
+// w.ConflictCode, which the -E flag sets.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		gotNoResponse := errors.Is(err, errNoResponse)

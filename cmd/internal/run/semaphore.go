@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// acquireSlot takes one of a directory's slots, creating the directory if necessary. With -n it
-// does not queue, and fails if it finds every slot busy.
+// acquireSlot takes one of a directory's slots for `lockfs run --slots`, creating the directory if
+// necessary. If -n was passed and every slot is busy, it fails instead of waiting.
 func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	dir, err := pathInMount(dir)
 	if err != nil {

@@ -214,7 +214,8 @@ func (o *Options) completeJoin() error {
 }
 
 // checkNetworkSecurity rejects a non-loopback --bind without TLS, and a non-loopback --gossip
-// without a gossip key, unless --insecure is set. A secret provides both.
+// without a gossip key, unless --insecure is set. Setting --secret-file satisfies both checks,
+// because the TLS certificates and the gossip key are derived from the secret.
 func (o *Options) checkNetworkSecurity() error {
 	given, missing := 0, ""
 	for _, f := range []struct{ flag, value string }{{"tls-ca", o.TLS.CA}, {"tls-cert", o.TLS.Cert}, {"tls-key", o.TLS.Key}} {

@@ -57,8 +57,8 @@ func ReadSetup(config, dataDir string) (Setup, error) {
 	return ReadSetupOf(args)
 }
 
-// ReadSetupOf returns the Setup that `lockfs mount` would have with the given arguments and this
-// process's environment.
+// ReadSetupOf returns the settings that `lockfs mount` would start with, given its command-line
+// arguments. It also reads this process's environment and the configuration files.
 func ReadSetupOf(args []string) (Setup, error) {
 	s := Setup{Own: map[string]Setting{}, options: &Options{}, flags: pflag.NewFlagSet("mount", pflag.ContinueOnError)}
 	s.options.Register(s.flags)
@@ -98,8 +98,9 @@ func ReadSetupOf(args []string) (Setup, error) {
 	return s, nil
 }
 
-// OptionsForJoin returns the validated options, without mounts, that a daemon would have after
-// `lockfs join` has stored the given settings. s must come from ReadSetup in this process.
+// OptionsForJoin predicts the options that a daemon will have once `lockfs join` has stored the
+// given settings. The options are validated, and include no mounts. s must come from ReadSetup in
+// this process, because a Setup received from a daemon lacks the unexported fields.
 func (s Setup) OptionsForJoin(stored map[string]string) (*Options, error) {
 	for name, value := range stored {
 		if _, isGiven := s.Own[name]; !isGiven {

@@ -243,12 +243,13 @@ func settingText(v any) (string, bool) {
 	return "", false
 }
 
-// ambiguousSetting matches a line whose value is a number with exactly three decimal places.
+// ambiguousSetting matches a line whose value is a number with exactly three decimal places, such
+// as 10.000. The period in such a number may be meant as a thousands separator.
 var ambiguousSetting = regexp.MustCompile(`^[^=]*=\s*([-+]?[0-9_]+\.[0-9]{3})\s*(#|$)`)
 
-// ambiguousNumber returns key's value exactly as written if it looks like 10.000, and "" otherwise.
-// TOML reads that as ten, but the author may have meant ten thousand, so the flag has to see the
-// original text in order to reject it.
+// ambiguousNumber returns the text of key's value if it is a number with exactly three decimal
+// places, and "" otherwise. TOML reads 10.000 as ten, but the author may have meant ten thousand.
+// The setting's own parser rejects such numbers, but can do so only if it sees the original text.
 func (s settingsFile) ambiguousNumber(key string) string {
 	line := bytes.Split(s.text, []byte{'\n'})[s.lineOf(key)-1]
 	if m := ambiguousSetting.FindSubmatch(line); m != nil {

@@ -45,10 +45,11 @@ var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "Consists
 
 func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
 
-// shouldRun reports whether the unit is running or about to run, and should therefore be started
-// again with the next daemon. isWaiting says whether it has a pending start job. A oneshot unit
-// that has already started is excluded, because it would do its work twice. The exception is a
-// oneshot unit with an ExecStop that undoes its work.
+// shouldRun reports whether the unit should be started again with the next daemon. In general, that
+// is so if the unit is running or about to run. isWaiting says whether it has a pending start job.
+//
+// Restarting a oneshot unit would repeat its work. A oneshot unit that has already started
+// therefore qualifies only if it has an ExecStop that undoes the work.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
 	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // it failed on a dead daemon's mount
@@ -139,9 +140,10 @@ func parseUnits(text string) (units []unit) {
 	return units
 }
 
-// extendTimeout keeps extending systemd's timeout for this command until the returned function is
-// called. Each dependent unit has its own stop timeout, and should be able to keep its locks until
-// that timeout expires.
+// extendTimeout keeps systemd from timing out `lockfs dependents stop`, until the returned function
+// is called. That command stops the units that depend on a mount. Each of those units has its own
+// stop timeout, and should keep its locks for that long. The daemon's stop timeout must not cut
+// that time short.
 func extendTimeout() (stop func()) {
 	const step = 10 * time.Second
 	stopped := make(chan struct{})

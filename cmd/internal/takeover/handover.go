@@ -82,9 +82,13 @@ func (a *handoverAttempt) handOver(c *socket.Conn, r *Request) error {
 	return a.pauseAndCommit(c, r, answer.Format, sent)
 }
 
-// pauseAndCommit suspends the mounts and the host, sends the handover, and tells the new daemon to
-// start serving. Programs are blocked in the meantime. If it returns an error, this daemon has
-// resumed serving. The last argument is the state that the new daemon has already received.
+// pauseAndCommit performs the final step of a reload, which cannot be undone once it succeeds. It
+// suspends the mounts and the host, sends the handover, and tells the new daemon to start serving.
+// Programs that use the mounts are blocked in the meantime. The given view is the state that the
+// new daemon has already received.
+//
+// If pauseAndCommit returns an error, the reload has not happened, and this daemon has resumed
+// serving.
 func (a *handoverAttempt) pauseAndCommit(c *socket.Conn, r *Request, format uint32, sent *state.View) error {
 	limit := a.pauseTimeout()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -188,9 +192,10 @@ func awaitReport(c *socket.Conn) error {
 	return nil
 }
 
-// sendHandover exports the suspended host and mounts, and sends them to the new daemon. It includes
-// the log entries that were applied after the state was sent. The last argument is the time at
-// which programs were paused, measured by CLOCK_BOOTTIME.
+// sendHandover exports the suspended host and mounts, and sends them to the new daemon. The new
+// daemon has already received the given view of the state, so the handover includes only the log
+// entries applied after that view. The int64 is the time at which the mounts were suspended, in
+// CLOCK_BOOTTIME nanoseconds.
 func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}

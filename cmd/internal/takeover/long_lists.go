@@ -9,12 +9,14 @@ const firstFormatWithLists = 2
 
 // A longList is a slice field of a Handover that is sent separately, element by element.
 type longList interface {
-	// detach clears the field, and returns a function that queues the removed elements for sending.
+	// detach removes the list from its Handover, so that the Handover is encoded without it. It
+	// returns a function that queues the list's elements for sending.
 	detach() func(*socket.Conn) error
 	receive(*socket.Conn) error
 }
 
-// longLists returns the fields that are sent separately in the given format, in wire order.
+// longLists returns the slice fields of h that are sent after the Handover message instead of
+// inside it, in wire order. Which fields those are depends on the given protocol format.
 func (h *Handover) longLists(format uint32) (lists []longList) {
 	if format < firstFormatWithLists || h.Failed != "" {
 		return nil

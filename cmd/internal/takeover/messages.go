@@ -48,7 +48,8 @@ func MountNames(o *settings.Options) (list []MountName) {
 	return list
 }
 
-// Response is the old daemon's reply to a Request, which accepts or refuses the reload.
+// A Response is the old daemon's reply to a Request. It says whether the old daemon accepts the
+// reload.
 type Response struct {
 	Refused string // the reason for refusing; empty if accepted
 	Do      string // advice for the user
@@ -85,13 +86,17 @@ func (a *Response) Reason() error {
 // just received. Failed is empty on success.
 type Report struct{ Failed string }
 
-// Handover holds everything that the new daemon needs besides the state sent earlier. The mounts'
-// FUSE devices are attached to it, in the order of Mounts. Its long lists are sent after it (see
-// long_lists.go).
+// Handover is the message that the old daemon sends once it has suspended its mounts. By then the
+// new daemon has received a snapshot of the state, and Handover holds everything else that it
+// needs.
+//
+// The descriptors of the mounts' FUSE devices accompany the message, in the order of Mounts. Slice
+// fields that can be long are sent afterwards, as separate messages (see long_lists.go).
 type Handover struct {
 	Failed  string          // if set, why there is no handover; the old daemon keeps running
 	Entries []cluster.Entry // the log entries applied since the state was sent
-	// State is a complete snapshot, sent instead of Entries if those are no longer in the log.
+	// State is a complete snapshot of the replicated state. It is sent instead of Entries if the
+	// log has already discarded some of the entries.
 	State       []byte
 	Host        lockd.Handover
 	Mounts      []fs.Handover
@@ -118,8 +123,9 @@ func (h *Handover) ClockReading() cluster.ClockReading {
 	return cluster.ClockReading{Value: h.Clock, SeenAt: time.Now().Add(-age)}
 }
 
-// ApplyEntries brings s, the state sent earlier, up to date with the handover and returns the
-// result.
+// ApplyEntries applies the handover's log entries to s, and returns the up-to-date state. s must be
+// the state that the old daemon sent at the start of the reload. If the handover contains a
+// complete snapshot instead of entries, ApplyEntries ignores s and returns that snapshot's state.
 func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	if h.State != nil {
 		return state.ReadSnapshot(bytes.NewReader(h.State))
@@ -132,9 +138,10 @@ func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	return s, nil
 }
 
-// CheckMemory returns an error if the new settings lower a client memory limit below the amount
-// that is currently in use. Programs keep their memory across a reload, so the lower limit could
-// leave none for other users or for root.
+// CheckMemory returns an error if the new settings lower a limit on client memory below the amount
+// in use. A reload does not close open files or cancel waiting requests, so their memory stays
+// charged. Existing users could then take up the whole of a lower limit, leaving nothing for other
+// users or for root.
 func (h *Handover) CheckMemory(limit quota.Limit) error {
 	if limit.Total >= h.MemoryLimit.Total && limit.PerUser >= h.MemoryLimit.PerUser {
 		return nil
@@ -159,6 +166,7 @@ func (h *Handover) CheckMemory(limit quota.Limit) error {
 	return nil
 }
 
-// Decision is the old daemon's final message. With Serve set, it commits the reload, and the new
-// daemon starts serving.
+// Decision is the old daemon's final message in a reload. If Serve is true, the reload is
+// irreversible and the new daemon starts serving. Otherwise the reload has failed, and the new
+// daemon must not serve.
 type Decision struct{ Serve bool }

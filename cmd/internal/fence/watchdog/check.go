@@ -66,7 +66,8 @@ func findSysfs(path string) (string, error) {
 		return "", errors.New("it is not a device; use one such as /dev/watchdog0")
 	}
 	dir := fmt.Sprintf("/sys/dev/char/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev))
-	// /dev/watchdog (10:130) is an alias for watchdog0, unless a legacy driver owns it.
+	// The device /dev/watchdog (10:130) is normally an alias for the first watchdog, watchdog0. It
+	// is not if a legacy driver provides /dev/watchdog.
 	const first = "/sys/class/watchdog/watchdog0"
 	if st.Rdev == unix.Mkdev(10, 130) && parentDevice(dir) == parentDevice(first) {
 		return first, nil
@@ -80,8 +81,8 @@ func parentDevice(dir string) string {
 	return parent
 }
 
-// checkSysfs returns an error if the device is unsafe to open: either it is already in use, or it
-// could not be stopped once opening had started it.
+// checkSysfs returns an error if the watchdog is already in use, or if it cannot be stopped. Call
+// it before opening the device, because opening starts the watchdog.
 func checkSysfs(dir string) error {
 	switch nowayout := readAttribute(dir, "nowayout"); {
 	case nowayout == "":

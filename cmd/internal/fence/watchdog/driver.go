@@ -9,8 +9,8 @@ type Driver struct {
 	tick        time.Duration // the timer's granularity, by which it may be late
 }
 
-// lateDrivers lists the drivers known to reset later than their timeout, keyed by their sysfs
-// identity.
+// lateDrivers lists the watchdog drivers that are known to reset the machine later than their
+// timeout implies. The key is the driver's identity in sysfs.
 var lateDrivers = map[string]Driver{
 	// Linux halves the timeout only for the first version of Intel's TCO.
 	"iTCO_wdt": {countsTwice: true, tick: 600 * time.Millisecond},
@@ -27,8 +27,8 @@ func FindDriver(path string) Driver {
 	return lateDrivers[readAttribute(dir, "identity")]
 }
 
-// TimeoutFor returns the timeout to request from the device so that the machine resets roughly the
-// given duration after the device was last fed.
+// TimeoutFor returns the timeout to request from the watchdog, given the desired time between the
+// last feeding and the machine's reset. The actual time matches only roughly.
 func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	if d.countsTwice {
 		reset /= 2

@@ -60,7 +60,8 @@ func (d *Device) Feed() error {
 	return err
 }
 
-// Abandon closes the device but leaves it running. The kernel feeds it one last time.
+// Abandon closes the device without stopping the watchdog. The kernel restarts the countdown one
+// last time, and the machine is reset when the countdown expires.
 func (d *Device) Abandon() { unix.Close(d.fd) }
 
 // Stop disables the watchdog by writing the magic character 'V', and closes it.
@@ -69,7 +70,9 @@ func (d *Device) Stop() error {
 	return errors.Join(err, unix.Close(d.fd))
 }
 
-// hasMagicClose reports whether the device keeps running when its process is killed.
+// hasMagicClose reports whether the driver supports "magic close". With that feature, closing the
+// device stops the watchdog only if a 'V' was written first. The watchdog therefore keeps running
+// if the process that opened it is killed.
 func (d *Device) hasMagicClose() bool {
 	var info unix.WatchdogInfo
 	_, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(d.fd), unix.WDIOC_GETSUPPORT, uintptr(unsafe.Pointer(&info)))

@@ -127,8 +127,9 @@ func (p Period) Twice(from time.Time) time.Duration {
 // the same period, and negative if the second time is in an earlier period than the first.
 //
 // For periods of up to an hour, the times are compared as instants, because the wall clock repeats
-// an hour when daylight saving time ends. Longer periods use each time's own wall clock, so that a
-// daily job runs only once across two time zones.
+// an hour when daylight saving time ends. For longer periods, each time is read in its own time
+// zone. If hosts in two zones each start a daily job at the same local time, both starts then fall
+// on the same day, and the job runs only once.
 func (p Period) Between(from, to time.Time) int64 {
 	if p.length <= time.Hour {
 		_, offset := from.Zone()
@@ -138,10 +139,13 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
-// Since is like Between, but compares a job's recorded start time with the time of the current
-// invocation. The host that recorded the start may have ignored CRON_TZ, so Since also converts the
-// start time to the invocation's time zone. If both times then fall in the same period, it returns
-// 0.
+// Since returns the number of period boundaries between a job's recorded start and the current
+// invocation.
+//
+// The two times may be in different zones even though they come from one schedule, because the host
+// that recorded the start may have ignored CRON_TZ. Since therefore returns 0 if the start,
+// converted to the invocation's zone, is in the same period as the invocation. Otherwise the result
+// is that of [Period.Between].
 func (p Period) Since(start, call time.Time) int64 {
 	if p.Between(start.In(call.Location()), call) == 0 {
 		return 0
@@ -149,7 +153,8 @@ func (p Period) Since(start, call time.Time) int64 {
 	return p.Between(start, call)
 }
 
-// number returns the sequence number of the period that contains t, by t's wall clock.
+// number returns the sequence number of the period, such as the day or the week, that contains t.
+// The period boundaries are those of t's own time zone.
 func (p Period) number(t time.Time) int64 {
 	_, offset := t.Zone()
 	wall := t.UTC().Add(time.Duration(offset)*time.Second - p.timeOfDay)

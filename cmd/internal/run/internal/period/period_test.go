@@ -21,7 +21,7 @@ func TestParse(t *testing.T) {
 	}
 }
 
-// A host is a simulated machine that runs cron by its own, possibly skewed, clock.
+// A host is a simulated machine that runs cron jobs. Its clock may be skewed.
 type host struct {
 	zone   string
 	ahead  time.Duration // how far its clock is ahead of real time

@@ -94,9 +94,9 @@ func (c *Capture) copy(p *outputPipe, fd int) {
 	}
 }
 
-// finish waits until all of the command's output has been forwarded, a termination signal arrives,
-// or the limit channel is closed. It does not wait for background children, but starts a relay
-// process to keep forwarding their output.
+// finish waits until all of the command's output has been forwarded. It stops waiting early if a
+// termination signal arrives or the given channel is closed. It does not wait for background
+// children, but starts a helper process that keeps forwarding their output.
 func (c *Capture) finish(limit <-chan struct{}) {
 	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
 	defer stop()
@@ -127,8 +127,9 @@ func relay() {
 }
 
 // A captureWriter forwards output to its destination, and also adds it to the bytes that the
-// Capture keeps. Like tee(1), it fails only if the process reading the output has exited. This
-// keeps a full log disk from killing the command halfway through its work.
+// Capture keeps. Like tee(1), it fails only if the process reading the output has exited. Other
+// write errors are recorded but not returned, so that a full disk does not kill the command halfway
+// through its work.
 type captureWriter struct {
 	capture     *Capture
 	destination *os.File

@@ -31,9 +31,12 @@ type Job struct {
 
 	TerminatesChildrenOnFailure bool // like TerminatesChildren, but only after a nonzero exit
 
-	// Reclaimer is set if the command should survive an outage. ClosesFD and TerminatesChildren
-	// must then be set too. In this case the reaper (the command's parent process) does not inherit
-	// FD, but creates its own Reclaimer from the three fields below.
+	// Reclaimer is set if the command should survive an outage. It requires ClosesFD and
+	// TerminatesChildren.
+	//
+	// When Reclaimer is set, the helper process that starts the command (the reaper) does not
+	// inherit the lock's descriptor. The reaper monitors the lock with a second Reclaimer, which it
+	// builds from maxOutage, reclaimFlags and reclaimInode.
 	Reclaimer    *Reclaimer
 	maxOutage    time.Duration
 	reclaimFlags ioc.Flags
@@ -62,8 +65,8 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 }
 
 // isGraceInTime reports whether the grace period between the --on-loss signal and SIGKILL is short
-// enough to finish by the lease's deadline. This is always true with --max-outage, because the
-// grace period then counts as part of the outage.
+// enough to finish by the lease's deadline. It always is with --max-outage. That flag extends the
+// deadline by its value, and --grace must not exceed that value.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
@@ -77,9 +80,10 @@ func (j *Job) readLease() (lease.Reading, error) {
 	return lease.Read(j.FD, 0)
 }
 
-// leadTime returns how long before the lease's deadline the --on-loss signal is due. That is
-// normally the grace period. It is 0 if the grace period is too long to finish before the deadline,
-// so that the period starts at the deadline instead.
+// leadTime returns how long before the lease's deadline the --on-loss signal is due. Normally the
+// signal comes one grace period early, so that SIGKILL falls on the deadline. If the grace period
+// is very long, such an early signal could be triggered by an ordinary leader failover. leadTime
+// then returns 0, and the grace period starts at the deadline.
 func (j *Job) leadTime(r lease.Reading) time.Duration {
 	if j.isGraceInTime(r) {
 		return j.grace(r)
@@ -87,10 +91,12 @@ func (j *Job) leadTime(r lease.Reading) time.Duration {
 	return 0
 }
 
-// terminatesChildrenAfter reports whether the command's descendants must be terminated after it has
-// exited with the given status. That includes a command that was killed by a signal: it did not
-// leave its descendants behind on purpose, and they might keep running without the lock. SIGPIPE is
-// an exception, because it is the normal way for a command in a pipeline to exit.
+// terminatesChildrenAfter reports whether the command's descendants must be terminated after the
+// command has exited with the given status.
+//
+// They must be if the Job's options say so. They normally must also be if a signal killed the
+// command, because it did not leave them behind on purpose, and they might keep running without the
+// lock. SIGPIPE is an exception, because it is the normal way for a command in a pipeline to exit.
 func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
@@ -101,7 +107,8 @@ func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 // errLostBeforeStart means that the command was not started because its lock was already lost.
 const errLostBeforeStart = unix.ENOLCK
 
-// renewalPause is the polling interval for a lease that is about to expire.
+// renewalPause is how often awaitLease checks whether a lease that is about to expire has been
+// renewed.
 const renewalPause = 20 * time.Millisecond
 
 // awaitLease returns once enough of the lease remains to start the command without having to
@@ -170,7 +177,8 @@ const (
 // A peer is the descriptor of a socket that connects two of the processes of `lockfs run`.
 type peer int
 
-// send sends a message. It ignores errors, because receive reports when the peer has exited.
+// send sends a message to the peer. It ignores errors, because the channel returned by p.receive
+// already signals when the peer has exited.
 func (p peer) send(kind messageKind, number int) {
 	flags := unix.MSG_NOSIGNAL
 	if kind == msgLockLost || kind == msgSignalled {

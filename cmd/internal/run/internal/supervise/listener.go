@@ -9,9 +9,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// listenerName is the name of the listener, a helper process that stays in the caller's process
-// group and reports every signal it receives to the main `lockfs run` process. Nobody signals the
-// listener individually, so such a signal must have been sent to the whole group.
+// listenerName is the process name of the listener, a helper that detects signals sent to a whole
+// process group. The listener stays in the group in which `lockfs run` was started, and reports
+// every signal that it receives to the main `lockfs run` process. Nobody signals the listener
+// individually, so any signal that it receives was sent to the group.
 const listenerName = "run-listener"
 
 // hasTerminal reports whether this process has a controlling terminal.
@@ -44,7 +45,8 @@ func startListener() (listener, error) {
 	return listener{pid, peer(ends[0]).receive()}, nil
 }
 
-// stop kills the listener and reaps it, because PID 1 in a container might not.
+// stop kills the helper process, if there is one, and reaps it. Reaping cannot be left to PID 1,
+// which in a container might never do it.
 func (l listener) stop() {
 	if l.pid != 0 {
 		signalProcess(l.pid, unix.SIGKILL)
@@ -52,8 +54,8 @@ func (l listener) stop() {
 	}
 }
 
-// listen is the main function of the helper process that reports the signals sent to the caller's
-// process group (see listenerName).
+// listen is the main function of the listener, a helper process of `lockfs run`. It reports the
+// signals that are sent to the process group in which `lockfs run` was started.
 func listen() {
 	const supervisor peer = 0
 	signals := make(chan os.Signal, 16)

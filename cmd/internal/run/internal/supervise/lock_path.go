@@ -65,8 +65,9 @@ func findRenamed(path string, inode uint64) (string, error) {
 	}
 
 	// Before declaring the lock gone, rule out a race with a daemon mounting or unmounting the
-	// directory. fd keeps working after an unmount, so the search may have looked under the bare
-	// mount point.
+	// directory. findInode works by path, so while nothing was mounted it would have searched the
+	// underlying directory and found nothing. checkDaemon alone would not reveal that, because fd
+	// keeps working after an unmount.
 	var file, before, after unix.Stat_t
 	if unix.Stat(path, &file) == nil && file.Ino == inode {
 		return path, nil
@@ -86,9 +87,9 @@ func checkDaemon(dir int) error {
 	return err
 }
 
-// findInode searches for an inode at or below path, and returns its path, or "" if it is not found.
-// It visits only locked files, which it finds by reading the directory under .lockfs/held that
-// corresponds to path. That directory is the first argument.
+// findInode searches for an inode at or below path, and returns the inode's path, or "" if it is
+// not found. It visits only locked files. To find those, it reads the directory named by the
+// listing argument, which must be path's counterpart under .lockfs/held.
 func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {

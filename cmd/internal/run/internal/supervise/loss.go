@@ -45,9 +45,9 @@ type loss struct {
 	killTimeout time.Duration // how long to wait for killed processes to die
 }
 
-// announceGrace tells the daemon that the command will be terminated if the lock is lost, and how
-// long that takes, so that the next holder waits until the command is dead. It returns the updated
-// state of the lease.
+// announceGrace tells the daemon how long it takes to terminate the command after the lock is lost.
+// The daemon then makes the next holder wait until the command is dead. The daemon's reply also
+// describes the current lease, and announceGrace returns that information.
 func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 	if j.OnLoss == 0 || j.Reclaimer != nil { // a keyed lock outlives a loss anyway
 		return j.readLease()
@@ -56,8 +56,9 @@ func (j *Job) announceGrace(before lease.Reading) (lease.Reading, error) {
 }
 
 // watchLoss returns a channel that receives a single value when the command must be terminated.
-// That happens when the daemon reports that the lock is lost, when the deadline is near, or when
-// the returned function is called. Its goroutines run until the process exits.
+// That happens when the daemon reports that the lock is lost, when the lease is about to expire, or
+// when the caller calls the returned function. watchLoss starts goroutines that run until the
+// process exits.
 func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	go func() {
@@ -68,8 +69,10 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 			cancel(lossReported)
 		}
 	}()
-	// A reading without a deadline means that the daemon or the lock may have changed, so the grace
-	// period must be announced again once there is a deadline.
+	// mustAnnounce is set while the daemon may not know the command's grace period (see
+	// announceGrace). That is the case while the lease has no deadline: either the daemon is too
+	// old to report one, or the command has released the lock. If a deadline appears later, the
+	// daemon or the lock is new, so the grace period must be announced again.
 	var mustAnnounce atomic.Bool
 	mustAnnounce.Store(j.lease.Deadline == boottime.Never)
 	read := func() (lease.Reading, error) {
@@ -137,8 +140,9 @@ func (l loss) awaitKillTime() <-chan struct{} {
 	return due
 }
 
-// descendants returns a tree of the descendants of this process and of the given parents. The
-// process handles stay open until this process exits.
+// descendants returns a tree that contains this process's descendants. The tree also contains the
+// descendants of any processes that are passed as arguments. The kill.Process handles that it uses
+// are never closed.
 func descendants(parents ...*kill.Process) *kill.Tree {
 	if self, err := kill.OpenSelf(); err == nil { // /proc exists, or the mount would not have been found
 		parents = append(parents, self)

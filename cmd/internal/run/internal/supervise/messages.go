@@ -14,9 +14,9 @@ import (
 // signal.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), unix.SIGPIPE) }
 
-// Stderr writes to standard error without blocking indefinitely. Use it while the process still has
-// a lock to release. If the reader has stalled, a write returns after a few seconds and continues
-// in the background.
+// Stderr is a writer for standard error that never blocks for long. Use it while the process has a
+// lock to release, so that a stalled reader cannot keep the lock held. If a write has not finished
+// after a few seconds, Write returns and leaves a goroutine to complete it.
 var Stderr timeoutWriter
 
 type timeoutWriter struct{}

@@ -284,17 +284,19 @@ func (r *reaper) forkCommand() (pid int, err error) {
 	return pid, nil
 }
 
-// declareSoleReleaser tells the daemon that this process will release no lock while the calling
-// thread waits for a child. A deadlock that involves the command can then be broken immediately.
+// declareSoleReleaser promises the daemon that no other thread of this process will release a lock
+// while the calling thread waits for a child. Without the promise, the daemon must allow time for
+// an idle thread to resolve a wait cycle. With it, the daemon can promptly break a deadlock that
+// involves the command.
 func (j *Job) declareSoleReleaser() {
 	if j.OnBlocking == 0 { // otherwise the command may release the lock when it gets the signal
 		_ = ioc.ActAlone(j.FD, true) // on failure, deadlocks take longer to break
 	}
 }
 
-// checkExit checks whether the command exited because the lock was lost. If so, it reports the loss
-// through the callback. Otherwise it sends the exit status to the channel. It accesses the mount,
-// which can block, so it must not run on the main loop.
+// checkExit determines whether the command exited because the lock was lost. If so, it calls the
+// lose function. Otherwise it sends the exit status on the results channel. checkExit must not run
+// on the main loop, because it accesses the mount and so may block.
 func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
@@ -318,9 +320,9 @@ func (r *reaper) handleLoss(l loss) {
 	r.killAll(r.signalAllAndWait(l.awaitKillTime()), l.killTimeout)
 }
 
-// terminateChildren terminates the processes that the command has left behind. It need not watch
-// for the loss of the lock in the meantime, because they would not be killed any earlier in that
-// case.
+// terminateChildren terminates the processes that the command has left behind. It signals them, and
+// kills any that remain after the grace period. Losing the lock in the meantime would not shorten
+// that period, so terminateChildren does not watch for a loss.
 func (r *reaper) terminateChildren() {
 	tree := r.signalAllAndWait(closedAfter(r.job.grace(r.job.lease)))
 	if survivors := killTree(tree, r.job.lease.SessionTTL); survivors != nil {
@@ -404,8 +406,9 @@ func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsReparented reports whether a process has lost its original parent and was adopted by a reaper,
-// the helper process with which `lockfs run` starts a command.
+// IsReparented reports whether a process was orphaned and then adopted by the given parent, and
+// that parent is a reaper. A reaper is the helper process through which `lockfs run` starts a
+// command.
 func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {

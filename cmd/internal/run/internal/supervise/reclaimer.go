@@ -19,8 +19,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// A KeyedLock describes the lock of a command that survives an outage (--max-outage). See
-// ioc.Terms.
+// A KeyedLock describes the lock taken by `lockfs run --max-outage`. Both the lock and the command
+// survive an outage. See ioc.Terms.
 type KeyedLock struct {
 	Path string
 	// FD is the lock's descriptor. Whenever an outage invalidates it, the Reclaimer replaces it
@@ -106,8 +106,9 @@ func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 	return k, nil
 }
 
-// followKey creates and starts a Reclaimer that monitors a lock by its key alone. It is used by the
-// command's parent process (the reaper), which does not inherit the lock's descriptor.
+// followKey creates and starts a Reclaimer for a process that has no descriptor for the lock. The
+// Reclaimer uses the lock's key to monitor the lock, and to take it back after an outage. followKey
+// is called in the reaper, the helper process that starts the command.
 func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 	l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -133,8 +134,9 @@ func newReclaimer(l KeyedLock, first lease.Reading) *Reclaimer {
 // Blocked implements Lock.
 func (k *Reclaimer) Blocked() <-chan struct{} { return k.blocked }
 
-// LossReason implements Lock. It blocks until this Reclaimer has seen the loss, because the
-// Reclaimer in the other monitoring process may have noticed it first.
+// LossReason implements Lock. It blocks until this Reclaimer has seen the loss. The caller may know
+// about the loss earlier, because the helper process that starts the command also monitors the lock
+// and reports a loss.
 func (k *Reclaimer) LossReason() string {
 	<-k.lostCh
 	return k.reason
@@ -149,8 +151,8 @@ func (k *Reclaimer) isLost() bool {
 	}
 }
 
-// read returns the cached lease.Reading that has the latest deadline so far. It does not access the
-// mount, so it never blocks.
+// read returns the cached state of the lease, which has the latest deadline that the daemon has
+// confirmed so far. read does not access the mount, so it never blocks.
 func (k *Reclaimer) read() (lease.Reading, error) {
 	r := *k.lastReading.Load()
 	if k.isLost() || boottime.Now() >= r.Deadline {
@@ -174,9 +176,10 @@ func (k *Reclaimer) follow() {
 	}
 }
 
-// refresh handles the descriptor's poll events and queries the lock by its key. Depending on the
-// result, it extends the deadline, reclaims the orphaned lock, or marks the lock as lost. It
-// returns the delay until the next refresh.
+// refresh handles the descriptor's poll events, and asks the daemon for the status of the keyed
+// lock. If the lock is still held, refresh extends the time for which the command may run. If an
+// outage has orphaned the lock, refresh tries to take it back. If the lock was revoked or is gone,
+// refresh marks it as lost. It returns how long to wait before calling it again.
 func (k *Reclaimer) refresh(events int16) (pause time.Duration) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -211,8 +214,8 @@ func (k *Reclaimer) refresh(events int16) (pause time.Duration) {
 	return retryPause
 }
 
-// reclaim tries to take back the orphaned lock, once reclaimDelay has passed. It returns the delay
-// until the next refresh.
+// reclaim tries to take back the lock, once it has been an orphan for k.reclaimDelay. It returns
+// how long to wait before checking the lock again.
 func (k *Reclaimer) reclaim(now time.Duration) (pause time.Duration) {
 	k.orphanedAt = cmp.Or(k.orphanedAt, now)
 	if now-k.orphanedAt < k.reclaimDelay && !k.isReleasing {
@@ -249,8 +252,9 @@ func (k *Reclaimer) takeNotices() {
 	}
 }
 
-// callKeyOp performs an operation on the lock's key. It reopens the lock file if necessary, and
-// drops the descriptor after an error that makes it unusable.
+// callKeyOp makes a request about the keyed lock, such as ioc.CheckKey or ioc.Reclaim. It first
+// reopens the lock file if necessary. If the request fails in a way that suggests a broken
+// descriptor, callKeyOp closes the file, so that the next call reopens it.
 func (k *Reclaimer) callKeyOp(op ioc.TermsOp) (ioc.Terms, error) {
 	if !k.isOpen {
 		if err := k.reopen(); err != nil {
@@ -272,8 +276,9 @@ func callHoldOp(fd int, t ioc.Terms) (ioc.Terms, error) {
 	}
 }
 
-// dropDescriptor closes the lock file by pointing FD at /dev/null. While the file is open, a
-// restarted daemon cannot close the previous daemon's session early.
+// dropDescriptor closes the lock file. This lets a restarted daemon close the previous daemon's
+// session early, which it cannot do while the file is open. The descriptor number k.FD must stay
+// reserved, so it is redirected to /dev/null.
 func (k *Reclaimer) dropDescriptor() {
 	// Restart the delay that lets the supervisor reclaim the lock before the reaper does. A daemon
 	// that is shutting down also reports an orphan, and the supervisor should still get the first
@@ -293,8 +298,8 @@ func (k *Reclaimer) replaceDescriptor(fd int) error {
 	return unix.Dup3(fd, k.FD, unix.O_CLOEXEC)
 }
 
-// reopen opens the lock file as FD, even if it was renamed. It returns ENOKEY if a running daemon
-// confirms that the lock no longer exists.
+// reopen opens the lock file again, even if it was renamed, and moves the new descriptor to the
+// number k.FD. It returns ENOKEY if a running daemon confirms that the lock no longer exists.
 func (k *Reclaimer) reopen() error {
 	fd, err := openInode(k.currentPath, k.Inode)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {

@@ -14,9 +14,10 @@ import (
 // whole process group. The signal itself does not reveal this. The supervisor therefore waits
 // briefly, and then checks whether the reaper or the listener received it too.
 
-// probeSignal is sent by `lockfs run` to its helper processes, to make sure that they have reported
-// all earlier signals. A helper reports it like any other signal, so the reply proves that the
-// helper has been scheduled, however busy the machine is.
+// probeSignal lets the main `lockfs run` process find out whether a helper process has reported all
+// the signals that it has received. On a busy machine, a helper may not run for a long time, so its
+// silence proves nothing. A helper reports probeSignal like any other signal, so that report shows
+// that the helper has caught up.
 const probeSignal unix.Signal = 60
 
 // threadLag is how long to keep waiting after a helper process has replied to probeSignal, because
@@ -62,9 +63,11 @@ type receipt struct {
 	sig      unix.Signal
 }
 
-// A signalFilter decides which signals must be forwarded to the command, so that it receives each
-// one only once. It does so by comparing the signals received by the main `lockfs run` process with
-// those received by its helper processes, the reaper and the listener.
+// A signalFilter decides which signals `lockfs run` must forward, so that the command receives each
+// signal only once. A signal that was sent to the command's process group has already reached the
+// command. The filter recognizes such signals because a helper process receives them too, and
+// reports them. The two helpers are the reaper, which is the command's parent, and the listener
+// (see listenerName).
 type signalFilter struct {
 	pending []*receipt
 	due     chan *receipt // delivers each receipt after its delay
@@ -73,10 +76,12 @@ type signalFilter struct {
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe sends probeSignal to the two helper processes, to make sure that they have reported all
-// earlier signals. A PID of 0 means that there is no such process. It sends the probes only if r is
-// a pending signal that the main `lockfs run` process received, and only once for each such signal.
-// It returns true if it sent them, in which case the decision whether to forward r is postponed.
+// probe postpones the decision whether to forward a signal, and reports whether it did so. The
+// decision depends on whether the helper processes of `lockfs run` received the same signal. probe
+// sends them probeSignal, whose reply shows that they have reported all earlier signals.
+//
+// probe acts only on a pending signal that the main process received, and only once per signal. The
+// integer arguments are the helpers' PIDs, with 0 for a helper that is not running.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
@@ -114,9 +119,10 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
-// settle reports whether a received signal must still be forwarded to the command. It is called
-// once the other processes of `lockfs run` have had time to report the same signal. It removes r
-// and those matching reports from the pending list.
+// settle reports whether a received signal must be forwarded to the command. If several processes
+// of `lockfs run` received the same signal, it was sent more widely and may have reached the
+// command already. settle is therefore called only after the other processes have had time to
+// report the signal. It removes r and their reports from f.pending.
 func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	if !f.take(func(other *receipt) bool { return other == r }) {
 		return false

@@ -54,8 +54,10 @@ type supervisor struct {
 // has already been printed.
 var ErrLost = fmt.Errorf("the lock was lost: %w", exit.Status(exit.Lost))
 
-// Run runs a job and returns its exit status as an error. If isStarted is false, the command
-// definitely did not run. The signals channel may already be registered with signal.Notify. The
+// Run runs a job. If the command exits with a nonzero status, the returned error carries that
+// status. A false result means that the command definitely did not run.
+//
+// The caller is allowed to have registered the signals channel with signal.Notify beforehand. The
 // process must exit soon after Run returns, because Run leaves goroutines and signal handlers
 // behind.
 func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error) {
@@ -100,8 +102,9 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	return isStarted, err
 }
 
-// prepareRelease tells the Reclaimer how the command finished. The caller of Run normally releases
-// the lock. If this process is about to die of SIGINT, prepareRelease releases it instead.
+// prepareRelease records how the command finished, which determines how its keyed lock is released.
+// Normally the caller of Run releases the lock later. If this process is about to die of SIGINT,
+// Run will not return, so prepareRelease also releases the lock.
 func (s *supervisor) prepareRelease() {
 	k := s.job.Reclaimer
 	k.hasSurvivors = killTree(s.tree, exitTimeout) != nil
@@ -114,8 +117,8 @@ func (s *supervisor) prepareRelease() {
 	}
 }
 
-// prepare announces the grace period to the daemon, and waits until enough of the lease remains to
-// start the command.
+// prepare waits until enough of the lease remains to start the command. It first tells the daemon
+// how long the command may keep running after the lock is lost (the grace period).
 func (j *Job) prepare() (err error) {
 	j.lease, err = j.readLease()
 	if err == nil {
@@ -286,9 +289,9 @@ func (s *supervisor) forward(r *receipt) {
 	}
 }
 
-// handleLoss tells the command's parent process (the reaper) to send the --on-loss signal, and
-// returns a channel that is closed when SIGKILL is due. With --on-loss ignore, it only prints a
-// message and returns nil.
+// handleLoss starts terminating the command after its lock was lost. It tells the helper process
+// that started the command to send the --on-loss signal, and returns a channel that is closed when
+// SIGKILL is due. With --on-loss ignore, it only prints a message and returns nil.
 func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	if s.job.OnLoss == 0 {
 		go func() {
@@ -320,9 +323,9 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 	return "the lock was lost: " + reason
 }
 
-// reportLoss prints a message that the command was terminated, and returns ErrLost. It prints the
-// message before it waits for the reaper process, because that process cannot finish exiting while
-// the daemon is stopped.
+// reportLoss tells the user that the command was terminated, waits briefly for the helper process
+// that started the command to exit, and returns ErrLost. The message comes first because the
+// helper's exit closes the lock's descriptor, and that close blocks while the daemon is stopped.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	outcome := " was ended"
 	if survivors != nil {
@@ -357,18 +360,21 @@ func (s *supervisor) handleReaperDeath() error {
 	return exit.Status(code)
 }
 
-// awaitReaper waits until the command's parent process (the reaper) has exited, and therefore
-// closed its lock descriptor. It may be called repeatedly.
+// awaitReaper waits for the exit of the reaper, the helper process that started the command.
+// Afterwards, the reaper's copy of the lock's descriptor is closed. awaitReaper may be called
+// repeatedly.
 func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	status := <-s.reaperExit
 	s.reaperExit <- status
 	return status
 }
 
-// noteInterrupt decides whether this process must die of SIGINT, as flock(1) does after Ctrl-C.
-// This matters because bash aborts a script only if its child dies of the signal, and continues if
-// the child merely exits. The drawback is that a script in this process group does not see the exit
-// code of a command that fails after Ctrl-C.
+// noteInterrupt decides whether this process should kill itself with SIGINT after Ctrl-C, instead
+// of exiting normally. That is how flock(1) behaves. It matters because bash aborts a script only
+// if its child dies of the signal.
+//
+// A process that dies of a signal has no exit code. A calling script in the same process group
+// therefore does not see the exit code of a command that fails after Ctrl-C.
 func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	if !s.job.sharesGroup || exitCode(status) == 0 {
 		return
@@ -381,8 +387,8 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	s.exitsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
 }
 
-// handleCommandExit waits for the command's parent process (the reaper) to exit, and returns the
-// command's exit status as an error.
+// handleCommandExit converts the command's exit status to an error, which is nil for success. It
+// first waits for the helper process that started the command to exit too.
 func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
