@@ -5,10 +5,12 @@ package state
 
 import "slices"
 
-// longCycles records the waits that are already known to be in a long cycle during one batch of
-// deadlock searches. Without it, a ring of a thousand processes would be found a thousand times. A
-// wait maps to false if a host has declined to confirm a dependency in its cycle, and to true
-// otherwise.
+// longCycles records the waits that one batch of deadlock searches has already found in a cycle of
+// more than maxGuessedLinks waits. Without it, a ring of a thousand processes would be found a
+// thousand times.
+//
+// A value of true means that the wait needs no further search. False means that a host has declined
+// to confirm a dependency in the cycle, so the wait must still be checked for other cycles.
 type longCycles map[ReportKey]bool
 
 func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
@@ -19,9 +21,10 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 	}
 }
 
-// addDenied records the long cycles that a host has declined to confirm because a lock can still be
-// released. It records a cycle only if every wait in it is blocked by a lock. Other cycles depend
-// on queue positions or byte ranges, and may be out of date.
+// addDenied adds to c the suspected cycles that a host has declined to confirm because a lock can
+// still be released. It adds only cycles of more than maxGuessedLinks waits, each blocked by a
+// lock. A cycle that depends on queue positions or byte ranges is left out, because those may have
+// changed since the cycle was found.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
 		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&

@@ -61,9 +61,9 @@ func (t *waitingState) reportWait(pid int, ino uint64, mode queue.Mode) {
 	t.addOp(1, &statepb.Report{Set: []*statepb.Reported{t.newWait(pid, ino, mode)}})
 }
 
-// BenchmarkDeadlockSearch adds and removes one wait's report in a state with 10,000 waits.
-// Depending on the case, the new wait blocks no other (so there is no search), depends on all the
-// others, or completes a cycle through all of them.
+// BenchmarkDeadlockSearch measures reporting and withdrawing one wait in a state with 10,000 other
+// waits. In the cheapest cases, the new wait blocks no other wait, so no search runs. In the rest,
+// the search must visit all 10,000 waits, which may or may not form a cycle with the new one.
 func BenchmarkDeadlockSearch(b *testing.B) {
 	const n = 10_000
 	for _, bench := range []struct {
@@ -159,8 +159,9 @@ func BenchmarkDeadlockSearch(b *testing.B) {
 	}
 }
 
-// TestLongSearchContinuesInLaterEntries checks that an entry defers part of a long search to later
-// entries, and that a host restored from a snapshot defers it identically.
+// TestLongSearchContinuesInLaterEntries checks that deadlock searches that exceed one entry's
+// budget are deferred to later entries. A host that was restored from a snapshot must defer exactly
+// the same work.
 func TestLongSearchContinuesInLaterEntries(t *testing.T) {
 	const n, most = 1000, 60
 	x := newWaitingState(t, n+2*most+10)
@@ -290,9 +291,9 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 	}
 }
 
-// TestLongSearchIsLeftToTheLeader checks that a short cycle is found while a host's entry is
-// applied, but that the search for a long one is deferred until the leader proposes a Barrier
-// command.
+// TestLongSearchIsLeftToTheLeader reports a short and a long deadlock cycle. The short one must be
+// found in the entry that reports it. The search for the long one must be deferred until the leader
+// proposes a Barrier, an empty command that gives its entry the full search budget.
 func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	const n = 1000
 	x := newWaitingState(t, n+10)

@@ -55,20 +55,22 @@ type Suspicion struct {
 	Replies []SuspicionReply
 }
 
-// SuspicionReply is one host's reply to a suspicion in the current round.
+// SuspicionReply is one host's reply to a request to confirm a suspicion. Hosts may be asked more
+// than once; Suspicion.Round counts those requests.
 type SuspicionReply struct {
 	Session uint64
-	// Stuck means that all of the host's links are correct, and none of its processes in the cycle
-	// can release the lock involved.
+	// Stuck means that the host confirms its part of the cycle. Its waits are blocked as the
+	// suspicion says, and none of its processes in the cycle can release the lock involved.
 	Stuck bool
 	Wrong bool // one of the host's links is incorrect, such as a queue position
-	// ReleasableLinks has bit i set if the lock in link i can still be released. If no bit is set,
-	// any of the host's locks in the cycle may be the releasable one.
+	// ReleasableLinks says which of the cycle's locks can still be released. Bit i stands for the
+	// lock in Suspicion.Links[i]. Zero means that the host did not say which, so it could be any of
+	// that host's locks in the cycle.
 	ReleasableLinks uint64
 }
 
-// MaxReleasableLinks is the length of the longest cycle for which a host can set
-// SuspicionReply.ReleasableLinks.
+// MaxReleasableLinks is the length of the longest cycle in which a host can identify the individual
+// locks that can still be released. Its reply uses one bit of a uint64 per wait in the cycle.
 const MaxReleasableLinks = 64
 
 func (a SuspicionReply) canRelease() bool { return !a.Stuck && !a.Wrong }
@@ -145,8 +147,8 @@ func (s *State) addSuspicion(links []CycleLink) {
 	s.emit(Change{Kind: CycleSuspected, ID: x.ID})
 }
 
-// A suspicion ID has the index of a log entry in its high bits, and a counter within that entry in
-// its low suspicionBits.
+// suspicionBits is the number of low bits in a suspicion ID that hold a counter within one log
+// entry. The high bits hold the index of that entry.
 const suspicionBits = 16
 
 func (s *State) setSuspicions(list []*Suspicion) {
@@ -181,7 +183,7 @@ func (s *State) dropSuspicionsWith(k ReportKey) {
 	s.setSuspicions(rest)
 }
 
-// linkCount returns the number of links in all suspicions.
+// linkCount returns the total length of all suspected cycles.
 func (v *View) linkCount() (n int) {
 	for _, x := range v.suspicions {
 		n += len(x.Links)
@@ -230,11 +232,13 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
 
-// releasableLocks returns the locks that are in a cycle with a single wait (see selfWaitLock), but
-// whose host has replied that they can still be released. As long as such a lock can be released,
-// no other cycle through it is a deadlock either, so the search ignores the lock. This can save
-// thousands of suspicions, for example when a shell holds a lock that all its children are waiting
-// for.
+// releasableLocks returns locks that deadlock searches can ignore, because they are known to be
+// releasable.
+//
+// This is known for a lock that forms a suspected cycle with just one wait (see selfWaitLock), if
+// its host has replied that the lock can still be released. No other cycle through that lock can be
+// a deadlock either. Ignoring it can save thousands of suspicions, for example when a shell holds a
+// lock that all its children are waiting for.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	for _, x := range s.cur.suspicions {
 		if lock, ok := x.selfWaitLock(); ok && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) {
@@ -247,9 +251,12 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks schedules searches for the other cycles through a suspicion's lock, if the
-// suspicion consists of a single wait. Those searches were skipped while the lock's host said that
-// it could still be released; see releasableLocks.
+// searchReleasedLocks makes up for the deadlock searches that were skipped because of x. It is
+// called when x is dropped or a host changes its reply.
+//
+// If x's cycle consists of one wait and one lock, the host may have replied that the lock can still
+// be released. Searches have then been ignoring that lock (see releasableLocks), so the waits of
+// its holders must be searched again.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -267,8 +274,8 @@ func (x *Suspicion) edge(i int) waitEdge {
 	return waitEdge{l.Blocker, x.Links[(i+1)%len(x.Links)].Wait}
 }
 
-// rejectedLinks returns the indexes of the links that a negative reply rejects. It picks the first
-// non-empty group of the following, so there is always at least one:
+// rejectedLinks returns the dependencies that a host disputes by declining to confirm x, as indexes
+// into x.Links. The result is never empty. It is the first of these sets that has any elements:
 //
 //  1. if the host replied Wrong, the links from its waits to the waits ahead of them
 //  2. the links listed in ReleasableLinks
@@ -342,10 +349,10 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 }
 
-// restartRounds is called when a session gains a lock on ino. It starts a new round of confirmation
-// for each suspicion in which that session is waiting for ino behind another host. The session's
-// host may have confirmed the cycle before it learned of the grant, and its process may no longer
-// be waiting.
+// restartRounds asks hosts to confirm suspicions again after a session has gained a lock on ino.
+// This applies to each cycle in which one of the session's requests is queued for ino behind
+// another host. The grant may have ended that wait, but the session's host may have confirmed the
+// cycle before it learned of the grant.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {
@@ -363,7 +370,8 @@ func (s *State) restartRounds(ino, session uint64) {
 	}
 }
 
-// isConfirmed reports whether all hosts have replied "stuck" in the current round.
+// isConfirmed reports whether every host in the cycle has confirmed the deadlock since the hosts
+// were last asked.
 func (x *Suspicion) isConfirmed() bool {
 	return !slices.ContainsFunc(x.sessions(), func(session uint64) bool {
 		a, _ := x.replyOf(session)

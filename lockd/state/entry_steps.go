@@ -27,8 +27,8 @@ func (v *View) BoundsEntryWork() bool { return v.level >= 4 }
 func (v *View) HasDeferredWork() bool { return v.closingSessions.Len() > 0 || v.HasDeferredDelays() }
 
 // HasDeferredDelays reports whether an entry ran out of steps before it had checked all lock delays
-// for expiry. Only a Renew command can finish that work, because delays are timed by the leader's
-// clock reading in that command.
+// for expiry. Only a Renew command can finish that work, because the check needs the leader's
+// current time, which only that command carries.
 func (v *View) HasDeferredDelays() bool { return v.nextDelay != 0 }
 
 // SetStepsPerEntry overrides the step budget (maxWorkSteps), so that a simulation can exercise
@@ -42,8 +42,9 @@ func (s *State) spendSteps(steps int) { s.workSteps -= steps }
 // hasSteps reports whether the current entry has budget left to start more work.
 func (s *State) hasSteps() bool { return s.workSteps > 0 || !s.cur.BoundsEntryWork() }
 
-// continueWork runs at the end of every entry. It continues pending session teardowns with a fresh
-// budget, so that commands cannot starve them.
+// continueWork continues releasing the locks of sessions that have ended. It is called at the end
+// of every entry. The work has its own step budget, so it makes progress even if the entry's
+// commands have used up theirs.
 func (s *State) continueWork() {
 	s.commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry
 	s.continueTeardowns()

@@ -80,7 +80,7 @@ func seedEntries() [][]byte {
 	return entries
 }
 
-// seedSnapshots returns a snapshot after each entry of seedEntries.
+// seedSnapshots applies the entries from seedEntries, and returns one snapshot per entry.
 func seedSnapshots(t testing.TB) (snapshots [][]byte) {
 	s := New()
 	for i, e := range seedEntries() {
@@ -96,9 +96,9 @@ func seedSnapshots(t testing.TB) (snapshots [][]byte) {
 	return snapshots
 }
 
-// FuzzApply applies arbitrary bytes as an entry to one of the states of the seed history. The
-// invariants must still hold, earlier views must not change, and a refused entry must have no
-// effect.
+// FuzzApply treats arbitrary bytes as a log entry. It applies that entry to a state that was built
+// from a prefix of seedEntries. The invariants must still hold, earlier views must not change, and
+// a refused entry must have no effect.
 func FuzzApply(f *testing.F) {
 	entries, snapshots := seedEntries(), seedSnapshots(f)
 	for i, e := range entries {
@@ -242,8 +242,9 @@ func TestUnknownEntries(t *testing.T) {
 	}
 }
 
-// TestUnknownFields adds an unknown field to every message of an entry and of a snapshot. Each must
-// be rejected, because a newer version may have written it.
+// TestUnknownFields adds an unknown field to each protobuf message in turn, within a log entry and
+// a snapshot. The whole entry or snapshot must be rejected, because a newer version may have
+// written it.
 func TestUnknownFields(t *testing.T) {
 	unknown := protowire.AppendVarint(protowire.AppendTag(nil, 9999, protowire.VarintType), 1)
 	var each func(m protoreflect.Message, root func() error)

@@ -10,28 +10,33 @@ package state
 // highest generation in the cluster, and no node is modified. [View.Generation] then reports each
 // value's generation as higher than the subtree floors of its ancestors.
 
-// stepsPerMovedNode is the cost of updating one node below a moved directory. The nodes are updated
-// individually only if one entry's budget covers all of them, which allows up to 1,024 nodes.
+// stepsPerMovedNode is the cost of updating the generation of one node below a moved directory. One
+// entry's budget is enough for 1,024 nodes. For a larger directory, the state instead records a
+// single lower bound for all generations below it.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor identifies a path for looking up its generation floor, which is the highest
-// generation that an earlier value at that path may have had. It holds the path's hash, and the
-// floor that the path inherits from its ancestors.
+// A pathFloor is the information needed to look up a path's floor. The floor is an upper bound on
+// the generations of the path's earlier values, and every new value there must exceed it.
+//
+// A pathFloor holds the path's hash, and the floor that applies to the whole subtree if a large
+// directory above the path has been moved.
 type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // highest subtree floor among the path's ancestors
 }
 
-// withName returns the pathFloor of the named entry in a directory. p must be the result of
-// pathFloorBelow for that directory.
+// withName appends a file name to the path that p describes. p must describe a directory's path
+// with a trailing slash, as returned by pathFloorBelow.
 func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift converts a stored generation to the one that programs see at this path. The result is always
-// higher than p.subtreeFloor, the bound that is set when a large directory above the path is moved.
-// The exception is generation 0, which means that no value was ever committed, and is returned
-// unchanged.
+// lift converts a node's stored generation to the one that programs see at the path p.
+//
+// A generation must never repeat at the same path, but moving a large directory cannot update every
+// node below it. The move records a lower bound instead (p.subtreeFloor), and lift raises the
+// stored generation above that bound. Generation 0 means that no value was ever committed, and is
+// returned unchanged.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -39,14 +44,15 @@ func (p pathFloor) lift(stored uint64) uint64 {
 	return max(stored, p.subtreeFloor+1)
 }
 
-// pathFloorBelow returns the pathFloor for a directory's path plus a trailing slash. Call withName
-// on the result to append an entry's name.
+// pathFloorBelow returns the common prefix of the paths in a directory: the directory's path and a
+// slash. The result includes any lower bound on generations that applies to the directory's whole
+// subtree. Call withName on it to get the path of one entry.
 func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
 	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
 
-// pathFloorIn returns the pathFloor of a name in a directory. For the root, pass directory 0 and an
-// empty name.
+// pathFloorIn hashes the full path of a name in a directory, and collects the lower bounds on
+// generations that its ancestors impose. For the root, pass directory 0 and an empty name.
 func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	p := pathFloor{hash: emptyPathHash.extend("/")}
 	var buf [16]uint64
@@ -58,8 +64,9 @@ func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	return p.withName(name)
 }
 
-// Generation returns the generation of a node's value as programs see it. It can be higher than
-// n.Generation if a large directory above the node has been moved.
+// Generation returns the generation of a node's value as programs see it. This can be higher than
+// n.Generation. A move must raise generations so that none repeats at the new path, and for the
+// nodes below a large directory, that increase is applied here rather than stored.
 func (v *View) Generation(n *Node) uint64 {
 	if v.subtreeFloors.Len() == 0 || n.Generation == 0 {
 		return n.Generation
@@ -67,7 +74,7 @@ func (v *View) Generation(n *Node) uint64 {
 	return v.pathFloorIn(n.Parent, n.Name).lift(n.Generation)
 }
 
-// floorAt returns an upper bound on the generations of the values that used to be at a path.
+// floorAt returns the floor of the path p. No earlier value at that path had a higher generation.
 func (v *View) floorAt(p pathFloor) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
@@ -90,8 +97,8 @@ func (v *View) noteGeneration(n *Node) {
 	}
 }
 
-// raiseFloorOfOldPath records n's generation for the path that n is leaving, so that later values
-// at that path get higher generations.
+// raiseFloorOfOldPath records n's generation as a lower bound (floor) for the path that n is
+// leaving. Any later value at that path gets a higher generation.
 func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	if s.cur.HasGenerationFloors() && n.Generation != 0 {
 		s.spendSteps(stepChange)
@@ -100,9 +107,9 @@ func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	}
 }
 
-// raiseGenerationForNewPath raises the generation of a node that has moved to a new path. The new
-// generation is higher than that of any earlier value at that path, and no lower than the one that
-// programs saw before the move. The result says whether the node changed.
+// raiseGenerationForNewPath raises the generation of a node that has moved to a new path, and
+// reports whether that was necessary. Afterwards, the generation is higher than that of any earlier
+// value at the new path, and no lower than the one that programs saw before the move.
 func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {
@@ -121,8 +128,8 @@ type movedNode struct {
 	from, to pathFloor
 }
 
-// changePaths ensures that no generation repeats at the old or new path of a node that has moved,
-// or at the paths below them.
+// changePaths updates generations after a move has changed the paths of a node and its descendants.
+// It ensures that programs never see the same generation twice at any of the old or new paths.
 func (s *State) changePaths(top movedNode) {
 	v := &s.cur
 	if !v.HasGenerationFloors() {

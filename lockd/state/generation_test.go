@@ -41,8 +41,9 @@ func (seen pathGenerations) check(v *View) error {
 }
 
 // TestGenerationNeverRepeatsBelowMovedDirectories moves directories around at random, and checks
-// that a different value at the same path always has a higher generation. It varies the step
-// budget, so that the same directories sometimes count as small and sometimes as large.
+// that a later value at the same path always has a higher generation. A directory that is too large
+// to update within one entry's step budget is handled differently. The test varies the budget to
+// cover both cases.
 func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}

@@ -81,8 +81,8 @@ func (c crowd) addDirectory() {
 		&statepb.Rename{Parent: parent, Name: name, NewParent: c.randomDirectory(), NewName: c.name()}))
 }
 
-// addRing makes each process hold one node and wait for the next, which forms a cycle. The nodes
-// may be newly created.
+// addRing builds a cycle in which each process holds a lock on one node and waits for the next
+// node. It either creates the nodes or uses existing ones.
 func (c crowd) addRing() {
 	nodes := c.state.cur.nodes.Keys()
 	if c.oneIn(2) {
@@ -133,9 +133,13 @@ func (c crowd) addHeirs() {
 	}
 }
 
-// addQueue adds processes that each hold a lock and wait. Depending on the variant, they convert
-// their read lock, wait for another node, or wait for a lock that their parent holds. In a fourth
-// variant, a single process holds all the locks.
+// addQueue reports one held lock and one waiting request for each process in the crowd. It picks
+// one of four patterns at random:
+//
+//   - Each process converts its own read lock.
+//   - Each process waits for a lock that its parent holds.
+//   - Each process waits for the same node, and a single process holds all the locks.
+//   - Each process holds a read lock on one node and waits for another node.
 func (c crowd) addQueue() {
 	ino, other, kind, mode := c.busyNode(), c.busyNode(), c.draw(4), pick(c.commandGenerator, queue.EX, queue.PR, queue.CW)
 	for i := range c.size {

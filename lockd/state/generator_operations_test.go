@@ -39,7 +39,8 @@ var operationKinds = func() (kinds []func(*commandGenerator) proto.Message) {
 
 func (g *commandGenerator) randomOperation() proto.Message { return pick(g, operationKinds...)(g) }
 
-// randomLeaderOperation draws a command without a session.
+// randomLeaderOperation generates a command that belongs to no session, such as one that the leader
+// proposes.
 func (g *commandGenerator) randomLeaderOperation() proto.Message {
 	session := g.sender
 	g.sender = 0
@@ -198,8 +199,8 @@ func (g *commandGenerator) randomAcquire() proto.Message {
 	return op
 }
 
-// randomLockAnswer draws a command about an existing lock or request, such as a release, a
-// cancellation or a reply to a recall.
+// randomLockAnswer generates a command that acts on an existing lock or request, such as a release,
+// a cancellation or a reply to a recall.
 func (g *commandGenerator) randomLockAnswer() proto.Message {
 	ino, waiter := g.busyNode(), g.sender
 	switch g.draw(7) {

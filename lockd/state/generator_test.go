@@ -31,9 +31,9 @@ var operationFields = func() map[protoreflect.Descriptor]protoreflect.FieldDescr
 	return fields
 }()
 
-// commandGenerator draws random commands. It uses three hosts, few names and short durations, so
-// that the commands often succeed. Single commands are drawn in generator_operations_test.go, and
-// crowds in generator_crowds_test.go.
+// commandGenerator generates random commands. It uses three hosts, few names and short durations,
+// so that the commands often succeed. See generator_operations_test.go for the individual commands,
+// and generator_crowds_test.go for the bulk commands that build up crowds.
 type commandGenerator struct {
 	draw      func(most int) int // returns a number from 0 to most
 	state     *State
@@ -80,8 +80,8 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 	return g.commands
 }
 
-// noteEnded remembers the recently deleted files, because the state forgets them when the next view
-// is taken.
+// noteEnded copies recently deleted files to g.ended, so that later Keep commands can refer to
+// them. The state itself forgets them when the next view is taken.
 func (g *commandGenerator) noteEnded() {
 	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
 		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {
@@ -213,8 +213,8 @@ func (g *commandGenerator) randomNode() uint64 {
 // busyNode draws one of the few oldest nodes, so that requests contend for the same locks.
 func (g *commandGenerator) busyNode() uint64 { return g.earlyNode(pick(g, 2, 2, 2, 6)) }
 
-// earlyNode draws an existing node from those with the lowest inode numbers. It skips a random
-// number of nodes, up to the given maximum.
+// earlyNode returns a random existing node, chosen from the most+1 nodes with the lowest inode
+// numbers.
 func (g *commandGenerator) earlyNode(most int) (ino uint64) {
 	before := g.draw(min(most, g.state.cur.nodes.Len()-1))
 	for ino = range g.state.cur.nodes.Scan {

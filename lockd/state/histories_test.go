@@ -21,8 +21,9 @@ func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
 func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
 func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
 
-// Limits on the entries, command steps and search steps in one history. They bound its running
-// time, because the fuzzer reports an input that takes 10 s as a failure.
+// These limit the length of one fuzz-generated log (a history), and the steps that it may spend on
+// commands and on deadlock searches. They bound the running time, because the fuzzer fails any
+// input that takes 10 s.
 const (
 	maxHistoryEntries  = 300
 	maxHistoryCommands = 4 * maxWorkSteps
@@ -52,8 +53,8 @@ func seededHistory(seed uint64) (history []byte) {
 	return history
 }
 
-// entrySeparator separates the input bytes of consecutive entries, so that mutating one entry's
-// bytes leaves most other entries unchanged.
+// entrySeparator splits a fuzz input into parts, each of which generates one log entry. When the
+// fuzzer mutates one part, most other entries therefore stay the same.
 const entrySeparator = 0xff
 
 var historyTable = crc64.MakeTable(crc64.ECMA)
@@ -72,9 +73,9 @@ func drawnFromBytes(b []byte) func(int) int {
 	}
 }
 
-// runHistory applies a history, starting at the given format level. From a random entry onward, a
-// replica restored from a snapshot applies it too, and must produce the same changes and step
-// counts.
+// runHistory generates log entries from a fuzz input and applies them, starting at the given format
+// level. At a random point, it restores a replica from a snapshot. The replica applies the
+// remaining entries too, and must produce the same changes and step counts.
 func runHistory(level uint32, history []byte) error {
 	entries := bytes.SplitN(history, []byte{entrySeparator}, maxHistoryEntries)
 	g := &commandGenerator{draw: drawnFromBytes(entries[0]), state: New()}

@@ -23,20 +23,21 @@ const (
 	sudoTag  = "[lockfs sudo="
 )
 
-// ParseHoldLabel splits the stored note of a hold.
+// ParseHoldLabel splits the stored note of a hold into the owner, the sudo user and the free text.
 func ParseHoldLabel(text string) (l HoldLabel) {
 	l.Owner, text = cutTag(text, ownerTag)
 	l.SudoUser, l.Note = cutTag(text, sudoTag)
 	return l
 }
 
-// String encodes the label as the note to be stored. The result can be longer than MaxNote.
+// String encodes l in the form that is stored as a hold's note: tags for the owner and the sudo
+// user, followed by the free text. The result can be longer than MaxNote.
 func (l HoldLabel) String() string {
 	return addTag(addTag(l.Note, sudoTag, l.SudoUser), ownerTag, l.Owner)
 }
 
-// cutTag returns the value of the given tag at the start of text, if it is there, and the text that
-// remains.
+// cutTag removes the given tag from the start of text, and returns the tag's value and the
+// remaining text. If text does not start with that tag, cutTag returns "" and the unchanged text.
 func cutTag(text, tag string) (value, rest string) {
 	if after, ok := strings.CutPrefix(text, tag); ok {
 		quoted, err := strconv.QuotedPrefix(after)
@@ -48,8 +49,9 @@ func cutTag(text, tag string) (value, rest string) {
 	return "", text
 }
 
-// addTag prepends a tag to text, in the format that cutTag parses. A tag with an empty value is
-// omitted, unless the start of the text would then be mistaken for that tag.
+// addTag prepends a tag to text, in the format that cutTag parses. It normally omits a tag whose
+// value is empty. But if text itself starts like that tag, the empty tag is added, so that cutTag
+// does not consume part of the text.
 func addTag(text, tag, value string) string {
 	if value == "" && !strings.HasPrefix(text, tag) {
 		return text

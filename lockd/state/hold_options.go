@@ -91,8 +91,12 @@ func parseHoldOptions(x *statepb.Terms) (_ *HoldOptions, ok bool) {
 	return t, t.Duration >= 0 && t.Duration <= MaxHoldDuration && len(t.Note) <= MaxNote && (t.Key == 0 || t.Duration > 0)
 }
 
-// forSession returns the options to use when a session with the given TTL takes the lock. A keyed
-// lock's countdown is reset, whereas a hold keeps its expiry time. t may be nil.
+// forSession returns the options updated for a session that is taking the lock. The receiver may be
+// nil.
+//
+// A hold's options are unchanged, so it keeps its expiry time. For a keyed lock, the countdown is
+// reset and the session's TTL is recorded. The TTL is added to the duration if the lock later
+// becomes an orphan.
 func (t *HoldOptions) forSession(ttl time.Duration) *HoldOptions {
 	if t == nil || t.Key == 0 {
 		return t

@@ -118,8 +118,8 @@ type lockRequest struct {
 	comm             string
 }
 
-// requestContended executes the part of an Acquire command for one resource that other sessions
-// hold or are waiting for.
+// requestContended requests a host lock on a resource that other sessions hold or are waiting for.
+// op is the step of the Acquire command that names this resource.
 func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest) Code {
 	c := s.writableLock(op.Ino)
 	had := c.involves(session)
@@ -176,8 +176,8 @@ func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest
 	return code
 }
 
-// promoteConversion applies [queue.Queue.Promote] to the waiting conversion of a session, and
-// reports whether it was moved.
+// promoteConversion moves a session's waiting conversion to the head of the queue if the session's
+// lock is blocking an earlier conversion. It reports whether it did; see [queue.Queue.Promote].
 func (s *State) promoteConversion(ino uint64, c *contendedLock, session uint64) bool {
 	if !s.cur.PromotesConversions() {
 		return false
@@ -190,8 +190,9 @@ func (s *State) promoteConversion(ino uint64, c *contendedLock, session uint64) 
 	return isMoved
 }
 
-// grantNullLock grants NL to a waiting session, unless it already holds a lock. Its request keeps
-// waiting.
+// grantNullLock grants NL to a session that is waiting for a stronger mode, so that its host can
+// grant NL locks to processes in the meantime. The stronger request keeps waiting. Nothing happens
+// if the session already holds a lock on the resource.
 func (s *State) grantNullLock(ino, session uint64, have queue.Mode) {
 	if have != queue.None {
 		return
@@ -206,7 +207,7 @@ func (s *State) grantNullLock(ino, session uint64, have queue.Mode) {
 	s.storeContended(ino, c)
 }
 
-// requestCode returns Waiting if the session waits for the lock, otherwise OK.
+// requestCode returns Waiting if the session is waiting for the lock, and OK otherwise.
 func (c *contendedLock) requestCode(session uint64) Code {
 	if c.findWaiter(session) != nil {
 		return Waiting
@@ -214,9 +215,9 @@ func (c *contendedLock) requestCode(session uint64) Code {
 	return OK
 }
 
-// storeRequest stores the lock c after a session has changed its host lock or request, and updates
-// that session's lock count. The last argument says whether the session held or was waiting for the
-// lock before the change.
+// storeRequest stores c, the lock state of a resource, after one session's entry in it has changed.
+// It also updates that session's lock count. The last argument says whether the session was a
+// holder or waiter before the change.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
 		s.addLockCount(session, ino, 1)

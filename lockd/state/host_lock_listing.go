@@ -13,8 +13,8 @@ type HostLock struct {
 	Session uint64
 	Mode    queue.Mode // the mode held, or None
 	Wanted  queue.Mode // the mode for which it waits, or None
-	// GrantSeq is the sequence number of the last grant, without the token base, or 0 if nothing is
-	// held.
+	// GrantSeq is the sequence number of the last grant, or 0 if nothing is held. Add
+	// [View.TokenBase] to it to get the high part of a fencing token.
 	GrantSeq  uint64
 	Since     uint64 // log index of the request for Wanted
 	Place     int    // 1-based position among the waiters; 0 if not waiting

@@ -62,10 +62,13 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.scheduleSearchesAt(ino, session)
 }
 
-// promoteBlockedBy retries [queue.Queue.Promote] for the conversions that a host's lock in the
-// given mode used to block. It is called when that host withdraws its own conversion, or lowers its
-// lock while converting. Until then, the other conversions could not be promoted. Conversions with
-// the QueCvt flag are retried too, because snapshots do not preserve that flag.
+// promoteBlockedBy retries promotion after a session has withdrawn its conversion, or lowered its
+// lock while converting. Promotion moves a conversion ahead of an earlier one that its own lock
+// blocks (see [queue.Queue.Promote]). The session's lock, previously held in the given mode, may
+// have prevented this for the conversions that it blocked.
+//
+// A conversion with the QueCvt flag asks to stay behind earlier ones, but is retried too. Snapshots
+// do not preserve that flag, so hosts would disagree if the result depended on it.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -140,8 +143,10 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 
 // invalidateAndDelay protects a resource after its holder's session has ended. It marks the value
 // invalid if the session held PW or EX, and starts the resource's lock delay, if any. Neither
-// happens if the host closed the session itself. If the result is not nil, the caller must pass it
-// to storeContended.
+// happens if the host closed the session itself.
+//
+// The result is the resource's lock if it has been modified but not yet stored, and otherwise nil.
+// The caller must pass a non-nil result to storeContended.
 func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {

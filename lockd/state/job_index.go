@@ -32,8 +32,9 @@ func (n *Node) isJobFile() bool {
 	return hasRecord
 }
 
-// replaceJobFile updates the index of job files when a node changes from old to n. old is nil if
-// the node is new, and n is nil if it was deleted.
+// replaceJobFile updates v.jobFiles, the index of the files that have the XattrJob attribute. Its
+// arguments are a node before and after a change. The first is nil if the node was created, and the
+// second is nil if it was deleted.
 func (v *View) replaceJobFile(old, n *Node) {
 	switch wasJob, isJob := old.isJobFile(), n.isJobFile(); {
 	case isJob && !wasJob:

@@ -43,9 +43,9 @@ func (v *View) HasPersistentLocks() bool { return v.level >= 3 }
 // values atomically.
 func (v *View) HasUpdates() bool { return v.level >= 3 }
 
-// HasInheritedLockDelays reports whether lock delays are inherited from directories, and also apply
-// to byte ranges and ancestor directories. At older format levels, a delay applies only to locks on
-// the node that has the attribute.
+// HasInheritedLockDelays reports whether nodes inherit a directory's lock delay. If so, a delay
+// also covers byte ranges, and blocks conflicting locks on ancestor directories. At older format
+// levels, a delay applies only to locks on the node that has the attribute.
 func (v *View) HasInheritedLockDelays() bool { return v.level >= 4 }
 
 // HasGenerationFloors reports whether the format level guarantees that a generation never repeats
@@ -56,13 +56,13 @@ func (v *View) HasGenerationFloors() bool { return v.level >= 4 }
 // descriptor. At older format levels, some daemons may not support such locks.
 func (v *View) HasDirectoryDescriptorLocks() bool { return v.level >= 4 }
 
-// RefusesRenameOfLockedNames reports whether the format level refuses a posix Rename, even within
-// one directory, when another session holds a lock that protects the node's name. See
-// [View.LocksProtectName].
+// RefusesRenameOfLockedNames reports whether another session's lock can prevent a rename with POSIX
+// semantics, even within one directory. This applies only to nodes for which
+// [View.LocksProtectName] is true.
 func (v *View) RefusesRenameOfLockedNames() bool { return v.level >= 4 }
 
-// HasSetAttrByWriter reports whether the format level supports SetAttr.ByWriter, which indicates
-// that the file is open for writing.
+// HasSetAttrByWriter reports whether the format level supports the SetAttr.ByWriter field. That
+// field says that a file's attributes are being changed while the file is open for writing.
 func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 
 // HasLinks reports whether the format level supports hard and symbolic links.
@@ -92,7 +92,8 @@ func (v *View) SeesConversionsFromNL() bool { return v.level >= 4 }
 // (a duration, note and key) on persistent locks.
 func (v *View) HasTimedLocks() bool { return v.level >= TimedLockLevel }
 
-// TimedLockLevel is the first format level at which [View.HasTimedLocks] is true.
+// TimedLockLevel is the first format level that supports hold options, and with them holds and
+// keyed locks.
 const TimedLockLevel = 5
 
 // carriesUserLimit reports whether a command sets any field that requires HasUserLimits.
@@ -102,7 +103,7 @@ func carriesUserLimit(c *statepb.Command) bool {
 		c.GetRangeLock().GetUserLimit()|c.GetRangeUnlock().GetUserLimit() != 0
 }
 
-// levelOf returns the lowest format level of an entry that may contain the command.
+// levelOf returns the minimum format level that a command requires.
 func levelOf(c *statepb.Command) uint32 {
 	if c.GetPersist().GetTerms() != nil || c.GetAdopt().GetKey() != 0 || c.GetSetHost().GetTransient() || c.GetRemoveHost().GetAbsent() {
 		return 5

@@ -38,8 +38,8 @@ func DefaultLimits() Limits {
 	}
 }
 
-// Upper bounds of the limits. The protocol and the snapshot format depend on them; a SetLimits
-// command beyond them is refused.
+// These are the highest values to which the cluster's configurable Limits can be set, because the
+// protocol and the snapshot format depend on them. A SetLimits command that exceeds one is refused.
 const (
 	maxNameLen  = 255
 	maxDepth    = 1024
@@ -92,8 +92,8 @@ func (s *State) setLimits(op *statepb.SetLimits) Code {
 	return OK
 }
 
-// liftSessionLimit raises the session limit to allow for the additional hosts that relays support.
-// It does nothing if the limit has been changed from its default.
+// liftSessionLimit raises the session limit to its maximum, because a cluster with relays can have
+// many more hosts. It does nothing if the limit has been changed from its default.
 func (s *State) liftSessionLimit() {
 	if s.cur.limits.Sessions == DefaultLimits().Sessions {
 		s.cur.limits.Sessions = maxSessions

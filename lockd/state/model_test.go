@@ -188,7 +188,7 @@ func TestTreeModel(t *testing.T) {
 		m := &treeModel{nodes: map[string]*modelNode{"": {ino: Root, dir: true}}, maxDepth: 4, maxNodes: 12, maxBytes: 20}
 		segment := rapid.SampledFrom([]string{"a", "b", "c"})
 		path := func(label string) string {
-			// an existing node, or a name below one
+			// Pick a random existing path, and return either that path or a random name below it.
 			var all []string
 			for p := range m.nodes {
 				all = append(all, p)

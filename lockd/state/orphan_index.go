@@ -12,8 +12,8 @@ import (
 )
 
 // orphanIndex speeds up the search for an orphan lock on a resource that has many of them. The
-// byKind and byToken trees may omit the oldest orphan lock on each resource, so they are empty in
-// most clusters.
+// byKind and byToken trees may omit the oldest orphan lock on each resource. Few resources have
+// more than one, so in most clusters these trees are empty.
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
 	// byExpiry contains all orphan locks that have a duration, ordered by expiry. Those whose
@@ -78,7 +78,8 @@ func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *P
 }
 
 // OldestOrphanLocks yields the oldest orphan lock on a resource for each combination of mode, host,
-// user and kind (plain, keyed, hold, or hold with an owner). It may yield one extra lock.
+// user and kind (plain, keyed, hold, or hold with an owner). The oldest lock of all is looked up
+// separately and yielded first, so its combination may be yielded twice.
 func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		oldest := v.firstPersistentLock(ino, OrphanHolder)
@@ -95,8 +96,8 @@ func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	}
 }
 
-// FindOrphanLock returns an orphan lock on a resource with the given mode and token, or nil. If pid
-// is not 0, it must also be the PID of the lock's last holder.
+// FindOrphanLock returns an orphan lock on ino that has the given mode and token, or nil. If pid is
+// not 0, only a lock whose last holder had that PID matches.
 func (v *View) FindOrphanLock(ino uint64, mode queue.Mode, token uint64, pid uint32) *PersistentLock {
 	isMeant := func(p *PersistentLock) bool { return p.Mode == mode && p.Token == token && (pid == 0 || p.PID == pid) }
 	if oldest := v.firstPersistentLock(ino, OrphanHolder); oldest == nil || isMeant(oldest) {

@@ -55,9 +55,9 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	return &p
 }
 
-// refuseTryLocksFor refuses the waiting try-locks that a new orphan lock blocks. A try-lock waits
-// for the holder's host to reply to a recall. An orphan lock has no such host, so they would
-// otherwise wait forever.
+// refuseTryLocksFor refuses the pending try-locks that a new orphan lock blocks. A try-lock waits
+// for the holder's host to reply to a recall. No host replies for an orphan lock, so these
+// try-locks would otherwise wait forever.
 func (s *State) refuseTryLocksFor(p *PersistentLock) {
 	for ino := range s.cur.modesOnPath(p) {
 		if l, _ := s.cur.locks.Get(ino); l.contended == nil || l.contended.tryLockCount == 0 {

@@ -72,13 +72,14 @@ func newPersistentTree() keyedTree[*PersistentLock] {
 	return newKeyedTree(func(a, b *PersistentLock) bool { return a.key().compare(b.key()) < 0 })
 }
 
-// PersistentLock returns the lock with this key, or nil. It is immutable.
+// PersistentLock returns the persistent lock that k identifies, or nil. The caller must not modify
+// the result.
 func (v *View) PersistentLock(k PersistentKey) *PersistentLock {
 	return v.persistent.Get(ReportKey(k))
 }
 
-// PersistentLocks returns a resource's persistent locks that processes still hold, followed by its
-// orphan locks, oldest first.
+// PersistentLocks returns the persistent locks on a resource. Those that processes still hold come
+// first. The orphan locks follow, in order from oldest to newest.
 func (v *View) PersistentLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return v.persistentFrom(PersistentKey{Ino: ino})
 }
@@ -110,7 +111,8 @@ func (v *View) FirstPersistentLocks(ino uint64, count int) iter.Seq[*PersistentL
 	}
 }
 
-// persistentFrom yields the persistent locks at or after k on the same resource.
+// persistentFrom yields the persistent locks on the resource k.Ino in PersistentKey order, starting
+// at k.
 func (v *View) persistentFrom(k PersistentKey) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) { v.persistent.ScanFrom(ReportKey(k), yield) }
 }
@@ -170,8 +172,8 @@ func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 	}
 }
 
-// neededMode returns the weakest mode that covers all of the session's persistent locks and their
-// intents on a resource.
+// neededMode returns the weakest host lock on ino that a session needs for its persistent locks. It
+// must cover both the locks on ino itself and the intents of the locks below ino.
 func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 	for mode, count := range m[resourceSession{ino, session}] {
 		if count > 0 {

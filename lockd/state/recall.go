@@ -8,12 +8,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls caches, for each granted mode, the recalls that a holder of that mode receives. A
-// holder is never recalled for its own request, so a cached recall does not apply to the session
-// whose request caused it.
+// modeRecalls maps each granted mode to the recalls that holders of that mode receive, so that they
+// need not be computed for every holder. A session's lock is never recalled for its own request, so
+// an element does not apply to the session whose request it names.
 type modeRecalls [queue.EX + 1][2]recall
 
-// forMode returns the recalls for a mode. m may be nil.
+// forMode returns the recalls that a holder of the given mode receives: one for the first ordinary
+// request that the mode blocks, and one for the first try-lock. m may be nil.
 func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	if m != nil {
 		r = m[mode]
@@ -21,9 +22,9 @@ func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	return r
 }
 
-// updateRecalls recomputes the holders' recalls, and calls notify, in session order, for each
-// holder whose first blocked request or try-lock has changed. It must be called after copyQueue. It
-// returns its cost in steps.
+// updateRecalls recomputes which ordinary request and which try-lock each holder blocks first. It
+// calls notify, in session order, for each holder for which either has changed. It must be called
+// after copyQueue, and returns its cost in steps.
 func (c *contendedLock) updateRecalls(notify func(h *lockHolder, before [2]recall)) (steps int) {
 	old := c.modeRecalls
 	c.modeRecalls, steps = c.findModeRecalls()
@@ -62,8 +63,9 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 }
 
 // holdersToRecheck returns the holders whose recalls may have changed, ordered by session. Usually
-// these are just the holders whose own lock or request has changed. But if the recalls for a mode
-// have changed, and some other holder has that mode, the result includes all holders.
+// these are just the holders whose own lock or request has changed. But a change to the first
+// request that a mode blocks affects every holder of that mode. If that includes any additional
+// holder, the result is all holders.
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {
@@ -91,7 +93,9 @@ func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) 
 	return list
 }
 
-// emitRecalls emits a Recall or RecallCancelled for each of a holder's recalls that has changed.
+// emitRecalls compares a holder's current recalls with its previous ones, and emits a Recall or
+// RecallCancelled for each difference. A holder has up to two recalls: one for ordinary requests
+// and one for try-locks.
 func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before [2]recall) {
 	for k, r := range h.recalls {
 		if r == before[k] {
@@ -115,8 +119,9 @@ func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Cha
 	return change
 }
 
-// firstRecalls returns the recalls for the first ordinary request and the first try-lock among the
-// blocked sessions, and the cost in steps.
+// firstRecalls returns the two recalls for a holder that blocks the given sessions. One names the
+// first of those sessions with an ordinary request, and the other names the first with a try-lock.
+// The second result is the cost in steps.
 func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, steps int) {
 	steps = c.waiters.Len() / stepLookup // in the worst case, the queue scans all waiters
 	for session := range blocked {
@@ -135,9 +140,9 @@ func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, ste
 	return r, steps
 }
 
-// refuseTryLock handles an InUse command, with which a holder replies that its recalled lock is in
-// use. It refuses the try-lock that caused the recall. If an AskInUse command caused the recall
-// instead, the requester is notified but keeps waiting.
+// refuseTryLock applies an InUse command, a holder's reply that its recalled lock is in use. If the
+// recall was for a try-lock, the try-lock fails. If a waiting session only asked whether the lock
+// is in use (AskInUse), that session is notified but keeps waiting.
 func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)
@@ -165,9 +170,11 @@ func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 	}
 }
 
-// askInUse finds out whether the locks that block the session's waiting request are in use, by
-// recalling them as it would for a try-lock. The state does not record these recalls. A host that
-// installs a snapshot instead of applying this entry therefore never replies.
+// askInUse asks the holders that block the session's waiting request whether their locks are in
+// use. It sends them the same recalls that a try-lock would cause.
+//
+// The state does not record these recalls. A host that installs a snapshot instead of applying this
+// entry never sees them, so the session cannot rely on getting a reply.
 func (s *State) askInUse(op *statepb.AskInUse, done *Change) {
 	done.Ino = op.Ino
 	l, _ := s.cur.locks.Get(op.Ino)

@@ -151,15 +151,16 @@ func (g *commandGenerator) damage(entry []byte) []byte {
 
 // TestReleasedVersionComesToSameDigests checks that this version and each released one reach the
 // same state from the same log, because hosts of both versions may be in one cluster. It uses the
-// seed history and random logs.
+// fixed log from seedEntries, and also random logs.
 func TestReleasedVersionComesToSameDigests(t *testing.T) {
 	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) { compareWithReleased(t, v) })
 	}
 }
 
-// compareWithReleased runs the comparison for one released version. The random logs move up through
-// the format levels that it supports.
+// compareWithReleased applies the same logs to this version and to the released version v, and
+// compares the results. Some logs are generated at random, and may raise the format level up to the
+// newest one that v supports.
 func compareWithReleased(t *testing.T, v released.Version) {
 	released := startReleased(t, v)
 	s := New()

@@ -14,7 +14,8 @@ type ReportKind uint8
 const (
 	ReportHeld ReportKind = iota + 1 // a lock
 	ReportWait                       // a request for a lock
-	// ReportConversion is a request to convert a held lock. The lock itself has a separate report.
+	// ReportConversion is the kind of report that describes a waiting conversion. The lock being
+	// converted has a separate report.
 	ReportConversion
 	ReportRange // a request for a byte range; Mode is PR or EX
 )
@@ -40,7 +41,7 @@ type ReportDetails struct {
 	Mode         queue.Mode // held or requested
 }
 
-// Process is the owner of a lock, as it was when its host reported the lock.
+// Process describes the process that owns a lock. The fields reflect the time of the lock's report.
 type Process struct {
 	Tgid uint32 // process ID; 0 if unknown
 	UID  uint32
@@ -107,9 +108,11 @@ const (
 	maxListedLocks = 4096
 )
 
-// parseReport converts a report that a host sent, and reports whether it is valid. The last
-// argument may hold the details of a similar report. To save memory, the report of a held lock
-// shares those details if they are equal to its own.
+// parseReport converts a report from its wire format to a Report. The bool result is false if the
+// report is invalid.
+//
+// The last argument is either nil or the details of a similar report. To save memory, a held lock's
+// Report points to those details if they are equal to its own.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -272,10 +275,14 @@ func (s *State) dropNodeReports(ino uint64) {
 	}
 }
 
-// Blockers yields the reports of the locks and waits that block w: conflicting locks on or below
-// the resource where it is queued, requests ahead of it on the same host, and requests queued below
-// that resource that hold a conflicting intent on it. It omits byte ranges and the requests queued
-// there by other hosts, and may miss locks in a large directory; see maxScannedBelow.
+// Blockers yields the reports of the locks and waits that block the wait w. These are:
+//
+//   - conflicting locks on or below w.WaitsAt, the resource where w is queued
+//   - requests ahead of w in its host's queue
+//   - requests that are queued below w.WaitsAt and hold a conflicting intent on it
+//
+// It omits byte ranges, and other hosts' requests that are queued at w.WaitsAt. It may miss locks
+// in a large directory; see maxScannedBelow.
 func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		n := v.Node(w.WaitsAt)
@@ -310,14 +317,14 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports limits how many reports Blockers scans to find the requests that are ahead of a
-// wait on the same host. It scans the oldest reports, because the requests at the front of a queue
-// are among them. Without the limit, listing the blockers of each request in a long queue would
-// scan the whole queue.
+// maxOwnReports limits how many reports Blockers scans when it looks for requests ahead of a wait
+// in its host's queue. Blockers scans that host's oldest reports, because they include the front of
+// the queue. Without the limit, listing the blockers of each request in a long queue would scan the
+// whole queue every time.
 const maxOwnReports = 1024
 
-// locksAndOwnWaits yields the locks on the resource where w is queued, and then the oldest waits
-// for that resource from w's own host.
+// locksAndOwnWaits yields the locks on the resource where w is queued. It then yields the waiting
+// requests among the oldest maxOwnReports reports that w's host has sent for that resource.
 func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		wantsMore := true

@@ -180,8 +180,8 @@ func (f *File) NextInLine(w *Entry) *Entry {
 	return next
 }
 
-// LineHeads yields the first request of each line that overlaps [start, end]. A line is the queue
-// of requests that are waiting for exactly the same bytes and lock type.
+// LineHeads yields the first waiting request for each distinct range and lock type that overlaps
+// [start, end]. The requests for exactly the same bytes and lock type are called a line.
 func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	return func(yield func(*Entry) bool) {
 		q := Query{Want: &Range{Start: start, End: end, Write: true}, Before: AnyPlace}
@@ -219,9 +219,9 @@ func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed in
 	return blocker, passed
 }
 
-// BlocksLine is called with the entry that blocks a waiting request. It reports whether that entry
-// is certain to block all later requests for the same bytes and lock type too, in which case the
-// caller need not check them.
+// BlocksLine reports whether a lock or wait that blocks one request is certain to block the rest of
+// that request's line. The line consists of the requests for the same bytes and lock type. If the
+// result is true, the caller need not check the later ones.
 func (f *File) BlocksLine(blocker *Entry) bool {
 	return !f.HasOtherWait(blocker.OwnerKey(), blocker) && (!blocker.IsWait() || f.overtakers == 0)
 }

@@ -17,7 +17,7 @@ type Entry struct {
 // Order defines the sort order of a Tree. Implementations are empty structs.
 type Order interface{ Compare(a, b *Entry) int }
 
-// Sort orders for a file's locks.
+// These types define the orders in which a file's locks can be sorted.
 type (
 	LocksByStart struct{}
 	locksByOwner struct{}
@@ -32,7 +32,7 @@ func (LocksByStart) Compare(a, b *Entry) int {
 
 func (locksByOwner) Compare(a, b *Entry) int { return compareOwners(a, b, a.End, b.End) }
 
-// Sort orders for a file's waiting requests.
+// These types define the orders in which a file's waiting requests can be sorted.
 type (
 	WaitsByPlace struct{}
 	WaitsByStart struct{} // keeps the waits of a line adjacent; see isSameLine
@@ -62,7 +62,8 @@ func (waitsByID) Compare(a, b *Entry) int {
 	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(a.ID, b.ID))
 }
 
-// compareOwners compares two entries by session and owner, and breaks a tie by comparing x with y.
+// compareOwners compares a and b by session and then by owner. x and y are secondary sort keys for
+// a and b respectively, and break a tie.
 func compareOwners(a, b *Entry, x, y uint64) int {
 	switch {
 	case a.Session != b.Session:

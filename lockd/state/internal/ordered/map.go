@@ -11,8 +11,9 @@ import (
 	"github.com/google/btree"
 )
 
-// Degree is the degree of the state's B-trees. It is low because the first change after each copy
-// must clone the tree nodes on its path, and small nodes are cheaper to clone.
+// Degree is the degree of the state's B-trees. The trees are copy-on-write, so after a view is
+// taken, a change must clone every tree node from the root down to the changed item. A low degree
+// keeps those nodes small and cheap to clone.
 const Degree = 16
 
 // Map is an ordered map that can be copied in O(1), for keys that are too sparse for an InodeMap.
@@ -20,8 +21,9 @@ const Degree = 16
 // map.
 type Map[K cmp.Ordered, V any] struct{ tree *btree.BTreeG[mapItem[K]] }
 
-// mapItem is deliberately not generic in its value type, because every package that uses a View
-// compiles the whole B-tree again for each item type.
+// mapItem is a key and its value in a Map's B-tree. The value's type is deliberately not a type
+// parameter. Each distinct item type would be another instantiation of the generic B-tree, which
+// every package that uses a View would have to compile.
 type mapItem[K cmp.Ordered] struct {
 	key   K
 	value any // a *V, or nil if the tree has no such item

@@ -9,10 +9,11 @@ import (
 	"github.com/google/btree"
 )
 
-// Names maps a directory and a name to an inode number. It can be copied in O(1).
+// Names maps (directory, name) pairs to inode numbers. It can be copied in O(1).
 //
-// It packs adjacent names into blocks. A pointer per name would double the garbage collection time:
-// the nodes are not stored in name order, so following those pointers would jump around in memory.
+// It packs adjacent names into blocks, rather than keep a pointer for each name. The files' Node
+// structs are not laid out in name order, so such pointers would make the garbage collector jump
+// around in memory, and double its running time.
 type Names struct {
 	blocks *btree.BTreeG[*nameBlock]
 	count  int
@@ -22,9 +23,9 @@ type Names struct {
 type nameBlock struct {
 	dir  uint64
 	last string
-	// packed holds a length byte, the name and the inode number for each entry. If the length byte
-	// is longName, the name is instead the next element of longNames. That string shares its memory
-	// with the name in the file's node.
+	// packed holds a length byte, the name and the inode number for each entry. Long names are not
+	// copied here. Their length byte has the special value longName, and they are stored in
+	// longNames, in order. Those strings share memory with the names in the files' nodes.
 	packed    string
 	longNames []string
 }
@@ -52,7 +53,7 @@ func NewNames() Names {
 
 func (x *Names) Len() int { return x.count }
 
-// Copy returns a copy that must not be changed.
+// Copy returns a read-only snapshot of x in O(1). Later changes to x do not affect it.
 func (x *Names) Copy() Names { return Names{x.blocks.Clone(), x.count} }
 
 // Get returns the inode number of a name, or 0.
@@ -114,8 +115,8 @@ func (x *Names) blockFrom(dir uint64, name string) (b *nameBlock) {
 	return b
 }
 
-// takeBlockOf returns a B-tree callback that stops at the first block, and stores it in *found if
-// it belongs to dir.
+// takeBlockOf returns a B-tree callback that stops the iteration at the first block of names. If
+// that block belongs to the directory dir, the callback stores it in *found.
 func takeBlockOf(dir uint64, found **nameBlock) btree.ItemIteratorG[*nameBlock] {
 	return func(b *nameBlock) bool {
 		if b.dir == dir {
@@ -157,7 +158,7 @@ func packNames(dir uint64, list []NameEntry) *nameBlock {
 	return b
 }
 
-// entries yields the entries of a block, which may be nil.
+// entries yields the entries of b. A nil block has none.
 func (b *nameBlock) entries(yield func(NameEntry) bool) {
 	if b == nil {
 		return
