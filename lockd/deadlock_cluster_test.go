@@ -395,8 +395,10 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 
 // TestReaderOvertakesToBreakACycle checks that a cycle is broken without a victim by letting a
 // reader overtake a waiting writer. Process 3's PR request is compatible with process 1's lock, but
-// is queued behind process 2's EX request. The test omits the case in which only processes 1 and 2
-// share a host, because their host would soon let process 3's host have PR anyway.
+// is queued behind process 2's EX request.
+//
+// The test omits the case in which only processes 1 and 2 share a host. That host would soon lower
+// its host lock to PR in response to a recall, so process 3 would get its lock anyway.
 func TestReaderOvertakesToBreakACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
@@ -557,8 +559,8 @@ func TestDeadlockOptOut(t *testing.T) {
 	})
 }
 
-// TestReportsEndWithSession checks that a wait continues in the next session, and is reported there
-// again.
+// TestReportsEndWithSession checks that a session's reports are deleted when the session ends. A
+// waiting request survives its session, so the host must report it again in the next one.
 func TestReportsEndWithSession(t *testing.T) {
 	hosts(t, 2, func(m *many) {
 		a := m.make("/a")

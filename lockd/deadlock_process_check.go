@@ -13,13 +13,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxScanAge is the maximum age of a cached scan of open descriptors. The first of isStuck's two
-// checks may reuse a scan that is no older than this.
+// maxScanAge is how long a scan of the open descriptors in /proc may be reused to detect a
+// deadlock. Confirming the deadlock always requires a new scan.
 const maxScanAge = suspicionTick / 2
 
-// isStuck reports whether no process can release any of the descriptors, assuming that the requests
-// in the given cycle never finish. Reads of /proc are not atomic, so it checks twice, and returns
-// true only if no thread ran between the two checks.
+// isStuck reports whether the locks of all the given descriptors are stuck, meaning that no process
+// can release them. It assumes that the requests in the given cycle never finish. Reads of /proc
+// are not atomic, so it checks twice, and returns true only if no thread ran between the two
+// checks.
 func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
@@ -39,9 +40,12 @@ func (d *deadlockDetector) newStuckQuery(rule process.StuckRule, descriptors []p
 	return process.StuckQuery{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-maxScanAge)}
 }
 
-// runStuckQuery inspects the processes once. Queries run one at a time, because a thousand
-// concurrent ones would leave no CPU for lease renewal. Users are served round-robin, so a query
-// waits for at most one query from each other user.
+// runStuckQuery checks in a single pass over /proc whether the locks in q can never be released.
+// The second result is a hash that changes if any of the inspected threads runs.
+//
+// Queries run one at a time, because a thousand concurrent ones would leave no CPU for lease
+// renewal. Users are served round-robin, so a query waits for at most one query from each other
+// user.
 func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isStuck bool, sleeps uint64) {
 	turn := d.userCheckTurns.Enter(uid, awaitTurnUntil(d.stopped))
 	if turn == nil {
@@ -57,10 +61,12 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 	}
 }
 
-// findReleasableLinks returns a bit mask of the cycle's links whose local locks can still be
-// released (see state.SuspicionReply.ReleasableLinks). The other locks may be part of a different
-// deadlock. It first checks only the processes that opened the descriptors. If that finds no
-// releasable lock, it also checks the processes that have inherited them.
+// findReleasableLinks determines which local locks in a suspected cycle can still be released. It
+// returns a bit mask of their indexes in x.Links. The state then rules out only those locks, so it
+// can still find another deadlock that involves the rest.
+//
+// The processes that opened the descriptors are checked first. Heirs are checked only if that finds
+// no releasable lock.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
@@ -75,8 +81,8 @@ func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyc
 	return free
 }
 
-// cycleWaits implements process.Waits. While the processes of one cycle are being inspected, it
-// tells the inspection what each thread is waiting for.
+// cycleWaits implements process.Waits for one suspected deadlock. It lets process.StuckChecker find
+// out which lock request each thread is blocked in.
 type cycleWaits struct {
 	*threadRegistry
 	deadlocks *deadlockDetector
@@ -87,10 +93,13 @@ type cycleWaits struct {
 // maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
 const maxWaitBlockers = 4
 
-// WaitOf describes the request in which a thread is blocked. The request counts as stuck if it is
-// part of the suspected cycle, or is blocked by one of the cycle's locks. That is safe because each
-// host confirms separately that its locks in the cycle won't be released. For a request that is not
-// stuck, WaitOf lists the local locks that block it, but not the remote ones.
+// WaitOf describes the request in which a thread is blocked. It reports that the request will never
+// finish if the request is part of the suspected cycle, or is blocked by one of the cycle's locks.
+// This assumption is safe, because each host separately confirms that its own locks in the cycle
+// won't be released.
+//
+// For any other request, WaitOf lists the local locks that block it, so that the caller can inspect
+// their holders. Locks on other hosts are not listed.
 func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,17 +135,17 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	return w
 }
 
-// processCheck identifies a group of waiting requests for which a single deadlock check in /proc is
-// enough. A group is either the requests that wait for one lock, or all requests of a process that
-// has many.
+// processCheck identifies a group of waiting requests that share one inspection of /proc for
+// deadlocks. A group normally consists of the requests that wait for the same lock. If a process
+// has many waiting requests, they form a single group instead.
 type processCheck struct {
 	lock    *Lock
 	process uint32
 }
 
-// isProcessCheckDue reports whether it is time to check in /proc whether a group of waiting
-// requests is deadlocked. It returns true about once per suspicionTick for each group, and the
-// caller is then expected to run the check.
+// isProcessCheckDue reports whether it is time to inspect /proc for a deadlock in a group of
+// waiting requests. It returns true about once per suspicionTick for each group, and the caller is
+// then expected to do the inspection.
 func (d *deadlockDetector) isProcessCheckDue(check processCheck) bool {
 	d.mu.AssertHeld()
 	if d.recentChecks[check] {

@@ -46,7 +46,8 @@ func (c *crowd) fail(format string, args ...any) {
 	c.over = nil
 }
 
-// goesOn reports whether the test has not failed and the time is still before until.
+// goesOn reports whether the test should continue: it has not failed, and the given time has not
+// been reached.
 func (c *crowd) goesOn(until time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -98,7 +99,8 @@ func (c *crowd) conflict(w, h *stay) bool {
 
 func (p *person) sleep(most time.Duration) { time.Sleep(time.Duration(p.rng.Int64N(int64(most)))) }
 
-// live makes a process lock, convert and release at random until the run ends.
+// live simulates the process p, which takes, converts and releases locks at random until the run
+// ends.
 func (c *crowd) live(p *person) {
 	end := c.end
 	for c.goesOn(end) {
@@ -283,8 +285,8 @@ func (c *crowd) look() {
 	}
 }
 
-// above reports whether p's request for a file is still waiting for its intent on the file's
-// directory. The process that blocks it there is not necessarily waiting itself.
+// above reports whether p's request for a file is still queued at the file's directory, waiting for
+// an intent. Such a request is not yet blocked by the holders of the file itself.
 func (c *crowd) above(p *person) bool {
 	for r := range c.hosts[0].View().Reports(p.waits.ino) {
 		if r.IsWait() && r.Tgid == p.pid && r.WaitsAt != r.Ino {
@@ -307,7 +309,8 @@ func reaches(edges [][]int, from, to int, seen []bool) bool {
 	})
 }
 
-// judge checks that all of a recorded deadlock's waits and locks existed when it was found.
+// judge checks that a recorded deadlock was real. Each of its waits and locks must have existed at
+// the time of detection.
 func (c *crowd) judge(x *state.DeadlockRecord) {
 	if c.ordered {
 		for _, p := range x.Members {

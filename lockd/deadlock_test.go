@@ -232,7 +232,8 @@ func TestSelfDeadlockThreads(t *testing.T) {
 	})
 }
 
-// TestNoSelfDeadlockForUnrelatedProcesses checks that unrelated processes can wait indefinitely.
+// TestNoSelfDeadlockForUnrelatedProcesses checks that waiting for an unrelated process's lock is
+// never reported as a deadlock, however long it takes.
 func TestNoSelfDeadlockForUnrelatedProcesses(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -318,10 +319,13 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 	})
 }
 
-// TestCrowdWithThreadsEndsAfterOneDeadlockWait has many multithreaded processes of one user convert
-// a shared lock to EX. All but the oldest conversion must fail after a single Config.DeadlockWait.
-// Until then the host may reject only a few of the suspected cycles as breakable, because each
-// rejection makes every host search for other cycles.
+// TestCrowdWithThreadsEndsAfterOneDeadlockWait tests a deadlock among many multithreaded processes
+// of one user. They all convert a shared lock to EX, and all but the oldest conversion must fail
+// after a single Config.DeadlockWait.
+//
+// Until then, the host declines to confirm the suspected cycles, because another thread could still
+// release a lock. It must not send more than a few such denials, because each one makes every host
+// search for other cycles.
 func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 	const readers, user = 200, 7
 	bubble(t, func(r *rig) {

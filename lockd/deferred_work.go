@@ -18,8 +18,9 @@ func (h *Host) canNotifyDeferred() bool {
 	return h.table.HasDeferredNotices() && !h.areNoticesPaused && len(h.notifier.outbox) < maxQueuedNotices
 }
 
-// scheduleDeferredWork starts a goroutine for the next batch of deferred work, if there is any. It
-// is called just before the mutex is released.
+// scheduleDeferredWork starts a goroutine to process the next batch of deferred grants and notices,
+// unless there is nothing to do. The host calls scheduleDeferredWork just before it releases the
+// mutex.
 func (h *Host) scheduleDeferredWork() {
 	if (h.table.HasDeferredGrants() || h.canNotifyDeferred()) && !h.isDeferredBatchScheduled && h.phase != phaseClosed {
 		h.isDeferredBatchScheduled = true
@@ -41,8 +42,9 @@ func (h *Host) runDeferredWork() {
 	h.table.GrantDeferred()
 }
 
-// notifyDeferred sends one batch of deferred notices. A user can trigger such notices repeatedly,
-// so batches are paced to leave most of the time to other users.
+// notifyDeferred sends one batch of the notices that were too numerous to send immediately. A user
+// can trigger such notices repeatedly, so the host pauses between batches to keep the mutex
+// available to other users.
 func (h *Host) notifyDeferred() {
 	began := time.Now()
 	h.table.NotifyDeferred()

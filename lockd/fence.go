@@ -73,7 +73,8 @@ func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHol
 	return x
 }
 
-// describeLockHolder returns a FencedHolder for l, including its descriptor and process but no ID.
+// describeLockHolder returns a FencedHolder that describes l's descriptor and process. It leaves
+// the ID field unset.
 func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
 	x := h.describeHolder(l.entry.Ino, mode, l.entry.UID)
 	x.File, x.PID, x.Opener, x.Opened = l.File, l.tgid, l.Opener, l.Opened
@@ -88,8 +89,8 @@ func (hs *holderRegistry) nextID(now int64) uint64 {
 	return hs.lastID
 }
 
-// callGuard passes a holder to the ask function, which is Guard.Check or Guard.Register. If the
-// holder is in another PID namespace, callGuard returns an error without calling the guard.
+// callGuard calls the given method, Guard.Check or Guard.Register, for a holder. If the holder is
+// in another PID namespace, callGuard returns an error without calling the guard.
 func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	if x.PID == 0 {
 		return errHolderInOtherNamespace
@@ -97,8 +98,8 @@ func callGuard(ask func(FencedHolder) error, x FencedHolder) error {
 	return ask(x)
 }
 
-// checkFence returns ErrCannotFence if the requested lock is fenced and this host could not
-// terminate the caller.
+// checkFence returns ErrCannotFence if the requested lock is fenced and this host would be unable
+// to terminate the caller.
 func (h *Host) checkFence(c *Call, l *Lock, mode queue.Mode) error {
 	if !h.needsGuard(l, mode) {
 		return nil
@@ -193,9 +194,9 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 	return asked, callGuard(h.cfg.Guard.Register, *x)
 }
 
-// checkMissedClose tells the guard if an heir may have closed the holder's descriptor while the
-// holder was being registered. NoteClose could not forward such a close, because the holder was not
-// recorded yet. The asked argument is the time at which registration started.
+// checkMissedClose tells the guard if an heir may have closed the holder's descriptor during
+// registration, which started at the given time. NoteClose cannot report such a close, because the
+// host records a holder only after Guard.Register has returned.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
@@ -238,17 +239,18 @@ func (h *Host) forgetHolder(id uint64) {
 // not the lock is held. It must be called before NoteClose. It takes no mutex.
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
-// heirCloseTimes records when an heir last closed each descriptor (see NoteHeirClose). It is a hash
-// table, keyed by the time at which the descriptor was opened, so that Lock needs no extra field.
-// At worst, a collision causes an unnecessary search for heirs.
+// heirCloseTimes records when an heir last closed each descriptor (see NoteHeirClose). The times
+// are kept in a hash table to avoid adding a field to Lock. The key is Lock.Opened, which serves to
+// identify the descriptor. A collision may report a close that never happened, which only makes the
+// guard search for heirs unnecessarily.
 type heirCloseTimes [1021]atomic.Int64
 
 func (c *heirCloseTimes) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
-// mayHaveClosed reports whether an heir may have closed the holder's descriptor at or after the
-// given time.
+// mayHaveClosed reports whether an heir has closed the descriptor of x's lock since the given time.
+// False positives are possible.
 func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
@@ -258,9 +260,11 @@ func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) boo
 func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 
 // NoteClose tells the guard that the caller is closing a descriptor of ino. l is the descriptor's
-// lock, and rangeOwners are the owners of the byte ranges taken through it. NoteClose may block on
-// the guard if the lock or any of the ranges is fenced. It does so even for a holder that is being
-// terminated, because that holder can still fork.
+// lock, and rangeOwners are the owners of the byte ranges taken through it. NoteClose may block if
+// the lock or any of the ranges is fenced.
+//
+// The guard uses each close to find new heirs. It is therefore told even about a holder that is
+// being terminated, because that holder can still fork.
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()

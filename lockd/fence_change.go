@@ -46,9 +46,10 @@ func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, err
 	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
-// runWhenOutcomeKnown calls f as soon as a command is certain not to be applied later. err is the
-// error that the command returned. Normally f is called immediately. After ErrNoQuorum, it runs in
-// the background once a barrier has followed the command through the log.
+// runWhenOutcomeKnown calls f once a command has either been applied or failed for good. err is the
+// error that the command returned. Normally f is called immediately. After ErrNoQuorum, however,
+// the command may still be applied later. In that case, a goroutine proposes a no-op behind the
+// command, and calls f when the no-op has been applied.
 func (h *Host) runWhenOutcomeKnown(err error, f func()) {
 	session := h.Session()
 	if err != ErrNoQuorum || session == 0 {

@@ -74,8 +74,8 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 }
 
 // A rename that moves a file into a fenced directory can still be applied after its caller has
-// timed out. Until then, the file's cached lock must not be granted, because its holder would not
-// be fenced.
+// timed out. While that rename is pending, the file's cached lock must not be granted, because its
+// holder would not be fenced.
 func TestTimedOutFenceChangeBlocksGrants(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")

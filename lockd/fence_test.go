@@ -119,8 +119,8 @@ func setFence(h *lockd.Host, ino uint64, value string) error {
 	return h.ChangeFence(nil, ino, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 }
 
-// guardSaw fails the test unless host1's guard has received exactly these calls since the last
-// check. It records Register as "hold" and ImportHolder as "continue".
+// guardSaw fails the test unless host1's guard has received exactly the given calls since the last
+// check. In that list, "hold" stands for Register and "continue" for ImportHolder.
 func (r *fenceRig) guardSaw(want ...string) {
 	r.Helper()
 	synctest.Wait()
@@ -147,7 +147,8 @@ func (r *fenceRig) lockOnce(h *lockd.Host, ino uint64) *pendingCall {
 	})
 }
 
-// lockRangeOn requests the first byte of /vms/a on the given host, in a goroutine.
+// lockRangeOn requests a write lock on the first byte of /vms/a. The request runs on the given
+// host, in a goroutine.
 func (r *fenceRig) lockRangeOn(h *lockd.Host, pid uint32, owner uint64) *pendingCall {
 	return r.callAsync(pid, nil, func(c *lockd.Call, _ *lockd.Lock) error {
 		_, err := h.LockRange(c, r.file, lockd.Range{Owner: owner, Write: true, PID: pid}, true)

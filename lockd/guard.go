@@ -28,36 +28,39 @@ type Guard interface {
 	// error, the lock is refused and the holder's ID is not used.
 	Register(FencedHolder) error
 
-	// ImportHolder announces, during a reload, a holder that the previous daemon registered. The
-	// reload may still fail. ImportHolder is called under a mutex and must not block.
+	// ImportHolder tells the guard about a holder that the previous daemon registered. It is called
+	// during a reload, before the reload is certain to succeed. ImportHolder is called under a
+	// mutex and must not block.
 	ImportHolder(FencedHolder)
 
-	// SetLeaseEnd reports each new lease expiry time, even if there are no holders. If the session
-	// is lost, Kill is called for each holder. SetLeaseEnd is called under a mutex and must not
-	// block.
+	// SetLeaseEnd tells the guard when the lease will expire. The host calls it for each new expiry
+	// time, even if there are no holders. It is not used to report a lost session; the host calls
+	// Kill for each holder instead. SetLeaseEnd is called under a mutex and must not block.
 	SetLeaseEnd(session uint64, end time.Duration)
 
-	// NoteClose reports that a thread is closing a descriptor of the holder's lock, not necessarily
-	// the last one. The close blocks until NoteClose returns, so the children of an exiting process
-	// have not been reparented yet.
+	// NoteClose tells the guard that a thread is closing a descriptor of the holder's lock, not
+	// necessarily the last one. The thread's process may be exiting. The close blocks until
+	// NoteClose returns, so the guard can still find that process's children before they are
+	// reparented.
 	NoteClose(id uint64, thread uint32)
 
 	// NoteMissedClose reports that a process may have closed a descriptor of the holder's lock
 	// while Register was running.
 	NoteMissedClose(id uint64)
 
-	// Release reports that a lock was unlocked or closed. If the holder is alive, Release forgets
-	// it and returns nil. If the holder has died, Release kills any of its processes that could
-	// still write, and returns a channel that is closed when they are dead. The lock stays held
-	// until then, so a request that follows the close finds it busy.
+	// Release tells the guard that a lock was unlocked or closed. If the holding process is alive,
+	// Release unregisters it and returns nil. If that process has died, it may have left behind
+	// others, such as its children. Release kills any of those that could still write, and returns
+	// a channel that is closed when they are dead. The lock stays held until then, so a request
+	// that follows the close finds it busy.
 	//
 	// Release runs in the handler of a close, so it may read /proc but must not block.
 	Release(id uint64) (dead <-chan struct{})
 
 	// Kill terminates a holder that has lost its lock, along with any of its processes that could
 	// still write. It returns a channel that is closed when they are dead. The lock is released at
-	// the deadline regardless. Kill may follow a Release whose channel is still open. It must not
-	// block.
+	// the deadline regardless. The host may call Kill while it is still waiting on the channel that
+	// Release returned. Kill must not block.
 	Kill(id uint64, reason string, deadline time.Duration) (dead <-chan struct{})
 }
 
@@ -79,26 +82,27 @@ type FencedHolder struct {
 	UID       uint32        // its user
 	Requested time.Duration // time of the request; a process started later has reused the PID
 
-	// Opener is the thread that opened the descriptor, and Opened is when it did so, or 0 if
-	// unknown. If the requester exits, the opener's process becomes the holder, as happens after
-	// `exec 9>file; flock 9`.
+	// Opener is the thread that opened the descriptor. Opened is the time of the open, or 0 if that
+	// time is unknown. The lock may have been requested by a different process, as in `exec 9>file;
+	// flock 9`. If that process exits, the opener's process becomes the holder.
 	Opener uint32
 	Opened time.Duration
 
 	// IsOfProcess is set if the lock belongs to the requesting process, as with F_SETLK, rather
 	// than to the descriptor. Other processes that share the descriptor then count as holders only
-	// if they are its descendants.
+	// if they are descendants of the requesting process.
 	IsOfProcess bool
 
 	// MayBeDetached is set if a process other than the opener may have closed the descriptor before
-	// the grant. That process's children may still have the descriptor, even though the guard knows
-	// none of their ancestors.
+	// the grant. That process may have exited and left behind children that still have the
+	// descriptor. The guard cannot find those children by their ancestry, because they have been
+	// reparented.
 	MayBeDetached bool
 }
 
-// noGuard is the Guard used when Config.Guard is nil. It refuses all fenced locks. A reload can
-// still hand over fenced holders from the previous daemon, and noGuard cannot tell when those are
-// dead.
+// noGuard is the Guard used when Config.Guard is nil. It refuses all fenced locks, but a reload can
+// still hand over fenced holders from the previous daemon. noGuard cannot tell when such a holder
+// is dead, so Kill returns a channel that is never closed.
 type noGuard struct{}
 
 var errNoGuard = errors.New("its daemon has no guard")

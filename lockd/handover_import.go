@@ -39,10 +39,12 @@ type asyncImport struct {
 	request *AsyncHandover
 }
 
-// ImportSession continues the previous daemon's session, and replaces Start in a reload. v is the
-// state in which that daemon was suspended, and Config.IsReload must be set. Until StartProposing
-// is called, the host grants only requests that its host locks already cover, and queues commands
-// without proposing them.
+// ImportSession takes over the previous daemon's session. During a reload, call it instead of
+// Start, with Config.IsReload set. v must be the previous daemon's last view of the replicated
+// state.
+//
+// Until StartProposing is called, the host grants only requests that its host locks already cover,
+// and queues commands without proposing them.
 func (h *Host) ImportSession(v *state.View, x Handover) error {
 	list, cmds, err := x.pendingCommands()
 	if err != nil {
@@ -199,9 +201,9 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 	return &w
 }
 
-// HandedOverRange reports whether the thread was waiting for range r in the previous daemon. If so,
-// it returns a copy of r whose OFD field is taken from that wait. A LockRange call made before
-// FinishReload resumes the wait.
+// HandedOverRange reports whether the given thread was waiting for range r before the reload. If
+// so, it returns a copy of r with the OFD field of the original request. To resume that request,
+// call LockRange before FinishReload.
 func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -219,8 +221,9 @@ func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range
 	return r, false
 }
 
-// resumeWait restores the age and report that a replayed request had in the previous daemon, and
-// deducts that age from the request's timeout.
+// resumeWait lets a request that is replayed after a reload continue where it left off. The request
+// keeps its original start time and its report, and the time that it has already waited is deducted
+// from its timeout.
 func (h *Host) resumeWait(l *Lock, r *Request) {
 	if h.reload == nil || !l.entry.IsWaiting() {
 		return
@@ -237,9 +240,9 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 	}
 }
 
-// FinishReload must be called once all of the previous daemon's waiting requests have been
-// replayed. The host then requests the host locks that they need, and withdraws any handed-over
-// requests and reports that no replayed request has claimed.
+// FinishReload completes a reload. Call it after replaying all of the previous daemon's waiting
+// requests. The host then acquires the host locks that those requests need. If a request was handed
+// over but not replayed, the host withdraws it, along with any leftover reports.
 func (h *Host) FinishReload() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -291,8 +294,8 @@ func (h *Host) StartProposing() {
 	h.unlock()
 }
 
-// resumeReport gives a replayed wait the start time and report ID that it had in the previous
-// daemon.
+// resumeReport restores the start time and report ID of a waiting request that is replayed after a
+// reload.
 func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 	t.drop()
 	t.since = w.Since
@@ -306,8 +309,9 @@ func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 	rp.waitsByID[t.id] = t
 }
 
-// withdrawUnclaimed withdraws this session's reports that match no lock or wait after a reload.
-// Otherwise anything that the previous daemon did not hand over would stay in listings forever.
+// withdrawUnclaimed runs after a reload, and withdraws this session's reports whose lock or waiting
+// request is gone. Otherwise anything that the previous daemon did not hand over would stay in
+// listings forever.
 func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	known := make(map[uint64]bool)
 	for t := range rp.table.AllLocks() {

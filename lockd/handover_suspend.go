@@ -7,13 +7,13 @@ import (
 	"fmt"
 )
 
-// AwaitFreshLease blocks, while the host keeps serving, until the last renewal is at most a third
-// of the session TTL old. The rest of the lease must cover the handover and the new daemon's first
-// renewal. Without this wait, each daemon in a rapid series of reloads could exit before it saw its
-// renewal, and the session would be lost.
+// AwaitFreshLease blocks until the last renewal is recent enough for a reload: no older than a
+// third of the session TTL. The host keeps serving in the meantime. The rest of the lease must
+// cover the handover and the new daemon's first renewal. Without this wait, each daemon in a rapid
+// series of reloads could exit before it saw its renewal, and the session would be lost.
 //
-// It also waits for holders that are being terminated, which may need the mounts in order to exit.
-// It must not be called during Suspend.
+// AwaitFreshLease also waits for the exit of any holders that are being terminated, because they
+// may need the mounts in order to exit. It must not be called during Suspend.
 func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	if !h.awaitHolderTasks(ctx) {
 		return fmt.Errorf("%s: %w", terminationInProgress, context.Cause(ctx))

@@ -24,8 +24,8 @@ func reencode[T any](r *rig, x T) (y T) {
 	return y
 }
 
-// takeOver simulates a reload, replacing r.h with a new host that imports the given locks. The
-// callback must replay the requests that were waiting.
+// takeOver simulates a reload. It replaces the rig's host with a new one that imports the given
+// locks. It then calls the given function, which must replay the requests that were waiting.
 func (r *rig) takeOver(locks []*lockd.Lock, again func()) {
 	r.Helper()
 	r.takeOverWithTTL(0, locks, again)

@@ -16,9 +16,13 @@ import (
 const recordPollInterval = 20 * time.Millisecond
 
 // SetHoldOptions turns a held lock into a hold or, if the options include a key, into a keyed lock.
-// The lock keeps its token. It must not be persistent already, except that an existing hold may be
-// given new options without a key. SetHoldOptions returns ErrFenced for a key on a fenced lock, and
-// otherwise the same errors as Convert.
+// The lock keeps its token.
+//
+// Normally the lock must not be persistent yet. The exception is a hold, whose options can be
+// replaced as long as the new ones have no key.
+//
+// SetHoldOptions returns ErrFenced if the options include a key and the lock is fenced. It can also
+// return the same errors as Convert.
 func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 	c.ParkOnce()
 	h.lockAndUpdateTime()
@@ -89,16 +93,18 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	return h.View().PersistentLock(state.PersistentKey{Ino: l.entry.Ino, Session: h.session.id(), ID: uint64(l.entry.PersistentID())})
 }
 
-// DenyKeyedLocks makes CheckKey fail with ErrNoKey from now on, so that the holders of keyed locks
-// stop. It is for a host whose state has diverged from the cluster's, and must be followed by
-// Drain.
+// DenyKeyedLocks makes all later CheckKey calls fail with ErrNoKey. The holders of keyed locks poll
+// CheckKey, so they conclude that their locks are gone and stop working. Use DenyKeyedLocks on a
+// host whose state has diverged from the cluster's, and call Drain afterward.
 func (h *Host) DenyKeyedLocks() { h.deniesKeyedLocks.Store(true) }
 
-// KeyCheckTime is long enough for every holder of a keyed lock to poll its key once.
+// KeyCheckTime is long enough for every holder of a keyed lock to call CheckKey once, and so to
+// notice that its lock was revoked.
 const KeyCheckTime = 2 * time.Second
 
-// awaitKeyChecks delays shutdown after DenyKeyedLocks until the holders have polled their keys.
-// Otherwise they would mistake the daemon's exit for an outage and keep running.
+// awaitKeyChecks delays shutdown if DenyKeyedLocks has been called. This gives the holders of keyed
+// locks time to learn from CheckKey that their locks are gone. Otherwise they would mistake the
+// daemon's exit for an outage and keep running.
 func (h *Host) awaitKeyChecks() {
 	if !h.deniesKeyedLocks.Load() {
 		return

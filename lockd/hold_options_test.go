@@ -73,8 +73,8 @@ func TestStaleRevocationLeavesTheKey(t *testing.T) {
 	})
 }
 
-// A partitioned host's view shows a keyed lock as held forever, so CheckKey must report that the
-// host's lease has expired.
+// A partitioned host gets no updates, so its view shows a keyed lock as held forever. Only the
+// lease tells the holder when to stop, so CheckKey must report that no lease time is left.
 func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

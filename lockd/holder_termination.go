@@ -15,8 +15,9 @@ import (
 	"time"
 )
 
-// holderTermination tracks one holder from the loss or release of its lock until the lock can be
-// granted to someone else.
+// holderTermination tracks the termination of a holder that has lost or released its lock. The
+// holder or its children may still be working, so the lock is not granted to anyone else until the
+// termination is complete.
 type holderTermination struct {
 	id         uint64        // the holder's ID in the guard; 0 if it is not fenced
 	grace      time.Duration // grace period that the holder declared, or 0
@@ -30,8 +31,9 @@ func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
 	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
 }
 
-// limitWait limits to one session TTL how long the host keeps waiting for a dead holder's remaining
-// processes to exit. It is called if the lock is revoked during that wait.
+// limitWait is called if a lock is revoked after its holder has died, while the host is waiting for
+// the processes that the holder left behind. The host then waits at most one more session TTL for
+// them to exit.
 func (e *holderTermination) limitWait(why string) {
 	select {
 	case e.killReason <- why:
@@ -54,8 +56,8 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 }
 
 // termination returns the termination in progress for l's holder, or nil. l may be either the lock
-// that was lost or its substitute. The lost lock keeps a reference to the termination because
-// closing its descriptor ends the grace period.
+// that was lost or its substitute. The lost lock needs this reference because the holder closes
+// that lock's descriptor to signal that it has stopped working.
 func (l *Lock) termination() *holderTermination {
 	if l.rare == nil {
 		return nil
@@ -63,8 +65,9 @@ func (l *Lock) termination() *holderTermination {
 	return l.rare.termination
 }
 
-// isTerminatedOnLoss reports whether the holder terminates when it loses the lock, that is, whether
-// the lock is fenced or has a grace period.
+// isTerminatedOnLoss reports whether the host waits for the holder to stop if the lock is lost.
+// That is the case if the lock is fenced, or if the holder has promised to stop on its own (see
+// Host.SetGrace).
 func (l *Lock) isTerminatedOnLoss() bool {
 	return l.rare != nil && (l.rare.fencedHolder != nil || l.rare.grace > 0 && l.Mode() != 0)
 }
@@ -73,8 +76,8 @@ func (l *Lock) isTerminatedOnLoss() bool {
 // lock.
 func (l *Lock) isOrWillBeTerminated() bool { return l.isTerminatedOnLoss() || l.termination() != nil }
 
-// startTermination creates the termination for l's holder. If l is still held in the table, a
-// substitute takes its place until the termination calls freeLock.
+// startTermination returns a new holderTermination for l's holder. If l is still held in the table,
+// a substitute takes its place. Calling the result's freeLock function releases the substitute.
 func (h *Host) startTermination(l *Lock) *holderTermination {
 	e := h.newTermination(l.entry.Ino, 0, func() {})
 	e.grace = l.rare.grace
@@ -109,9 +112,10 @@ func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 	})
 }
 
-// killAndAwaitExit waits up to one session TTL for a holder to finish. A fenced holder is killed
-// once it closes its descriptor or its grace period ends. An unfenced holder is finished when it
-// closes its descriptor.
+// killAndAwaitExit waits up to one session TTL for a holder to stop after it has lost its lock. The
+// holder signals that it has stopped working by closing its descriptor. For an unfenced holder,
+// that is enough. A fenced holder must also be dead, so it is killed after the close or at the end
+// of its grace period, whichever comes first.
 func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	limit := h.SessionTTL()
 	deadline, timeout := h.Now()+limit, time.NewTimer(limit)
@@ -139,8 +143,9 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 }
 
 // releaseFencedLock frees a fenced lock whose descriptor was unlocked or closed. If the holder is
-// alive, that happens immediately. If it has died, the lock is kept until the guard has killed its
-// remaining processes. The caller must hold the mutex, which releaseFencedLock releases.
+// alive, the lock is freed immediately. If the holder has died, the lock is kept until the guard
+// has killed the processes that the holder left behind. The caller must hold the mutex, which
+// releaseFencedLock releases.
 func (h *Host) releaseFencedLock(e *holderTermination) {
 	h.mu.AssertHeld()
 	h.startHolderTask()
@@ -172,10 +177,10 @@ func (h *Host) finishTermination(e *holderTermination) {
 	e.freeLock()
 }
 
-// revokeIfInGracePeriod treats the close of a fenced lock as a loss if the lease is about to
-// expire. At that point, a holder with a grace period, such as lockfs run, stops on its own and
-// closes the lock. This must not count as a normal release, because the holder's other processes
-// still have to be killed.
+// revokeIfInGracePeriod revokes a fenced lock that is being closed while the lease is about to
+// expire. It applies only to holders that have set a grace period, as `lockfs run` does. Such a
+// holder stops on its own when the lease runs low, and closes its descriptor. This must not count
+// as a normal release, because the holder's other processes still have to be killed.
 func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) {
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
@@ -195,9 +200,10 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	}
 }
 
-// RevokeUnclosed must be called before Release for a descriptor that was still open when its mount
-// went away. If the holder is fenced or has a grace period, its lock and byte ranges are reported
-// as lost, but keep excluding others until it is dead.
+// RevokeUnclosed revokes the locks of a descriptor that was still open when its mount went away. It
+// affects only a holder that is fenced or has called SetGrace. The holder's lock and byte ranges
+// are reported as lost, but they keep excluding others until the holder is dead. Call
+// RevokeUnclosed before Release.
 func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()

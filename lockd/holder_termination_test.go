@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// revokeFirst revokes the first lock of a resource on host1.
+// revokeFirst makes host1 revoke the first lock that Host.Locks lists for the resource.
 func (r *fenceRig) revokeFirst(ino uint64) {
 	r.Helper()
 	r.must(r.h.Revoke(call(5), &r.h.Locks(ino)[0], "revoked"))

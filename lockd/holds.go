@@ -35,9 +35,9 @@ func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 	}
 }
 
-// findHold returns the caller's hold that matches claim. If a process still has the hold, findHold
-// waits up to orphanWaitTimeout for it to become an orphan, because close(2) returns before the
-// daemon has handled it.
+// findHold returns the caller's hold that matches the given HoldClaim. If a process still has the
+// lock, findHold waits up to orphanWaitTimeout for the lock to become an orphan. The process may
+// have closed its descriptor already, because close(2) does not wait for the daemon.
 func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
 	if !h.View().HasTimedLocks() {
 		return nil, ErrFormatLevel

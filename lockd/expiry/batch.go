@@ -14,25 +14,25 @@ type Batch struct {
 	Sessions []uint64
 }
 
-// BatchID identifies a batch uniquely across the cluster.
+// BatchID identifies a [Batch] of session renewals. It is unique across the cluster.
 type BatchID struct {
 	TrackerID uint64 // the clock ID of the tracker that created the batch; see New
 	Count     uint64 // sequence number within that tracker, starting at 1
 }
 
-// A Receipt tells a host that has sent a batch of renewals which log entry was created in response.
-// It confirms that the entry at Index was created after Batch was sent, and therefore also after
-// all earlier batches from the same tracker.
+// A Receipt acknowledges a batch of renewals by telling its sender the index of the resulting log
+// entry. It confirms that this entry was created after the batch was sent. The same is therefore
+// true of all earlier batches from the same [Tracker].
 type Receipt struct {
 	Batch BatchID
 	Index uint64
 }
 
-// Sender identifies a follower, that is, a host that sends its batches of renewals through this
-// one. The caller chooses the values.
+// Sender identifies a follower, which is a host that sends its batches of renewals through the
+// local host. The caller may number its followers however it likes.
 type Sender uint64
 
-// A Delivery pairs a receipt with the follower that it must be sent to.
+// A Delivery is a [Receipt] for a batch of renewals, addressed to the follower that sent the batch.
 type Delivery struct {
 	Sender  Sender
 	Receipt Receipt
@@ -44,8 +44,9 @@ type Renewal struct {
 	Stamp   int64
 }
 
-// batches holds a tracker's next batch of renewals, and remembers what went into earlier batches so
-// that their receipts can be passed on.
+// batches holds the next batch of renewals that this host will send. It also remembers what went
+// into earlier batches, so that when one is acknowledged, the host can notify the followers whose
+// renewals it contained.
 type batches struct {
 	count           uint64          // sequence number of the last batch
 	sessions        map[uint64]bool // sessions to renew in the next batch
@@ -54,8 +55,8 @@ type batches struct {
 	deliveries      []Delivery
 }
 
-// followerBatch is a batch of renewals that another host sent through this one, and that was merged
-// into one of this tracker's batches.
+// followerBatch is a batch of renewals that the local host received from a follower and merged into
+// one of its own batches.
 type followerBatch struct {
 	count  uint64 // sequence number of the batch it was merged into
 	sender Sender
@@ -69,17 +70,18 @@ type ownRenewal struct {
 	index uint64 // log index from the batch's receipt; 0: no receipt yet
 }
 
-// Limits on how many followers' batches, and how many of this host's renewals, are remembered while
-// they await a receipt. Beyond a limit the oldest are dropped, because their hosts have sent newer
-// ones by then.
+// These constants limit how many unacknowledged renewals the host remembers: batches from its
+// followers, and renewals of its own session. When a limit is exceeded, the oldest item is dropped.
+// By then, the host that sent it has already sent a newer one.
 const (
 	maxFollowerBatches = 1 << 12
 	maxOwnRenewals     = 16
 )
 
-// RenewOwn queues a renewal of this host's own session; view is the host's current state. If the
-// format level supports batches, TakeLeases returns the renewal once it has taken effect. Otherwise
-// a SessionRenewed change confirms the renewal, and carries the time at which it was sent.
+// RenewOwn queues a renewal of this host's own session. The view must be the host's current state.
+//
+// If the format level supports a [Batch] of renewals, TakeLeases returns r after r has taken
+// effect. Otherwise a SessionRenewed change confirms the renewal and carries r.Stamp.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -90,16 +92,15 @@ func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	b.renewals = keepLast(append(b.renewals, ownRenewal{Renewal: r, count: b.count + 1}), maxOwnRenewals)
 }
 
-// AddBatch merges a follower's batch into this tracker's next batch.
+// AddBatch merges a follower's batch of renewals into the next batch that this host will send.
 func (t *Tracker) AddBatch(now int64, sender Sender, batch Batch) {
 	b := &t.batches
 	t.addSessions(now, batch.Sessions...)
 	b.followerBatches = keepLast(append(b.followerBatches, followerBatch{count: b.count + 1, sender: sender, batch: batch}), maxFollowerBatches)
 }
 
-// ResendBatches adds every renewal that has no receipt yet to the next batch. The caller uses it
-// after reconnecting toward the leader, because the old connection may have lost many hosts'
-// renewals.
+// ResendBatches adds all unacknowledged renewals to the next batch. Call it after reconnecting to
+// the leader or to a relay, because the old connection may have lost many hosts' renewals.
 func (t *Tracker) ResendBatches(now int64) {
 	for _, p := range t.batches.followerBatches {
 		t.addSessions(now, p.batch.Sessions...)
@@ -120,8 +121,8 @@ func (t *Tracker) addSessions(now int64, ids ...uint64) {
 
 func keepLast[T any](list []T, n int) []T { return list[max(0, len(list)-n):] }
 
-// TakeBatch returns the next batch to send toward the leader. exists is false if this host is the
-// leader or has no renewals to send.
+// TakeBatch returns the next batch of renewals to send toward the leader. The second result is
+// false if this host is the leader or has no renewals to send.
 func (t *Tracker) TakeBatch() (batch Batch, exists bool) {
 	b := &t.batches
 	if t.isLeader || len(b.sessions) == 0 {
@@ -179,17 +180,17 @@ func (t *Tracker) AddReceipt(r Receipt) {
 	}
 }
 
-// TakeDeliveries returns the receipts to send to followers. Call it after HandleChanges and
-// AddReceipt.
+// TakeDeliveries returns the acknowledgments to send to followers for their batches of renewals.
+// Call it after HandleChanges and AddReceipt.
 func (t *Tracker) TakeDeliveries() []Delivery {
 	all := t.batches.deliveries
 	t.batches.deliveries = nil
 	return all
 }
 
-// TakeLeases returns this host's renewals that have taken effect. The host may measure its lease
-// from the time at which it sent any of them. view is the host's current state. Call TakeLeases
-// after HandleChanges and AddReceipt.
+// TakeLeases returns the renewals of this host's session that have taken effect. Each one extends
+// the lease, which the host may measure from the renewal's Stamp. The view must be the host's
+// current state. Call TakeLeases after HandleChanges and AddReceipt.
 func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
 	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
 		if own.index == 0 || own.index > view.Index() {

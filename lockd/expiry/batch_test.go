@@ -137,8 +137,9 @@ func TestLeaseCountsOnlyFromRenewalInEntry(t *testing.T) {
 	want("after a lost batch was repeated", l.state.View(), 30)
 }
 
-// BenchmarkLeader measures the leader's work that could grow with the number of sessions: a round
-// of renewals, and an entry with one command. The model in `make scale` uses the results.
+// BenchmarkLeader measures two tasks of the leader whose cost could grow with the number of
+// sessions: renewing all sessions, and applying an entry with one command. The model in `make
+// scale` uses the results.
 func BenchmarkLeader(b *testing.B) {
 	l := newTestLeader(b, 10_000)
 	b.Run("renewals", func(b *testing.B) {
@@ -160,8 +161,9 @@ func BenchmarkLeader(b *testing.B) {
 	})
 }
 
-// reportCPU reports the CPU time per session since start. Unlike wall time, it includes the garbage
-// collector and is unaffected by other programs on a busy machine.
+// reportCPU reports the CPU time used per session since the given reading of cpuTime. Unlike wall
+// time, CPU time includes the garbage collector and is unaffected by other programs on a busy
+// machine.
 func (l *testLeader) reportCPU(b *testing.B, start int64) {
 	b.ReportMetric(float64(cpuTime(b)-start)/float64(b.N*len(l.ids)), "cpu-ns/session")
 }

@@ -13,16 +13,19 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts in testdata. Each directive gives a time in seconds. The test
-// prints and applies all commands that are due by then, and then runs the directive's lines:
+// TestScripts runs the golden scripts in testdata. Each directive first advances the clock to S
+// seconds, printing and applying the commands that become due. It then runs its input lines:
 //
 //	run at=S
-//	lead|follow|hand-over       start leading, stop leading, print the renewals to forward
-//	open HOST TTL               open a session; TTL in seconds
-//	renew SESSION STAMP
-//	hold SECONDS                a host takes a hold with this duration, and leaves
-//	put-off                     an entry defers its deadlock search
-//	lose|find                   start or stop losing the proposed commands
+//	lead                  become the leader
+//	follow                stop being the leader
+//	hand-over             print the renewals to forward to the leader
+//	open HOST TTL         open a session; TTL is in seconds
+//	renew SESSION STAMP   renew a session; STAMP is when its host sent the renewal
+//	hold SECONDS          create a hold with this duration, and close its session
+//	put-off               report that an entry has deferred its deadlock search
+//	lose                  start dropping the proposed commands
+//	find                  stop dropping them
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		r := &script{d: New(1), s: state.New()}

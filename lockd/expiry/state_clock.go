@@ -32,8 +32,8 @@ func (t *Tracker) ExportClock() (value time.Duration, at int64) {
 	return t.stateClock.value, t.stateClock.appliedAt
 }
 
-// ImportClock restores the results of the previous daemon's ExportClock after a reload. Without
-// them, the time since the clock last advanced would be lost, and every hold would last that much
+// ImportClock restores the clock reading that the previous daemon saved with ExportClock. Otherwise
+// a reload would lose the time since the clock last advanced, and every hold would last that much
 // longer.
 func (t *Tracker) ImportClock(value time.Duration, at int64) {
 	t.stateClock.value, t.stateClock.appliedAt = value, at

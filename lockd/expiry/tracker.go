@@ -10,20 +10,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Intervals, expressed as divisors of a session's TTL.
+// These constants control how often the leader proposes renewals and expirations. Divide a
+// session's TTL by a constant to get the corresponding interval.
 const (
-	// the minimum interval between two renewal entries, and between two attempts to expire a
-	// session
+	// TTL/renewalPausesPerTTL is the minimum interval between two renewal entries. It is also the
+	// minimum interval between two attempts to expire a session.
 	renewalPausesPerTTL = 10
-	// the minimum interval between renewal entries when renewals are sent in batches; it is shorter
-	// so that the receipt for a batch arrives well before the host repeats its renewal
+	// batchPausesPerTTL replaces renewalPausesPerTTL for renewal entries if the format level
+	// supports [Batch]. The shorter interval lets a batch be acknowledged well before the host
+	// repeats its renewal.
 	batchPausesPerTTL = 40
 	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
 
-// A deferred deadlock search continues over several log entries. The pause before each of them
-// equals the time that the previous one took to apply, clamped to these limits. Searches thus leave
-// at least half of the time to other entries.
+// A deferred deadlock search is spread over several log entries. Between two such entries, the
+// leader pauses for as long as the first one took to apply, but within the limits below. This keeps
+// searches from using more than half of the log's time.
 const (
 	minSearchPause = int64(50 * time.Millisecond)
 	maxSearchPause = int64(2 * time.Second)
@@ -42,8 +44,8 @@ type Tracker struct {
 	pending        map[uint64]int64   // stamps of the renewals not yet proposed, by session
 	firstPendingAt int64              // when the oldest pending renewal arrived
 	lastProposed   int64              // when renewals were last proposed
-	// when the next entry that continues deferred work or a deferred search is due; 0: none is
-	// needed
+	// nextDeferredAt is when to propose the next entry that continues deferred work or an
+	// unfinished deadlock search. It is 0 if no such entry is needed.
 	nextDeferredAt int64
 	lastDeferredAt int64 // when the last such entry was proposed
 	needsClock     bool  // that entry must carry the leader's time
@@ -200,8 +202,8 @@ func (t *Tracker) hasPending() bool {
 	return len(t.pending) > 0 || t.hasBatches && len(t.batches.sessions) > 0
 }
 
-// notePending updates firstPendingAt and shortestTTL. It must be called before the session's
-// renewal is added.
+// notePending records the arrival time and TTL of a renewal, which determine when the pending
+// renewals are proposed. It must be called before the renewal is queued.
 func (t *Tracker) notePending(now int64, session uint64) {
 	if !t.hasPending() {
 		t.firstPendingAt = now
@@ -211,8 +213,9 @@ func (t *Tracker) notePending(now int64, session uint64) {
 	}
 }
 
-// Renew queues an unbatched renewal, whose stamp is written to the log. The stamp is the time at
-// which the host sent the renewal, on its own clock. Only the newest stamp of each session is kept.
+// Renew queues a renewal together with its stamp, which is the time of sending according to the
+// sender's clock. Unlike a renewal in a [Batch], it has its stamp written to the log. Only the
+// newest stamp of each session is kept.
 func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	t.notePending(now, session)
 	if old, exists := t.pending[session]; !exists || stamp > old {
@@ -249,7 +252,8 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 
 // renewalsDue returns when the pending renewals should be proposed. The leader collects renewals
 // for 1/100 of the shortest TTL among them, starting when the first one arrives. It also waits
-// until 1/10 of that TTL (1/40 with batches) has passed since the previous renewal entry.
+// until 1/10 of that TTL has passed since the previous renewal entry, or 1/40 if the format level
+// supports [Batch].
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {
@@ -258,8 +262,9 @@ func (t *Tracker) renewalsDue() int64 {
 	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
-// TakeDue returns the commands to propose now, in a single entry, and the sessions that they
-// expire. wall is the commands' timestamp, in Unix nanoseconds.
+// TakeDue returns the commands that are due, which the caller must propose in a single entry. It
+// also returns the sessions that will expire as a result. The wall argument is the commands'
+// timestamp, in Unix nanoseconds.
 func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []ExpiredSession) {
 	if !t.isLeader {
 		return nil, nil

@@ -110,7 +110,8 @@ func AppendToDir(dir string, lines []byte) error {
 	return errors.Join(err, l.file.Close())
 }
 
-// rotate renames the current file over the old one, and starts a new file.
+// rotate renames the current file to oldFileName, replacing any file of that name, and starts a new
+// file.
 func (l *Log) rotate() error {
 	err := os.Rename(filepath.Join(l.dir, fileName), filepath.Join(l.dir, oldFileName))
 	if err != nil && !errors.Is(err, os.ErrNotExist) {

@@ -14,8 +14,8 @@ import (
 // Query selects lines from a history.
 type Query struct {
 	Since time.Time
-	// Path selects the lines for a path and everything below it. It is escaped as in notices. ""
-	// and "/" select all lines.
+	// Path selects the history lines about one file or directory, including everything below it.
+	// The path must be escaped as in notices. An empty path or "/" selects all lines.
 	Path string
 }
 
@@ -67,8 +67,9 @@ func (l *Log) Read(q Query) (a Result, err error) {
 type reader struct {
 	since []byte
 	path  []byte // see pathWord
-	// the "granted" line of each lock that is still held, by process and path; maintained only
-	// while reading the lines before the query's start time
+	// held tracks the locks that were granted before the query's start time and have not been
+	// released. It maps each process and path to the history line that recorded the grant. It is
+	// not updated once the reader has passed the start time.
 	held         map[string][]byte
 	first        []byte
 	hasAddedHeld bool // the lines in held have been added to the result
@@ -76,8 +77,8 @@ type reader struct {
 	isTruncated  bool
 }
 
-// pathWord returns the text to search lines for: " path=" followed by path. It returns nil if the
-// query covers the whole tree.
+// pathWord returns the text that a matching line must contain: " path=" followed by the path. It
+// returns nil if the query covers the whole tree.
 func pathWord(path string) []byte {
 	if path == "" || path == "/" {
 		return nil
@@ -105,14 +106,14 @@ func (r *reader) add(line []byte) {
 	r.append(line)
 }
 
-// cutTime splits a line into its time and its notice.
+// cutTime splits a history line into its timestamp and the notice that follows it.
 func cutTime(line []byte) (at, notice []byte, ok bool) {
 	at, notice, ok = bytes.Cut(line, []byte{' '})
 	return at, notice, ok && len(at) == len(timeLayout) && at[len(at)-1] == 'Z'
 }
 
-// matches reports whether a notice concerns the query's path, or has no path and so concerns the
-// whole host.
+// matches reports whether the query selects a notice, based on the notice's path. A notice without
+// a path concerns the whole host, and always matches.
 func (r *reader) matches(notice []byte) bool {
 	if r.path == nil {
 		return true

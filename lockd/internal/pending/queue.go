@@ -12,20 +12,23 @@ const (
 	maxBytes    = 512 << 10
 )
 
-// Limits on the entries in flight, that is, proposed but not yet committed. Commands are batched,
-// because the fixed cost of an entry on every host exceeds the cost of its commands. While one
-// entry is in flight, the next is proposed only when at least as many commands are waiting as are
-// in flight. While usualEntries entries are in flight, the next is proposed only when maxCommands
-// commands are waiting. No more than maxEntries entries are ever in flight, because session
-// renewals share the log.
+// These constants limit the entries in flight, that is, proposed but not yet committed. Commands
+// are batched, because the fixed cost of an entry on every host exceeds the cost of its commands.
+// The more entries are in flight, the more commands must be waiting before the next entry is
+// proposed:
+//
+//   - With one entry in flight, the waiting commands must at least equal those in flight.
+//   - With usualEntries or more, maxCommands commands must be waiting.
+//   - With maxEntries, nothing is proposed. More entries would delay session renewals, which go
+//     through the same log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
 )
 
-// maxInFlightCommands limits the proposed commands that have no result yet; once it is reached, no
-// further entry is proposed. A host may apply entries more slowly than they commit, and without
-// this limit its renewals would queue up behind them.
+// maxInFlightCommands limits the proposed commands that have no result yet. No further entry is
+// proposed while the host is at this limit. A host may apply entries more slowly than they commit.
+// Without the limit, a backlog would build up and delay the host's session renewals.
 const maxInFlightCommands = maxEntries * maxCommands
 
 // The backoff after a failed proposal starts at minPause and doubles up to maxPause.
@@ -94,8 +97,8 @@ func (q *Queue[L]) Add(c *Command[L]) {
 	q.list = append(q.list, c)
 }
 
-// Replace puts c in the place of the pending command that is passed as the first argument, under
-// the same sequence number. It does nothing if that command is not in the queue.
+// Replace replaces the old command with c, which takes over its sequence number. It does nothing if
+// the old command is not in the queue.
 func (q *Queue[L]) Replace(old, c *Command[L]) {
 	if i := slices.Index(q.list, old); i >= 0 {
 		c.Seq = old.Seq

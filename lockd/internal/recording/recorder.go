@@ -45,7 +45,8 @@ type Recorder struct {
 }
 
 // Event is a grant, conversion, release or loss of a lock. The fields mirror those of
-// [notice.Notice]. UID is the user whose share of the history is charged.
+// [notice.Notice]. Each user may write only a limited amount of history, and the event counts
+// against the limit of the user in UID.
 type Event struct {
 	Kind       notice.Kind
 	Mode       queue.Mode
@@ -72,7 +73,8 @@ type lockUse struct {
 	last   notice.Notice // the most recent event after first; zero if there is none
 	grants uint64
 	uid    uint32
-	// the resource's directory at the time of the first event; 0 if it has none
+	// parent is the directory that contained the resource when the first of these events happened.
+	// It is 0 if the resource had no directory.
 	parent uint64
 	comm   *atomic.Pointer[string] // the process name, read early because the process may exit
 }
@@ -111,8 +113,9 @@ func (r *Recorder) Note(e Event) {
 	}
 }
 
-// addUse starts recording a process's activity on a resource in the current interval. If this is
-// the process's first event in the interval, its name is read later, after Mu has been released.
+// addUse creates the record of a process's activity on a resource, which lasts until the next write
+// to the history. If the process has no other such record, addUse also arranges for the process's
+// name to be read after Mu has been released.
 func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
@@ -154,7 +157,8 @@ func (r *Recorder) Write() {
 func (r *Recorder) WriteLocked() { r.append(r.takeLines()) }
 
 // takeLines drains the buffered events and returns them as history lines, followed by an overflow
-// line if any were dropped. It starts a new interval. The caller must hold Mu.
+// line if any were dropped. It also resets the per-user limits on buffered events. The caller must
+// hold Mu.
 func (r *Recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {

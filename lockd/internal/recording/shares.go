@@ -50,8 +50,9 @@ type userShares struct {
 	fullAt     map[uint32]int64 // when each user's token bucket is full again, on Recorder.Now's clock
 }
 
-// admitUse counts a new (process, resource) pair against a user's limit for the current interval.
-// It returns false if the pair would exceed a limit and must not be recorded.
+// admitUse reports whether another (process, resource) pair may be recorded in the history for a
+// user. If so, it counts the pair. Between two writes to the history, each user may add maxUses
+// pairs, and all non-root users together may add maxSharedUses.
 func (s *userShares) admitUse(uid uint32) bool {
 	if s.uses[uid] >= maxUses || uid != quota.Root && s.sharedUses >= maxSharedUses {
 		return false
@@ -83,7 +84,8 @@ func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	return true
 }
 
-// startInterval resets the per-interval counts, and forgets the users whose bucket is full again.
+// startInterval resets the counts of recorded pairs after a write to the history. It also deletes
+// the token buckets that have refilled completely, because a missing bucket counts as full.
 func (s *userShares) startInterval(now int64) {
 	s.uses, s.sharedUses = nil, 0
 	maps.DeleteFunc(s.fullAt, func(_ uint32, fullAt int64) bool { return fullAt <= now })

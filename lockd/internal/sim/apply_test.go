@@ -76,7 +76,8 @@ func (h *host) applyEntries(n int) {
 	h.proposeDue()
 }
 
-// handleChanges passes the changes of some entries to the host's table and processes.
+// handleChanges passes the changes from newly applied log entries to the host's table and
+// processes.
 func (h *host) handleChanges(changes []state.Change) {
 	h.needsCheck = true
 	h.s.entriesSinceCheck++
@@ -153,8 +154,8 @@ func (h *host) rejoin() {
 	h.openSession()
 }
 
-// commandAnswered handles the command result c. It completes the pending command with that sequence
-// number, and all earlier ones.
+// commandAnswered handles the command result c. It completes all pending commands with sequence
+// numbers up to and including c.Seq.
 func (h *host) commandAnswered(c state.Change) {
 	for len(h.unacked) > 0 && h.unacked[0].cmd.Seq <= c.Seq {
 		p := h.unacked[0]

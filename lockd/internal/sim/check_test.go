@@ -47,8 +47,9 @@ type heldLock struct {
 	path []uint64 // from the root to its resource
 }
 
-// checkExclusion checks mutual exclusion across all hosts: locks of different owners must not
-// conflict anywhere on their paths, and locks of one owner must not conflict on the same resource.
+// checkExclusion checks mutual exclusion across all hosts. The locks of different processes must
+// not conflict, and this includes their intents on ancestor directories. Two locks of the same
+// process must not conflict if they are on the same resource.
 func (s *sim) checkExclusion() {
 	var all []heldLock
 	for _, h := range s.hosts {
@@ -129,9 +130,9 @@ func (s *sim) checkToken(k *lock) {
 	s.tokens[k.Ino] = grantedToken{k.Token, k}
 }
 
-// checkValue checks that a holder of PR or stronger sees the newest value. The generation that it
-// sees may be out of date if its host has not yet applied a rename or link of the file, because a
-// lock does not prevent all such operations.
+// checkValue checks that a holder of PR or stronger sees the newest value. It tolerates an outdated
+// generation if the holder's host has not yet applied a rename or link of the file. Giving a file a
+// new path can increase its generation, and a lock does not always prevent that.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
@@ -261,8 +262,8 @@ func (k *lock) isExcludedBy(o *lock) bool {
 	return k.isExcludedAt(o, k.proc.h.view.Ancestors(nil, k.Ino), o.proc.h.view.Ancestors(nil, o.Ino))
 }
 
-// isExcludedAt is like isExcludedBy, but the caller supplies the paths: first that of k, and then
-// that of o.
+// isExcludedAt is like isExcludedBy, but takes each lock's path as a list of inode numbers that
+// starts at the root. The first list is k's, and the second is o's.
 func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	for _, ino := range path {
 		want := k.Wanted.Intent()
@@ -277,9 +278,11 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 }
 
 // isBehind reports whether k's request is blocked by an intent that another waiting request, o,
-// holds on a directory. The intent does not count if o would give it up to make way for k. That
-// happens only if k is a conversion or comes from another host, and o's owner holds no lock at or
-// below the directory.
+// holds on a directory. The intent does not count if o would give it up to make way for k. o gives
+// it up only if both of these are true:
+//
+//   - k is a conversion, or comes from another host.
+//   - o's process holds no lock at or below the directory.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false
@@ -297,8 +300,9 @@ func (k *lock) isBehind(o *lock) bool {
 	return !queue.Compatible(want, o.Wanted.Intent())
 }
 
-// ownerHoldsAt reports whether the owner of k has a lock at or below a resource, so that k's
-// request there counts as a conversion.
+// ownerHoldsAt reports whether k's process has a lock at or below a resource. If it does, the table
+// treats k's request as a conversion at that resource, because the process already has a lock or
+// intent there.
 func (k *lock) ownerHoldsAt(ino uint64) bool {
 	return slices.ContainsFunc(k.proc.locks, func(l *lock) bool {
 		return l.modeAt(ino) >= queue.CR && (l == k || l.Ino != ino || k.Ino != ino) &&

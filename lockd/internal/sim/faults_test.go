@@ -46,8 +46,8 @@ func (h *host) cutNetwork() {
 	s.tracef("%s: cut off for %v", h.name, time.Duration(h.cutUntil-s.now))
 }
 
-// holdLog keeps the host from applying entries for a random time, although it can still send. If
-// that lasts longer than the TTL, it checks that the lease has expired.
+// holdLog keeps the host from applying entries for a random time. The host can still send messages.
+// If the fault lasts longer than the TTL, holdLog checks that the host's lease has expired.
 func (h *host) holdLog() {
 	s := h.s
 	s.LogsHeld++
@@ -112,7 +112,7 @@ func (h *host) resume() {
 	}
 }
 
-// heal ends all faults of the host.
+// heal clears all faults that were injected into the host.
 func (h *host) heal() {
 	s := h.s
 	h.cutUntil, h.logHeldUntil, h.unawareUntil = min(h.cutUntil, s.now), min(h.logHeldUntil, s.now), min(h.unawareUntil, s.now)
@@ -183,8 +183,8 @@ func (h *host) runInLife(life int, do func()) {
 	}
 }
 
-// send sends a message to the presumed leader: the host that this host, or its chain of relays,
-// believes to be leading.
+// send sends a message to the host that is believed to be the leader. If this host uses a relay,
+// the message travels up the chain of relays, and the last relay chooses the destination.
 func (h *host) send(deliver func(to *host)) {
 	if h.isRelayed() {
 		h.sendTo(h.upstream(), func(to *host) { to.send(deliver) })

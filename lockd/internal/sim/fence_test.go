@@ -44,9 +44,9 @@ func (w *writer) modeAt(ino uint64) queue.Mode {
 // hasFences reports whether this run uses fences. Such runs start at the newest format level.
 func (s *sim) hasFences() bool { return s.seed%4 < 2 && s.seed%5 < 3 }
 
-// startWriting starts the simulated process that writes under a newly granted lock. It checks that
-// no process is still writing under an earlier, conflicting lock. It also registers the new holder
-// with the guard if its host sees a fence.
+// startWriting starts a simulated process that writes while holding the newly granted lock k. It
+// checks that no process is still writing under an earlier, conflicting lock. If the lock is fenced
+// according to the host's view, startWriting also registers the new holder with the guard.
 func (k *lock) startWriting() {
 	h, s := k.proc.h, k.proc.h.s
 	if k.onGrant != nil {
@@ -79,7 +79,8 @@ func (w *writer) excludes(next *writer) bool {
 	})
 }
 
-// stopWriting stops the simulated process that writes under k, because k is being released.
+// stopWriting stops the simulated process that writes while holding the lock k. It is called when k
+// is released.
 func (k *lock) stopWriting() {
 	if k.writer != nil {
 		k.writer.diesAt, k.writer = k.proc.h.s.now, nil
@@ -94,9 +95,10 @@ func (s *sim) checkGuarded(k *lock) {
 	}
 }
 
-// endFencedHolder takes a fenced lock away from its holder, as happens when the lock is revoked,
-// its TTL expires or its process dies. The guard needs some time to kill the process that writes
-// under the lock, and a substitute keeps the lock until then.
+// endFencedHolder takes a fenced lock away from its holder. This simulates a revocation, the expiry
+// of the lock's TTL, or the death of the process that took the lock. Another process may still be
+// writing under the lock. The guard needs some time to kill that writer, and a substitute keeps the
+// lock until then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++

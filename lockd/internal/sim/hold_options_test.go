@@ -41,8 +41,9 @@ func (k *lock) setTerms() {
 	h.table.Persist(&k.Lock, terms)
 }
 
-// attachJob associates a newly granted lock with its job, and checks that the lock has the fencing
-// token that the job started with.
+// attachJob associates a newly granted lock with its job, a simulated `lockfs run --max-outage`.
+// The job may have reclaimed the lock after an outage, so attachJob checks that the fencing token
+// has not changed since the job started.
 func (k *lock) attachJob() {
 	j, h := k.job, k.proc.h
 	if k.Token != j.token {
@@ -65,9 +66,9 @@ func (h *host) extendDeadlines() {
 	}
 }
 
-// mayReclaim reports whether the process should adopt a keyed orphan lock, so that the job that ran
-// under it can continue. If not, the process occasionally tries to revoke the lock, as an operator
-// might.
+// mayReclaim reports whether the process should adopt a keyed orphan lock, so that the lock's
+// previous holder can keep running. When it returns false, mayReclaim occasionally also proposes to
+// revoke the lock, as an operator might.
 func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
 	s := p.h.s
 	switch j := s.jobs[orphan.Key()-1]; {
@@ -83,7 +84,8 @@ func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
 	return false
 }
 
-// stopJob stops the job of a lock that is about to be released.
+// stopJob stops the simulated `lockfs run --max-outage` command that holds k, if there is one. It
+// is called before k is released.
 func (k *lock) stopJob() {
 	if k.job != nil {
 		k.job.isStopped = true

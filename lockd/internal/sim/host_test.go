@@ -155,8 +155,9 @@ func (h *host) repeat(d int64, do func()) {
 	h.schedule(h.s.rng.Int64N(d), again)
 }
 
-// openSession requests a session until the host has one. It switches to a new nonce after a quarter
-// of the TTL, because the lease is measured from the first request with that nonce.
+// openSession requests a session until the host has one. The lease is measured from the first
+// request that used the same nonce, so a late success would leave little of it. The host therefore
+// switches to a new nonce after a quarter of the TTL.
 func (h *host) openSession() {
 	h.session, h.unacked = 0, nil
 	h.nonce++
@@ -225,7 +226,8 @@ func (h *host) propose(cmd *statepb.Command, done func(state.Change, bool)) {
 	h.unacked = append(h.unacked, &pendingCommand{cmd, h.s.now, done})
 }
 
-// sendFrom sends the pending commands in one entry, starting at the given sequence number.
+// sendFrom sends the pending commands whose sequence number is at least the given one. They all go
+// into a single entry.
 func (h *host) sendFrom(from uint64) {
 	var cmds []*statepb.Command
 	for _, p := range h.unacked {

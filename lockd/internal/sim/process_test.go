@@ -113,7 +113,7 @@ var modes = []queue.Mode{
 	queue.EX, queue.EX, queue.EX, queue.EX,
 }
 
-// randomNode returns a node that the host sees, or nil.
+// randomNode returns a random file or directory from the host's view, or nil.
 func (p *proc) randomNode() *state.Node {
 	s, v := p.h.s, p.h.view
 	var nodes []*state.Node
@@ -206,9 +206,9 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// findOwn returns the other locks of k's process that could conflict with k's request. OwnLocks can
-// either list the locks or refer to a ProcessIndex. Half of the processes use an index, so that
-// both forms are tested.
+// findOwn returns the process's other locks that could conflict with the request k. The result
+// either lists the locks or points to a table.ProcessIndex that contains them. Half of the
+// processes use an index, so that both forms are tested.
 func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
@@ -557,8 +557,8 @@ func (p *proc) propose(cmd *statepb.Command, then func(state.Change, bool)) {
 	h.sendFrom(h.seq)
 }
 
-// namesFile reports whether a local lock or request protects n's name. Package fs does not unlink
-// such a file.
+// namesFile reports whether n has a local lock or request that prevents unlinking it (see
+// table.Lock.OutlivesName). Package fs does not unlink such a file.
 func (h *host) namesFile(n *state.Node) bool {
 	for l := range h.table.LocksOf(n.Ino) {
 		if !l.OutlivesName {
@@ -569,8 +569,8 @@ func (h *host) namesFile(n *state.Node) bool {
 }
 
 // removeNode removes one of n's names. It normally calls Table.Pin to block new locks on n. An
-// unlink in the posix mount view skips that, because the file's locks survive the unlink, unless
-// the file is a semaphore slot or is fenced.
+// unlink in the posix mount view does not need to, because the file's locks survive it. Semaphore
+// slots and fenced files are always pinned, however.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -630,8 +630,8 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 }
 
 // replaceFile renames a file over another one. It normally calls Table.Pin to block new locks. A
-// rename in the posix mount view skips that, because the replaced file's locks survive the rename,
-// unless either file is a semaphore slot or is fenced.
+// rename in the posix mount view does not need to, because the replaced file's locks survive it. If
+// either file is a semaphore slot or is fenced, however, both are always pinned.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

@@ -207,9 +207,10 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 	return r.commitEntry(state.EncodeEntry([]*statepb.Command{cmd}), r.s.now)
 }
 
-// checkRefusal checks that no host sends an invalid command. There are two harmless exceptions:
-// InUse or SetRemovable for a lock that has been released in the meantime, and Release for an
-// unlinked file that the host has just stopped retaining.
+// checkRefusal checks that no host sends an invalid command. It allows two harmless exceptions:
+//
+//   - An InUse or SetRemovable command may refer to a lock that was released in the meantime.
+//   - A Release command may refer to an unlinked file that the host has just stopped keeping alive.
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	var decoded statepb.Batch
 	if err := proto.Unmarshal(entry, &decoded); err != nil {
@@ -258,7 +259,8 @@ func (r *raft) checkLockDelay(ino uint64) {
 	}
 }
 
-// compareHost checks that an entry has the same changes on every host, and leads to the same state.
+// compareHost checks that applying an entry produces the same changes and the same state on every
+// host.
 func (r *raft) compareHost(h *host, index uint64, changes []state.Change) {
 	if !slices.Equal(changes, r.changes[index-1]) {
 		r.s.failf("%s: entry %d: %v, elsewhere %v", h.name, index, changes, r.changes[index-1])
@@ -288,8 +290,9 @@ func (s *sim) rereadSnapshot(v *state.View) *state.State {
 	return s.withSteps(st)
 }
 
-// withSteps lowers the state's step budget per entry in a quarter of the runs. The budget is then
-// so small that session teardown is split over several entries and commands have to be resent.
+// withSteps gives the state a tiny step budget in a quarter of the runs. Closing a session then
+// takes several entries. Commands that exceed an entry's budget are rejected, so hosts also have to
+// resend them.
 func (s *sim) withSteps(st *state.State) *state.State {
 	if s.seed%4 == 2 {
 		st.SetStepsPerEntry(300)

@@ -124,8 +124,8 @@ func hostNames(hosts []*host) (names []string) {
 	return names
 }
 
-// sendFeed sends follower f the current route, and the entries that this host has applied since its
-// last message to f.
+// sendFeed sends follower f the entries that this host has applied since its last message to f. The
+// message also lists the current chain of relays from the leader to this host.
 func (h *host) sendFeed(f *host) {
 	s, l, route, view := h.s, f.link, h.route(), h.view
 	first := l.sentIndex + 1

@@ -17,8 +17,8 @@ func (h *host) renew() {
 	h.sendRenewals()
 }
 
-// sendRenewals sends toward the leader the renewals of this host, and of the hosts that use it as
-// their relay.
+// sendRenewals sends the pending renewals toward the leader. They include this host's own renewal
+// and those of the hosts that use it as their relay.
 func (h *host) sendRenewals() {
 	if list := h.tracker.TakeRenewals(); len(list) > 0 {
 		h.send(func(to *host) {
@@ -40,9 +40,10 @@ func (h *host) sendRenewals() {
 	}
 }
 
-// handleReceipts processes the receipts that acknowledge batches of renewals. It forwards them to
-// the hosts that use this one as their relay, and extends this host's lease. A receipt may arrive
-// after the host that sent the batch has restarted.
+// handleReceipts processes the acknowledgments for batches of renewals. It forwards each
+// acknowledgment to the hosts whose renewals this host relayed, and extends this host's own lease.
+// An acknowledgment is delivered even if its recipient has restarted since sending the batch, so
+// the recipient must be able to ignore it.
 func (h *host) handleReceipts() {
 	for _, d := range h.tracker.TakeDeliveries() {
 		h.sendTo(h.s.hosts[d.Sender], func(to *host) {
@@ -65,8 +66,8 @@ func (h *host) handleReceipts() {
 	}
 }
 
-// checkStamp checks that a lease is measured from a time before the commit of the entry that last
-// renewed its session.
+// checkStamp checks that a lease does not start too late. The lease must start no later than the
+// commit of the session's last renewal.
 func (h *host) checkStamp(r expiry.Renewal) {
 	x, _ := h.view.Session(r.Session)
 	if commit := h.localTimeAt(h.s.raft.commitTimes[x.Renewed-1]); r.Stamp > commit {

@@ -119,8 +119,8 @@ func (h *host) newReport(x *reportedItem) *statepb.Reported {
 	return r.ToProto()
 }
 
-// answerSuspicions replies to the suspicions that involve this host. It also cancels requests that
-// are waiting for a lock of their own process.
+// answerSuspicions replies to the suspicions that involve this host. It also cancels any request
+// that is waiting for a lock held by the same process.
 func (h *host) answerSuspicions() {
 	if h.tickIfDue(); h.session == 0 {
 		return
@@ -155,13 +155,14 @@ func (h *host) answerSuspicions() {
 	h.answers = answered
 }
 
-// answeredRounds records how far a host has replied to one suspected deadlock: the last round in
-// which it replied "stuck", and the last round in which it replied at all.
+// answeredRounds records a host's replies to one suspected deadlock. The hosts may have to reply
+// several times, in numbered rounds. The stuck field is the last round in which the host confirmed
+// the deadlock. The denied field is the last round in which it either confirmed or denied it.
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether this host's waits and locks in a suspected cycle still exist. The
-// second result is a bit mask over the cycle's links. A bit is set if the holder in that link is
-// not waiting, and so could still release its lock.
+// checkLinks reports whether this host's waits and locks in a suspected cycle still exist. Each
+// element of x.Links pairs a wait with the lock that blocks it. Bit i of the second result is set
+// if the holder of the lock in x.Links[i] is not waiting, and so could still release it.
 func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
@@ -218,7 +219,8 @@ type suspectedCycle struct {
 	existed bool // the whole cycle existed when it was suspected last
 }
 
-// recordSuspicion records, when a suspicion enters the log, whether its cycle exists.
+// recordSuspicion records whether a suspected cycle really exists. It is called when the suspicion
+// enters the log.
 func (s *sim) recordSuspicion(id uint64) {
 	x := s.raft.view.Suspicion(id)
 	if x == nil {

@@ -107,7 +107,8 @@ type counts struct {
 
 	Left, LeftLate, Adopted, Reclaimed, TimedOut int // persistent locks
 
-	// The User fields sum the usage of non-root users over all checks.
+	// OverQuota counts the commands that exceeded a per-user limit. The other fields are running
+	// totals, to which each checkUsage call adds the current usage of the non-root users.
 	OverQuota, UserBytes, UserRanges, UserLocks int
 
 	Fenced, FenceChanges, Kills, LeftToExpire int

@@ -54,12 +54,16 @@ type config struct {
 	slow                   float64 // rate per second at which a relay becomes slow
 	length                 int64
 	loss, duplicate, delay float64 // probabilities for a message
-	// rates per second at which a host crashes, is partitioned, or has its daemon stopped
+	// These are the rates, per second, of host crashes, network partitions and daemon pauses (as
+	// with SIGSTOP).
 	crash, cut, pause float64
-	// rates per second at which a host stops applying entries, and the leader is deposed
+	// holdLog is the rate, per second, at which a host stops applying entries for a while. depose
+	// is the rate at which the leader is deposed.
 	holdLog, depose float64
 	takeOver        float64 // rate per second at which a host's daemon is reloaded
-	// probabilities of catching up from a snapshot, and of restarting from one after a crash
+	// The snapshot field is the probability that a host catches up from a snapshot. The memory
+	// field is the probability that a crashed host had its log only in memory, and so restarts from
+	// its last snapshot.
 	snapshot, memory float64
 	stepInterval     int64   // mean time between two steps of a process
 	nestedLocks      float64 // probability that a process requests a further lock
@@ -127,7 +131,7 @@ func (s *sim) schedule(d int64, do func()) {
 	heap.Push(&s.events, event{s.now + max(d, 0), s.serial, do})
 }
 
-// randomTime returns a random duration with this mean.
+// randomTime returns an exponentially distributed random duration with the given mean.
 func (s *sim) randomTime(mean int64) int64 { return int64(s.rng.ExpFloat64() * float64(mean)) }
 
 func (s *sim) chance(p float64) bool { return s.rng.Float64() < p }

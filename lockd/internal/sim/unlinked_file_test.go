@@ -49,9 +49,9 @@ func (p *proc) lockOpenFile() {
 	})
 }
 
-// noteRemoval handles the removal of a file. If the session retains the unlinked file, the host
-// records that. If the file has been deleted, the host keeps a copy, from which lockOpenFile can
-// re-create it.
+// noteRemoval handles the removal of a file's name. If this host's session keeps the unlinked file
+// alive, the host adds it to h.unlinked. If the state has deleted the file entirely, the host saves
+// a copy, from which lockOpenFile can re-create it.
 func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)

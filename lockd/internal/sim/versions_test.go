@@ -30,7 +30,8 @@ func (h *host) chooseProgram() {
 	}
 }
 
-// upgrade restarts the host with the current version, unless the simulation is draining.
+// upgrade restarts the host with the current version. It does nothing in the final phase of a run,
+// when no more faults are injected.
 func (h *host) upgrade() {
 	if h.s.draining {
 		return

@@ -11,9 +11,10 @@ import (
 
 // In the workloads in this file, every waiting request is part of a deadlock.
 
-// crowdInDeadlock is a workload in which many readers of a file deadlock by waiting for its
-// directory, while another user has a separate deadlock. The host confirms every suspected deadlock
-// until each user has only one waiter left.
+// crowdInDeadlock is a workload in which many readers of a file all request a lock on its
+// directory. They deadlock, because each is blocked by the others' intents. Meanwhile, another user
+// has a separate deadlock. The host keeps confirming suspected deadlocks, and in the end each user
+// has only one waiter left.
 func crowdInDeadlock(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -33,8 +34,8 @@ func crowdInDeadlock(c *cluster, size int) {
 	}
 }
 
-// crowdsInRing returns a workload with count files in a ring, in which the readers of each file
-// wait for the next file.
+// crowdsInRing returns a workload in which the given number of files form a ring. The readers of
+// each file wait for the next file.
 func crowdsInRing(count int) func(*cluster, int) {
 	return func(c *cluster, size int) {
 		host := c.open("host")
@@ -54,8 +55,8 @@ func crowdsInRing(count int) func(*cluster, int) {
 // ringOfProcesses makes many processes form one cycle, each waiting for the next one's lock.
 func ringOfProcesses(c *cluster, size int) { crowdsInRing(size)(c, size) }
 
-// familiesInDeadlock is a workload in which many processes have children that inherit their locks.
-// Each child then waits for the directory that contains those locks.
+// familiesInDeadlock is a workload in which many processes lock files in one directory, and have
+// children that inherit those locks. Each child then waits for a lock on the directory itself.
 func familiesInDeadlock(c *cluster, size int) {
 	const children, locks = 20, 16
 	host := c.open("host")
@@ -96,8 +97,9 @@ func (c *cluster) breakDeadlocks(host uint64) {
 	}
 }
 
-// denyFewSuspicions replies "not stuck" to new suspicions, as a host does. It stops when no new
-// suspicion is left, or when View.HasManySuspicions returns true.
+// denyFewSuspicions declines to confirm each new suspected deadlock, until no new one is left. Each
+// denial can lead to further suspicions. Like a real host, it therefore stops early once the user
+// has many of them (see View.HasManySuspicions).
 func (c *cluster) denyFewSuspicions(host uint64) {
 	for !c.state.View().HasManySuspicions(0) {
 		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Replies) > 0 })

@@ -174,9 +174,9 @@ func moves(c *cluster, size int) {
 	c.send(other, move(dirs[0], state.Root, dirs[1]))
 }
 
-// semaphores is a workload that turns many directories into semaphores. It then moves an equal
-// number of other directories in the posix mount view, where each move must check whether the
-// directory contains a semaphore.
+// semaphores is a workload that turns many directories into semaphores, and then moves as many
+// ordinary directories. The moves are made in the posix mount view, so each one must check whether
+// its directory contains a semaphore.
 func semaphores(c *cluster, size int) {
 	host := c.open("host")
 	dirs := c.makeDirectories(host, 2*size+1)

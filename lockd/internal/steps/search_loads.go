@@ -26,9 +26,10 @@ func queueBehindReaders(c *cluster, size int) {
 	c.requireSuspicions(1)
 }
 
-// heirsAboveTheirLocks is a workload in which many processes inherit the same locks, and then wait
-// for the directory that contains them. Finally, another process with a lock in that directory
-// creates a deadlock by waiting for a lock that the last heir holds.
+// heirsAboveTheirLocks is a workload in which many processes inherit the same locks on files in one
+// directory. Each heir then waits for a lock on the directory itself. The last heir also holds an
+// unrelated lock. Finally, another process that holds a file in the directory requests that
+// unrelated lock, which creates a deadlock.
 func heirsAboveTheirLocks(c *cluster, size int) {
 	const parent, reader, firstHeir, locks = 1, 2, 3, 4
 	host := c.open("host")

@@ -17,11 +17,13 @@ const (
 	// the size of the state.
 	maxEntrySteps = 12_000_000
 
-	// maxSearchSteps is the limit for an entry that continues deadlock searches. It is higher
-	// because one search is never split, and may visit all waiters of a host.
+	// maxSearchSteps replaces maxEntrySteps for an entry that resumes deferred deadlock searches.
+	// It is the higher of the two because a single search is never split, and may visit all waiters
+	// of a host.
 	maxSearchSteps = 48_000_000
 
-	// maxGrowth limits the factor by which the steps may grow when a workload grows tenfold.
+	// maxGrowth is the largest factor by which the step count may increase when a workload becomes
+	// ten times larger.
 	maxGrowth = 15
 
 	// defaultShortSize caps the size of each workload, unless LOCKFS_LIMITS is set.

@@ -35,9 +35,10 @@ func tableWithOwners(c *cluster, size int) {
 	})
 }
 
-// tableWithProcessIndex is a workload in which one process holds many locks in a ProcessIndex, and
-// makes an equal number of requests for their directory. Another process's lock blocks those
-// requests. The first process then releases its locks.
+// tableWithProcessIndex is a workload in which one process locks many files in a directory. The
+// table tracks those locks in a table.ProcessIndex, as it does for any process with many locks. The
+// process then requests the directory once per file, and another process's lock blocks all of these
+// requests. Finally, the first process releases its locks.
 func tableWithProcessIndex(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir, tally := h.makeNode(state.Root), new(table.ProcessIndex)
@@ -80,8 +81,9 @@ func tableWithMoves(c *cluster, size int) {
 	})
 }
 
-// tableWithConversion is a workload in which many locks in a directory block a conversion of the
-// directory's lock. They are released one by one, while many unrelated requests are waiting.
+// tableWithConversion is a workload in which the conversion of a directory's lock is blocked by
+// many locks on its files. The file locks are released one by one, while many unrelated requests
+// are waiting.
 func tableWithConversion(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -98,8 +100,9 @@ func tableWithConversion(c *cluster, size int) {
 	})
 }
 
-// tableWithOwnWait is a workload that queues many requests while an unrelated process is both
-// holding one lock and waiting for another.
+// tableWithOwnWait is a workload in which one process holds a file and waits for the file's
+// directory, so that the table has to track the process's own locks. Meanwhile, other processes
+// queue many requests elsewhere.
 func tableWithOwnWait(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -162,8 +165,9 @@ func tableWithNullLocks(c *cluster, size int) {
 }
 
 // tableWithRetreats is a workload that forces many waiting requests to give up their intents (see
-// Table.wouldRetreat). In each round, a process holds a file that another process is waiting for,
-// and then locks the file's directory. Many unrelated requests are waiting throughout.
+// Table.wouldRetreat). In each round, process P holds a file, and process Q waits for it. P then
+// requests the file's directory, where Q must give up its intent to avoid a deadlock. Many
+// unrelated requests are waiting throughout.
 func tableWithRetreats(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -193,8 +197,9 @@ func tableWithUpgrades(c *cluster, size int) {
 	})
 }
 
-// tableWithBusyOwner makes a process wait for a directory while it converts and releases its many
-// locks in that directory.
+// tableWithBusyOwner is a workload in which a process holds many files in a directory, and waits
+// for a lock on the directory itself. While waiting, the process converts and releases each of its
+// file locks.
 func tableWithBusyOwner(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -245,8 +250,9 @@ func tableWithTryLocks(c *cluster, size int) {
 }
 
 // tableWithPendingOrphans is a workload in which a process locks a directory, and then takes and
-// closes many persistent locks in it. An equal number of requests are waiting at the directory. The
-// closed locks become orphans only when the process releases the directory.
+// closes many persistent locks on files in it. For each of those locks, one other request is queued
+// at the directory. The closed locks cannot become orphans until the process releases the
+// directory, because the orphans would conflict with that lock.
 func tableWithPendingOrphans(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -272,8 +278,9 @@ func tableWithPendingOrphans(c *cluster, size int) {
 	})
 }
 
-// tableWithImpatientWriter repeatedly makes and cancels requests for a file with many readers, and
-// for its directory. It also looks up a token that none of the readers has.
+// tableWithImpatientWriter is a workload in which a writer repeatedly makes and cancels EX
+// requests. It alternates between a file that has many readers and the file's directory. Each round
+// also looks up a token that none of the readers has, because such a lookup must not scan them all.
 func tableWithImpatientWriter(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
