@@ -6,12 +6,13 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // available. Availability also depends on other hosts, so such a request makes one try-lock attempt
 // per mode. If all fail, it waits for the original mode, unless the request is itself a try-lock.
 
-// waitAfterAlternates is set in waitState.alternates if the request should wait for its original
-// mode once all alternate modes have failed.
+// waitAfterAlternates is set in waitState.alternates if a request may block. Such a request first
+// tries its fallback modes (queue.AltPR and queue.AltCW). If none is available, it waits for the
+// mode that was originally requested.
 const waitAfterAlternates queue.Flags = 1 << 15
 
-// tryNextAlternate retries a request whose attempt failed, using its next alternate mode. It
-// returns false if no mode is left.
+// tryNextAlternate retries a failed request in its next fallback mode (see queue.AltPR). It returns
+// false if no mode is left to try.
 func (t *Table) tryNextAlternate(l *Lock) bool {
 	var mode queue.Mode
 	last := false

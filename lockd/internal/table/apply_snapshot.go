@@ -63,9 +63,9 @@ func (t *Table) RestoreView(v *state.View) {
 }
 
 // dropAppliedCommands removes the pending commands up to sequence number seq, which the state has
-// already applied. It returns the removed commands whose results are needed to grant a persistent
-// lock. For those commands, the caller must still decrement pendingLowers on each resource that
-// they affect.
+// already applied. Some of them may record a persistent lock whose grant is still waiting for the
+// result. dropAppliedCommands returns those for the caller to finish. In particular, the caller
+// must decrement hostLock.pendingLowers on each resource that they affect.
 func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 	for len(t.pendingCommands) > 0 && t.pendingCommands[0].command.Seq != 0 && t.pendingCommands[0].command.Seq <= seq {
 		pending := t.pendingCommands[0]

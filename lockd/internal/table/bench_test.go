@@ -141,7 +141,8 @@ func BenchmarkOpenRelease(b *testing.B) {
 	}
 }
 
-// BenchmarkConvert measures flock -s and flock -x on a descriptor that holds a lock.
+// BenchmarkConvert measures converting a held lock between PR and EX, as `flock -s` and `flock -x`
+// do.
 func BenchmarkConvert(b *testing.B) {
 	tab, l := newCachedTable(b, 2)
 	b.ReportAllocs()

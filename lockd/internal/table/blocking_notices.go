@@ -11,9 +11,9 @@ import (
 // This file emits blocking notices, which VMS calls blocking ASTs. Such a notice tells the holder
 // of a lock which request it is blocking.
 
-// maxRenotifiedBlockers limits repeated blocking notices. If at most this many locks block a
-// request, their holders always get a notice about it. If more locks block it, their holders are
-// notified only if it is the first request that waits for that mode.
+// maxRenotifiedBlockers keeps a crowd of holders from being notified again for every new request.
+// If at most this many locks block a request, their holders always get a notice. Larger crowds are
+// notified only of the first waiting request for each mode.
 const maxRenotifiedBlockers = 64
 
 // notifyBlockers emits a Blocking event for the locks that block request l at resource r.
@@ -92,19 +92,21 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 // another process takes over the lock.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
-// NotifyOfReportedWaits emits Blocking events for the remote requests that l blocks and that were
-// reported before l was granted. It is needed because a recall identifies only the first such
-// request. The caller should not call it right after the grant, because other hosts take a moment
-// to withdraw the reports of requests that are no longer waiting.
+// NotifyOfReportedWaits emits Blocking events for remote requests that l blocks and that were
+// reported before l was granted. A recall identifies only the first blocked request, so the holder
+// would otherwise never hear of the rest.
+//
+// Call it a short time after the grant, not immediately. Other hosts take a moment to withdraw the
+// reports of requests that have stopped waiting.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
 	}
 }
 
-// ReportedWaitsBlockedBy yields the reports of remote requests that l blocks, either at l's own
-// resource or at an ancestor. For each resource and requested mode, it yields the mode and one
-// report.
+// ReportedWaitsBlockedBy yields the modes of the remote requests that l blocks. The requests may be
+// waiting at l's resource or at any of its ancestors. Each mode is yielded once per resource, along
+// with the report of one such request.
 func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.Mode, *state.Report] {
 	return func(yield func(queue.Mode, *state.Report) bool) {
 		for r, held := l.resource, l.Mode; r != nil && held > queue.NL; r, held = r.parent, l.Mode.Intent() {
@@ -117,9 +119,9 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked emits Blocking events for a newly granted lock. At each resource on the lock's
-// path, it considers the remote request that caused a recall, if any, and the first local request
-// in each mode.
+// notifyFirstBlocked emits Blocking events to tell the newly granted lock l which requests it
+// blocks. It checks l's resource and each of its ancestors. At each one, it reports the remote
+// request that recalled the host lock, if any, and only the first local request for each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
@@ -130,9 +132,9 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	t.notifyFirstBlockedAbove(l)
 }
 
-// notifyFirstBlockedAbove emits Blocking events for the requests that l's intents block. At each
-// ancestor of l's resource, it considers the remote request that caused a recall, if any, and the
-// first local request in each mode.
+// notifyFirstBlockedAbove emits Blocking events to tell l which requests its intents block. At each
+// ancestor of l's resource, it reports the remote request that recalled the host lock, if any, and
+// only the first local request for each mode.
 func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {
@@ -148,16 +150,16 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	}
 }
 
-// notifyOfEachMode emits a Blocking event for l about each of the given requests, all of which are
-// waiting at r.
+// notifyOfEachMode emits Blocking events to tell l that it blocks the given requests. The list
+// holds one request for each mode, and all of them are waiting at r.
 func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 	for _, w := range blocked {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(r), Waiter: w, Ino: r.ino})
 	}
 }
 
-// notifyMovedLocks notifies the locks at and below a moved node of the requests that they block on
-// their new path.
+// notifyMovedLocks emits Blocking events after a node has moved. The locks at and below the node
+// may block requests that are waiting at its new ancestors.
 func (t *Table) notifyMovedLocks(move state.Change) {
 	r := t.resources[move.Ino]
 	if r == nil || move.Parent == move.NewParent || !r.parent.isWantedOnPath() {

@@ -6,12 +6,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// cacheUsage records, for each mode, how recently and how often local processes have used a
-// resource, either as a lock or as an intent. It determines how long that mode stays cached; see
+// cacheUsage records how recently and how often local processes have used each mode of a resource.
+// Both locks and intents count as uses. The record determines how long each mode stays cached; see
 // unused_modes.go.
 //
-// A resource stays in the idle list for Config.IdleTimeout, even if its host lock is released
-// earlier. Uses that are seconds apart are therefore still counted together.
+// The table keeps an unused resource's record for Config.IdleTimeout, even if the host lock is
+// released earlier. Uses that are seconds apart therefore still add up.
 type cacheUsage [queue.EX]modeUsage
 
 // modeUsage packs the use count, flags and time of last use of one mode into 32 bits, because every
@@ -20,7 +20,9 @@ type cacheUsage [queue.EX]modeUsage
 type modeUsage uint32
 
 const (
-	// The use count saturates here. Two uses may still come from a single run of a script.
+	// frequentUseCount is the number of uses that makes a mode count as frequently used. The
+	// counter stops at this value. Two would be too few, because a single run of a script may take
+	// a lock twice.
 	frequentUseCount modeUsage = 3
 	useCountMask     modeUsage = 3 // the bits that hold the use count
 	valueWritten     modeUsage = 4 // a process has committed a value under a lock in this mode
@@ -55,7 +57,8 @@ func (u *cacheUsage) age(now int64) time.Duration {
 	return age
 }
 
-// count returns the total number of uses in the given mode and all higher ones, up to EX.
+// count returns how many times the resource was used, summed over all modes from the given one
+// through EX.
 func (u *cacheUsage) count(from queue.Mode) (n int) {
 	for mode := from; mode <= queue.EX; mode++ {
 		n += int(*u.forMode(mode) & useCountMask)
@@ -69,8 +72,9 @@ func (u *cacheUsage) isWrittenOnce() bool {
 	return (*u.forMode(queue.PW)|*u.forMode(queue.EX))&valueWritten != 0 && u.count(queue.CR) == 1
 }
 
-// noteNeed records that r was needed in the given mode from the given time until now. If the mode
-// had been unused for Config.IdleTimeout before that time, its use count is reset.
+// noteNeed records the current time as the last use of a mode of r, without increasing the mode's
+// use counter. The last argument is the time at which this use started. If the mode had been idle
+// for Config.IdleTimeout by then, the counter is reset.
 func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	m := r.usage.forMode(mode)
 	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
@@ -79,8 +83,8 @@ func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	*m = packTime(t.now) | *m&(useCountMask|valueWritten)
 }
 
-// countUse counts one use of r in the given mode, when a lock or intent is released. The since
-// argument is the time at which the lock or intent was acquired.
+// countUse counts one use of r in the given mode. It is called when a lock or intent is released.
+// The last argument is the time at which that lock or intent was acquired.
 func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 	t.noteNeed(r, mode, since)
 	if m := r.usage.forMode(mode); !m.isFrequent() {

@@ -9,10 +9,13 @@ import (
 // This file decides when the host gives up a host lock that it has cached: when another host
 // recalls it, when it is not worth caching, and when it has been idle for too long.
 
-// shouldLower reports whether r's host lock should be lowered to make way for another host. It
-// would be lowered from its current mode (the has argument) to the mode that local locks need (the
-// use argument). If a local request is waiting, the next argument is the one that will be served
-// first.
+// shouldLower reports whether r's host lock should be lowered to make way for another host. The
+// arguments describe r:
+//
+//   - use: the mode that local locks need, to which the host lock would be lowered
+//   - has: the current mode of the host lock
+//   - next: the local request that will be served first
+//   - waiting: whether there is such a request
 func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*Lock], waiting bool) bool {
 	if use == has {
 		return false
@@ -103,9 +106,9 @@ func (t *Table) removeIdle(r *resource) {
 	t.idleCount--
 }
 
-// minReleaseBatch is the lower bound on the batch size for releasing idle host locks. They are
-// released in batches because proposing a hundred thousand releases together would delay session
-// renewals.
+// minReleaseBatch is the usual batch size for releasing idle host locks. Batches are larger only if
+// the number of idle locks far exceeds Config.MaxIdle. Without batches, proposing a hundred
+// thousand releases together would delay session renewals.
 const minReleaseBatch = 256
 
 // ReleaseIdle marks all currently idle host locks for release. Subsequent calls to Tick release
@@ -118,9 +121,9 @@ func (t *Table) NeedsTick() bool {
 	return t.session != 0 && (t.isLoweringDueSoon() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
 }
 
-// releaseExpiredIdle releases one batch of the idle host locks that exceed Config.MaxIdle or have
-// timed out. It does nothing while the pending commands would fill a batch. NeedsTick reports
-// whether more locks remain to be released.
+// releaseExpiredIdle releases one batch of idle host locks. A lock is released if it has timed out,
+// or if more than Config.MaxIdle locks are idle. Nothing is released while a full batch of commands
+// is still pending. NeedsTick reports whether more locks remain to be released.
 func (t *Table) releaseExpiredIdle() {
 	room := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
 	if len(t.pendingCommands) >= room {

@@ -42,8 +42,8 @@ type checker struct {
 	recalls     int
 	ownRefs     map[*Lock]int
 	intents     map[*resource]*[2]int
-	// per resource: the number of pending commands that may lower the host lock, and how many of
-	// those also request a raise
+	// pendingSteps holds the expected values of hostLock.pendingLowers and hostLock.pendingRaises
+	// for each resource, recomputed from the pending commands.
 	pendingSteps map[*resource][2]uint32
 	err          error
 }
@@ -144,8 +144,9 @@ func (c *checker) checkProcessIndexes() {
 	}
 }
 
-// checkWriteCounts checks that Config.WriteCounts includes every lock held in CW, PW or EX. The
-// counts may be higher than the number of such locks; see RequireLoggedGrant.
+// checkWriteCounts checks that the counters in Config.WriteCounts do not miss any lock held in CW,
+// PW or EX. A counter may be too high, because RequireLoggedGrant keeps a resource counted until
+// the session ends.
 func (c *checker) checkWriteCounts() {
 	w := c.t.cfg.WriteCounts
 	if w == nil {

@@ -30,16 +30,20 @@ type Config struct {
 	MaxWaiters     int          // locks waiting; default 1<<16
 	MaxUserLocks   int          // MaxLocks per user, except root; default unlimited
 	MaxUserWaiters int          // MaxWaiters per user, except root; default unlimited
-	// waiting requests granted per batch (see deferred_grants.go); default 255
+	// MaxGrants limits how many waiting requests are granted in one batch (see deferred_grants.go).
+	// The default is 255.
 	MaxGrants  uint8
 	CohortSize int           // local grants allowed after a recall; default 4, negative for none
 	CohortTime time.Duration // time limit for those grants; default 50 ms
 	MaxIdle    int           // cached locks; default 10,000
-	// how long a frequently used mode stays cached (see unused_modes.go); default 10 s
+	// IdleTimeout is how long a frequently used lock stays cached after its last use. Each mode is
+	// timed separately (see unused_modes.go). The default is 10 s.
 	IdleTimeout time.Duration
-	// how long a rarely used mode stays cached; default 1 s
+	// ShortIdleTimeout is how long a rarely used lock stays cached after its last use. The default
+	// is 1 s.
 	ShortIdleTimeout time.Duration
-	// upper limit on how long an unused PW or EX stays cached; default 3 s
+	// UnusedWriteTimeout is the longest that an unused PW or EX lock stays cached. The default is 3
+	// s.
 	UnusedWriteTimeout time.Duration
 	// how long a try-lock waits for other hosts to respond to its recall; default 1 s
 	TryLockTimeout time.Duration

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrowdIsNotifiedOnceForEachMode checks that when many locks block requests for their file or
-// its directory, each lock gets a blocking notice only for the first request in each mode.
+// TestCrowdIsNotifiedOnceForEachMode checks that a crowd of holders gets a Blocking event only for
+// the first request in each mode. It tests requests for the locked file and for the file's
+// directory.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 	const dir, file, crowd = 2, 3, maxRenotifiedBlockers + 1
 	for _, target := range []uint64{dir, file} {

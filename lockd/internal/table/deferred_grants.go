@@ -7,11 +7,12 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // Config.MaxGrants requests between two calls of TakeOutput. A queue with more to grant is
 // deferred: it grants nothing until GrantDeferred reaches it. Its requests keep their positions.
 
-// HasDeferredGrants reports whether grants were postponed to a later batch, so that the caller
+// HasDeferredGrants reports whether grants were postponed to a later batch. If so, the caller
 // should call GrantDeferred.
 func (t *Table) HasDeferredGrants() bool { return len(t.deferredQueues) > 0 && !t.isReloading }
 
-// GrantDeferred grants the next batch of deferred requests. Tick also calls it.
+// GrantDeferred grants the next batch of the requests that did not fit into earlier batches (see
+// Config.MaxGrants). Tick also calls it.
 func (t *Table) GrantDeferred() {
 	t.passCount = 0
 	for n := t.cfg.MaxGrants; n > 0 && t.HasDeferredGrants() && !t.isBatchFull(); n-- {

@@ -8,8 +8,8 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // as none of those requests is waiting.
 
 const (
-	// maxNoticesPerOutput limits the Blocking events in one Output. If notifying a crowd would
-	// exceed it, those notices are deferred to an incremental walk.
+	// maxNoticesPerOutput limits the Blocking events in one Output. If the events for a crowd would
+	// exceed the limit, NotifyDeferred emits them later, in batches.
 	maxNoticesPerOutput = 1024
 	// visitsPerBatch is the number of locks and resources that one call of NotifyDeferred visits.
 	visitsPerBatch = 256
@@ -22,9 +22,9 @@ type noticeCause struct {
 	isRemote bool       // the request comes from another host
 }
 
-// deferredNotices tracks blocking notices that are too numerous to send immediately, and are
-// instead sent by walking a subtree in batches. It holds the pending walks and the progress of the
-// current one.
+// deferredNotices tracks Blocking events that are too numerous to emit immediately. To emit them
+// later, the table walks the affected subtree in batches, and notifies each lock that blocks the
+// request. The struct holds the walks that have yet to start, and the progress of the current one.
 type deferredNotices struct {
 	due        []noticeCause
 	requesters map[noticeCause]Requester // the latest requester for each cause in due
@@ -33,9 +33,9 @@ type deferredNotices struct {
 	cause     noticeCause
 	requester Requester
 	resources []*resource // not yet visited
-	// current is the resource being visited. Its holders at indexes below locksLeft have not been
-	// visited yet. Holders only ever move toward the front of the list, so walking backward misses
-	// none of them, although it may visit one twice.
+	// current is the resource being visited. Its list of holders is scanned backward, and the first
+	// locksLeft holders remain to be visited. The list may change between batches, but a holder
+	// only ever moves toward the front. It can therefore be visited twice, but never missed.
 	current   *resource
 	locksLeft int
 }
@@ -93,9 +93,10 @@ func (d *deferredNotices) startNextWalk() {
 	delete(d.requesters, d.cause)
 }
 
-// enterNextResource advances the walk for deferred blocking notices to the next resource. It copies
-// the list of children, because their order can change between batches. The walk may miss a lock
-// that is granted or moved there later, but the grant or move itself notifies that lock.
+// enterNextResource moves on to the next resource whose holders may need a deferred Blocking event.
+// It copies that resource's list of children, because their order can change between batches. A
+// lock that is later granted in the subtree or moved into it may be missed. That is harmless,
+// because the grant or move emits its own Blocking events.
 func (d *deferredNotices) enterNextResource() {
 	last := len(d.resources) - 1
 	r := d.resources[last]
@@ -106,8 +107,8 @@ func (d *deferredNotices) enterNextResource() {
 	}
 }
 
-// hasWaiter reports whether any of the requests that the deferred notices are about may still be
-// waiting.
+// hasWaiter reports whether the blocked requests that c describes may still be waiting. If none is,
+// there is no need to notify the holders.
 func (c noticeCause) hasWaiter() bool {
 	switch {
 	case c.wanted == queue.None:
@@ -118,8 +119,8 @@ func (c noticeCause) hasWaiter() bool {
 	return c.top.q.WantedCount(c.wanted) > 0
 }
 
-// notifyOfCause sends a deferred blocking notice to l, if l still blocks the request that the
-// notice is about. It is called for each lock that NotifyDeferred visits.
+// notifyOfCause emits a Blocking event for l if l still blocks the request that t.notices.cause
+// describes. NotifyDeferred calls it for each lock that it visits.
 func (t *Table) notifyOfCause(l *Lock) {
 	c := t.notices.cause
 	held := l.Mode

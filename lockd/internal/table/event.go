@@ -15,32 +15,34 @@ const (
 	_ EventKind = iota
 	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
 	Granted
-	// Refused means that Lock's request or conversion failed, and Reason says why. The lock keeps
-	// its previous mode, unless a Persisting event came first. In that case it is left with the
-	// strongest mode that both the previous and the requested mode cover.
+	// Refused means that a request or conversion failed. Event.Reason says why. Normally the lock
+	// keeps its previous mode. After a Persisting event, however, the table has already switched it
+	// to the requested mode. The lock then falls back to the strongest mode that both of those
+	// modes cover.
 	Refused
 	// Blocking means that Lock blocks a request for Mode. If that request is local, Waiter
 	// identifies it. If it is on another host, Requester does.
 	Blocking
-	// Waiting means that Lock's request has moved to another resource on its path, Ino, and is
-	// waiting there among other locks. The caller should find out which of those locks belong to
-	// the requesting process, and pass them to SetOwnLocks.
+	// Waiting means that a request has moved to the queue of another resource, Event.Ino, which has
+	// other locks too. (A request waits at each ancestor in turn, and finally at its own resource.)
+	// The caller should find out which of those locks belong to the requesting process, and pass
+	// them to SetOwnLocks.
 	Waiting
-	// Deadlock means that Lock is waiting for another lock of the same owner; see SelfDeadlock. The
-	// caller decides whether another thread could still release that lock.
+	// Deadlock means that a request is waiting for a lock held by its own process; see
+	// SelfDeadlock. The caller decides whether another thread could still release that lock.
 	Deadlock
-	// Lost means that Lock was taken away. It is no longer in the table.
+	// Lost means that a lock was taken away from its holder and removed from the table.
 	Lost
 	// Jeopardy means that half of the lease has passed. Nothing is granted until a Safe event
 	// follows. The event has no Lock.
 	Jeopardy
 	// Safe means that the lease has been renewed and jeopardy is over. The event has no Lock.
 	Safe
-	// Persisting means that the request of Lock has passed all queues and is only waiting for the
-	// state to record it as persistent. Granted, Refused or Lost follows.
+	// Persisting means that a request has been granted locally, but the state has yet to record the
+	// lock as persistent. A Granted, Refused or Lost event follows.
 	Persisting
-	// Orphaned means that Lock, a substitute (see MakeOrphan), has left the table and that the
-	// state is about to make it an orphan lock.
+	// Orphaned means that the state is about to turn a persistent lock into an orphan. Event.Lock
+	// is the substitute that was passed to MakeOrphan, which has been removed from the table.
 	Orphaned
 )
 
@@ -92,7 +94,7 @@ type Event struct {
 	Converted bool      // for Granted: it was a conversion
 }
 
-// Requester identifies who made a request on another host.
+// Requester identifies the remote thread that made a request.
 type Requester struct {
 	Session uint64
 	PID     uint32 // of the thread; 0: unknown

@@ -10,16 +10,16 @@ import (
 // exception: another lock on the same resource does block it. A process may have a million locks
 // below a directory, so the exemptions are updated incrementally when one lock changes.
 
-// An exemption describes what a waiting request may ignore at one resource because of one other
-// lock of the same process: that lock itself, or its intents.
+// An exemption keeps a waiting request from being blocked by another lock of the same process. It
+// applies at one resource, and covers either the other lock itself or that lock's intents.
 type exemption struct {
 	isEntry bool // the lock holds or waits at the resource where the request waits
 	intents [2]uint32
 }
 
-// exemptions caches the locks and intents at one resource that do not block a request because they
-// belong to the requester's process. The parts field has one element for each of that process's
-// locks, and the entries and intents fields combine all of those elements.
+// exemptions caches what a waiting request may ignore at one resource: the locks and intents of its
+// own process. The parts field has one exemption for each of the process's locks. The entries field
+// lists the exempt locks from all parts, and the intents field is the sum of their exempt intents.
 type exemptions struct {
 	resource *resource
 	parts    []exemption // in the order of ownLocks
@@ -27,7 +27,8 @@ type exemptions struct {
 	intents  [2]uint32
 }
 
-// exemptionBy returns what request l may ignore at r because the lock o has the same owner.
+// exemptionBy returns the exemption that keeps the request l from being blocked at r by o, another
+// lock of the same process.
 func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
@@ -35,8 +36,9 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// unindexedIntents returns the intents that the lock o has at r. It leaves out those that are
-// already counted in the ProcessIndex of the process that requests l.
+// unindexedIntents returns the intents at r that the request l may ignore because they belong to o,
+// a lock of the same process. If o is in the [ProcessIndex] that was passed with the request, the
+// intent for o's held mode is left out, because the index already counts it.
 func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
 	if n != [2]uint32{} && t.isIndexedFor(l, o) {
@@ -54,18 +56,17 @@ func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
 	return t.listsAsOwn(l, o) || o.resource != r && t.isIndexedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
 }
 
-// updateQueuedExemptions tells the queue in which l is waiting, if any, which of its owner's locks
-// and intents l may now ignore.
+// updateQueuedExemptions tells the queue which locks and intents the request l may ignore because
+// they belong to l's own process. It does nothing if l is not in a queue.
 func (t *Table) updateQueuedExemptions(l *Lock) {
 	if r := l.waitResource(); r != nil && r.q.WantedMode(l) != queue.None {
 		t.noteGrants(r, r.q.SetOwn(t.exemptionsAt(l, r)))
 	}
 }
 
-// exemptionsAt returns a queue request for l that lists the conflicts that l may ignore at r,
-// because they come from l's own process. These are the intents of the process's locks below r and,
-// if r is an ancestor of l's resource, its locks on r itself. The caller must not retain the
-// OwnEntries slice.
+// exemptionsAt returns a queue.Request for l that lists what l may ignore at r. A request may
+// ignore the intents of its own process. If r is an ancestor of the requested resource, it may also
+// ignore the process's locks on r itself. The caller must not retain the OwnEntries slice.
 func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	req := queue.Request[*Lock]{Holder: l}
 	if l.isConversion() {
@@ -91,8 +92,9 @@ func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	return req
 }
 
-// updateExemption recomputes what request l may ignore because of l.ownLocks()[i], another lock of
-// the same owner. It does not update the queue.
+// updateExemption recomputes one of the cached exemptions of the request l, so that l is not
+// blocked by another lock of the same process. i is that lock's index in l.ownLocks(). The queue is
+// not updated.
 func (t *Table) updateExemption(l *Lock, i int) {
 	x, o := l.waiting.exemptions, l.ownLocks()[i]
 	if x == nil {
@@ -112,15 +114,15 @@ func (t *Table) updateExemption(l *Lock, i int) {
 	}
 }
 
-// listsAsOwn reports whether o is among the locks that are known to belong to the same process as
-// the request l.
+// listsAsOwn reports whether o is in l.ownLocks(), the list of other locks that belong to the
+// requesting process.
 func (t *Table) listsAsOwn(l, o *Lock) bool {
 	_, isListed := t.ownLockUsers[o][l]
 	return isListed
 }
 
-// addOwnLock records that the lock o has the same owner as the request l, unless that is already
-// known.
+// addOwnLock adds the lock o to l.ownLocks(), unless it is already listed. The table then treats o
+// as belonging to the requesting process when it decides what blocks l.
 func (t *Table) addOwnLock(l, o *Lock) {
 	if t.listsAsOwn(l, o) {
 		return

@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TryRequest grants a new lock immediately under the cached host lock, or changes nothing and
-// returns false. This is the hot path: it does not allocate, and the only events that it emits for
-// l are Blocking events.
+// TryRequest grants the new lock l immediately if the cached host lock allows that. Otherwise it
+// changes nothing and returns false. This is the hot path, so it does not allocate or emit a
+// Granted event. It may emit Blocking events if l blocks other requests.
 func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	r := t.resources[l.Ino]
 	if r == nil || t.grantsFrozen || !t.HasCapacityForLocks(l.UID, 1) || flags&queue.Persistent != 0 {
@@ -57,9 +57,9 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 }
 
 // returnIntents rolls back the intents that were just added on r's ancestors. It works upward from
-// r's parent, and stops before the ancestor passed as the second argument, or after the root if
-// that is nil. The rollback cannot make a waiter grantable, because none was grantable before the
-// intents were added.
+// r's parent and stops just below the given ancestor. Passing a nil ancestor rolls back all of
+// them, including the root's. The rollback cannot make a waiter grantable, because none was
+// grantable before the intents were added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -96,13 +96,13 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 }
 
 // replaceGrant sets l's granted mode and replaces the intents of the old mode with those of the new
-// one. The taken argument is true if l already has the new intents.
+// one. The last argument is true if l already has the new intents.
 //
-// The order of the steps matters if the same process has a waiting request. That request ignores
-// its own process's intents, including l's, so the queue subtracts them from its total. A new
-// intent must therefore be added to the total before it is ignored, and an old one must stop being
-// ignored before it is released. Otherwise the queue would subtract another process's intent and
-// grant a conflicting lock.
+// The order of the steps matters if l's process has another request waiting. A queue only counts
+// intents. To see whether that request is blocked, it takes the total count and subtracts the
+// process's own intents. A new intent must therefore be added to the total before it is added to
+// the process's count. An old one must be removed in the opposite order. Otherwise the queue would
+// overlook another process's intent and grant a conflicting lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
 	if l.Mode != queue.None {

@@ -43,9 +43,9 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// ImportSession continues the session of the previous daemon's table. v is the last state that the
-// previous table saw, and the last argument lists the session's commands that v does not reflect
-// yet. The table must be empty.
+// ImportSession takes over the previous daemon's session during a reload. v is the last view that
+// the previous table saw. The given commands are those that the session has proposed, but that v
+// does not reflect yet. The table must be empty.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
@@ -81,10 +81,11 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 }
 
 // restorePendingCommand tracks a command that the previous daemon's table proposed. If the command
-// lowers a host lock, that lock counts as lowered already, as it did in the previous table. If the
-// command raises one, the new table does not know which request the raise was for. When the result
-// arrives, the raise is therefore assigned to the first waiter, provided that this waiter would
-// have proposed the same raise.
+// lowers a host lock, that lock counts as lowered already, as it did in the previous table.
+//
+// If the command raises a host lock, the new table does not know which request needed that. When
+// the result arrives, the table attributes the command to the first waiter, but only if that waiter
+// needs exactly what the command asked for.
 func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {

@@ -11,22 +11,25 @@ import (
 // that the table has proposed.
 type hostLock struct {
 	mode queue.Mode // granted by the state, as of the last change applied
-	// the mode that remains after the latest pending command that lowers the lock; valid while
-	// pendingLowers > 0
+	// keptMode is the mode to which the most recently proposed command lowers the lock. It is valid
+	// only while pendingLowers > 0.
 	keptMode queue.Mode
 
-	// the mode of the raise that is in flight or queued in the state; None if there is no raise
+	// raiseMode is the mode that the host has requested from the cluster, or None. The request may
+	// still be a proposal, or may already be waiting in the state's queue.
 	raiseMode         queue.Mode
 	raiseIsTryLock    bool
 	raiseIsConversion bool
 	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
-	// the number of upcoming raises that must not reset tokenCount; they may have been proposed
-	// before the last call to RequireLoggedGrant, and so do not satisfy it
+	// ignoredRaises is how many of the cluster's next grants must not reset tokenCount.
+	// Table.RequireLoggedGrant needs a grant that comes after all commands proposed so far, and
+	// these grants may have been requested too early for that.
 	ignoredRaises uint8
 	inUnusedModes bool // the resource is in Table.unusedModes
 
-	// the number of pending commands that lower the lock to keptMode or a stronger mode; this
-	// includes every command that raises the lock, because it first gives up any unused mode
+	// pendingLowers counts the pending commands that may lower the lock. None of them goes below
+	// keptMode. A command that raises the lock counts too, because it first lowers the lock to the
+	// mode that local locks are using.
 	pendingLowers uint32
 	pendingRaises uint32 // how many of pendingLowers are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
@@ -122,10 +125,13 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 // canConvertHead reports whether the first waiter is a conversion that may be granted despite a
 // recall. The argument is the mode of the host lock.
 //
-// Conversions go ahead of a recall because their holder releases nothing while it waits. However, a
-// holder with only NL blocks no other host, so its conversion goes ahead only if another holder's
-// conversion is waiting behind it. Otherwise two processes that take turns converting from NL would
-// keep the host lock forever.
+// A holder keeps its lock while it waits for a conversion. If the conversion had to wait for the
+// other host, and that host for the lock, they would deadlock. Conversions therefore go ahead of a
+// recall.
+//
+// An NL lock, however, blocks no other host. A conversion from NL goes ahead only if another
+// holder's conversion is waiting behind it. Otherwise two processes that take turns converting from
+// NL would keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
@@ -138,10 +144,10 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 // raiseIsFutile reports whether it would be pointless to raise the host lock for the given waiting
 // request, because a local lock still blocks that request.
 //
-// The unused argument is true if the host lock covers the request, but is being lowered for another
-// host because a local lock has blocked the request all along. From then on, the table proposes no
-// raise for the request as long as a local lock blocks it. Otherwise the hosts would take the lock
-// from each other forever, and a deadlock would never last long enough to be detected.
+// The last argument is true if the host is giving up a mode that the request needs, but could not
+// use because of a local lock. raiseIsFutile remembers such a request, and keeps returning true for
+// it as long as a local lock blocks it. Otherwise the hosts would take the lock from each other
+// forever, and a deadlock would never last long enough to be detected.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileRaiseWaiter = next.Holder
@@ -149,9 +155,10 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 	return r.host.futileRaiseWaiter == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
-// nextToRaiseFor returns the waiter for which r's host lock should be raised next, and whether
-// there is one. That is normally the first waiter. A later waiter can overtake it if the locks that
-// block the first waiter belong to the later one's process.
+// nextToRaiseFor returns the waiter that determines how r's host lock is raised next. The second
+// result is false if there are no waiters. Normally the first waiter is chosen. But if the first
+// waiter is blocked by some process's locks, a later request from that process may be chosen
+// instead.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	if t.isPaused {
 		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {
@@ -170,9 +177,10 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 	return head, true
 }
 
-// dropStaleRaise forgets the pending request to raise r's host lock if it does not match what the
-// next waiter needs. If it returns true, the caller must replace or cancel that raise. A raise that
-// is still in flight is kept as long as a waiter may need it.
+// dropStaleRaise checks whether the host's outstanding request to raise r's host lock matches what
+// the next waiter needs. If not, it clears the table's record of the request and returns true. The
+// caller must then propose a command that replaces or cancels the request. If the request's own
+// command has no result yet, the request is kept as long as any waiter may need it.
 func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lock], waiting bool) (stale bool) {
 	switch {
 	case r.host.raiseMode == queue.None:

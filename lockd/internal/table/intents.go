@@ -34,9 +34,10 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 // intentHolders yields the locks and requests that have an intent at r. It visits at most maxLooks
 // resources and locks in total.
 //
-// A directory may have very many children whose locks are only cached or in NL. The walk therefore
-// stops once it has found all intents, and moves the children that have any to the front of the
-// list to speed up the next walk.
+// A directory may have very many children that contribute no intents, because their locks are only
+// cached or in NL. To avoid visiting them all, the walk stops as soon as it has accounted for the
+// directory's intent count. It also moves the children that do contribute to the front of the child
+// list, which speeds up the next walk.
 func (r *resource) intentHolders(maxLooks int) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		w := intentWalk{top: r, visitsLeft: maxLooks, yield: yield}
@@ -50,7 +51,8 @@ type intentWalk struct {
 	yield      func(*Lock) bool
 }
 
-// walkBelow yields the intent holders below dir. It returns false to stop the walk.
+// walkBelow yields the locks and requests below dir that have an intent at the directory where the
+// walk started. It returns false if the visit limit is reached or the consumer stops iterating.
 func (w *intentWalk) walkBelow(dir *resource) bool {
 	var lastMoved *resource
 	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
@@ -72,7 +74,7 @@ func (w *intentWalk) walkBelow(dir *resource) bool {
 	return true
 }
 
-// visitResource yields the intent holders in r's queue. It returns false to stop the walk.
+// visitResource is like walkBelow, but yields only from r's own queue.
 func (w *intentWalk) visitResource(r *resource) bool {
 	for l := range r.q.ConflictingHolders(queue.EX) { // all holders except those in NL
 		if !w.visitLock(l, r) {
@@ -87,8 +89,8 @@ func (w *intentWalk) visitResource(r *resource) bool {
 	return true
 }
 
-// visitLock yields l, a lock in r's queue, if it has an intent at w.top. It returns false to stop
-// the walk.
+// visitLock yields l if l has an intent at the directory where the walk started. l must be in r's
+// queue. The result is false if the visit limit is reached or the consumer stops iterating.
 func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
 	place := l.resource // a conversion may be in two queues, but is yielded only once
 	if l.Mode.Intent() == queue.None {
@@ -113,9 +115,9 @@ func (r *resource) intentsAbove() (n int) {
 	return n
 }
 
-// intentsAt returns the number of CR and CW intents that o has at r, counting both the mode that it
-// holds and the mode that it is waiting for. Both counts are 0 unless r is an ancestor of o's
-// resource.
+// intentsAt returns how many intents o has at r: first in CR, then in CW. A lock has an intent for
+// the mode that it holds, and may already have acquired one for the mode that it is waiting for.
+// The result is zero unless r is an ancestor of o's resource.
 func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {
 		return n

@@ -117,7 +117,7 @@ func (t *Table) Uses() iter.Seq[ResourceUse] {
 	}
 }
 
-// UseOf reports whether one resource is held or waited for on this host.
+// UseOf returns a [ResourceUse] that says whether the resource has local holders or waiters.
 func (t *Table) UseOf(ino uint64) ResourceUse {
 	if r := t.resources[ino]; r != nil {
 		return t.useOf(r)
@@ -129,9 +129,9 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
-// Place returns a waiting request's position in its current queue. The first result is true if the
-// request is among the conversions, which are granted before new requests. Within each of those two
-// groups, the request with the lower rank is granted earlier.
+// Place returns a waiting request's position in the queue where it is waiting. The boolean is true
+// if the request is among the conversions, which are granted before new requests. The number orders
+// the requests within each of those two groups; lower numbers are granted earlier.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0
@@ -149,9 +149,10 @@ type Blocker struct {
 	Ino     uint64     // the resource where the lock blocks
 }
 
-// Blockers yields what blocks l at the resource where it is waiting: local locks on that resource,
-// the intents of local locks below it, and the host lock. For each intent mode, it visits at most
-// maxLooks resources and locks below the resource.
+// Blockers yields the reasons why l is waiting. These can be local locks on the resource where l
+// waits, the intents of local locks below that resource, and the host lock. To find the holders of
+// the intents, Blockers searches the subtree once per intent mode. Each search stops after maxLooks
+// visits, counting both resources and locks.
 func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 	return func(yield func(Blocker) bool) {
 		r := l.waitResource()

@@ -15,13 +15,13 @@ type Lock struct {
 	UID  uint32
 	User any // for the caller's use
 
-	// If OutlivesName is true, the lock survives when its file is unlinked. Otherwise the lock
-	// protects the name and prevents the unlink.
+	// OutlivesName is set if the lock allows its file to be unlinked, and stays valid afterward.
+	// Otherwise the file cannot be unlinked while the lock is held.
 	OutlivesName bool
 
 	isPersisting, isBecomingOrphan bool // see persistent.go
 
-	// Set by the table; the caller may read them.
+	// The table sets the fields from Mode through Token. The caller may read them.
 	Mode   queue.Mode  // granted, or None
 	Wanted queue.Mode  // requested by the waiting request, or None
 	Flags  queue.Flags // of the last request
@@ -41,10 +41,12 @@ type Lock struct {
 
 // waitState is the state of a request or conversion until it is granted or withdrawn.
 type waitState struct {
-	// where the request is waiting: the lock's resource or an ancestor; nil if it is not queued
+	// resource is where the request is queued, or nil if it is in no queue. It is either the
+	// requested resource or one of its ancestors.
 	resource *resource
 	rank     uint64 // order of arrival among all requests
-	// position in the current queue, which can differ from arrival order; see Table.Place
+	// place is the request's position in the queue where it is waiting, which can differ from the
+	// order of arrival. See Table.Place.
 	place           int64
 	ownLocks        []*Lock               // other locks of the same owner, as far as the caller knows
 	processIndex    *ProcessIndex         // further locks of the same owner; may be nil
@@ -98,8 +100,8 @@ func (l *Lock) ownLocks() []*Lock {
 	return l.waiting.ownLocks
 }
 
-// processIndex returns the ProcessIndex that the caller supplied when it made l's pending request.
-// It returns nil if there is no such request or index.
+// processIndex returns the ProcessIndex that was passed with l's pending request. It returns nil if
+// there is no such request or index.
 func (l *Lock) processIndex() *ProcessIndex {
 	if l.waiting == nil {
 		return nil

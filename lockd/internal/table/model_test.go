@@ -65,9 +65,9 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	return findOwn(m.tab, l, mode, tally, func(o *Lock) bool { return o.PID == l.PID })
 }
 
-// findOwn finds the locks that could conflict with l's request and have the same owner, as lockd
-// would. The isOwn callback reports whether a lock belongs to that owner. If a ProcessIndex is
-// given, the owner's held locks are added to it.
+// findOwn returns the requesting process's other locks that could conflict with l's request, as
+// lockd would find them. The isOwn callback reports whether a lock belongs to that process. If the
+// index argument is not nil, findOwn also adds the process's held locks to it.
 func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
 	if !t.DependsOnOwners(l, mode) {
 		return OwnLocks{}
@@ -150,7 +150,8 @@ func (m *tableModel) togglePin(t *rapid.T) {
 	m.processOutput()
 }
 
-// processOutput takes the output and removes the requests that were granted or refused.
+// processOutput drains the table's output. It queues the proposed commands, and updates the model's
+// list of waiting requests from the events.
 func (m *tableModel) processOutput() {
 	for m.tab.HasOutput() {
 		out := m.tab.TakeOutput()
@@ -264,8 +265,9 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 	}
 }
 
-// checkBlockers checks that the result of Table.Blockers is consistent with WaitsForHostLock, and
-// with IsBlockedBy for each lock of another owner.
+// checkBlockers checks that Table.Blockers agrees with two other methods. It must list the host
+// lock if and only if WaitsForHostLock returns true. The same goes for another process's lock and
+// IsBlockedBy.
 func (m *tableModel) checkBlockers(l *Lock) {
 	isListed := make(map[*Lock]bool)
 	for b := range m.tab.Blockers(l, 1000) {
@@ -287,15 +289,16 @@ func (m *tableModel) mayWait(l *Lock) bool {
 	})
 }
 
-// isBlockedBy reports whether o blocks l, either with its held lock or with the intents that it
-// acquired while waiting. Such intents do not block a conversion, unless o's request also counts as
-// a conversion at that node.
+// isBlockedBy reports whether o blocks l, either with a held lock or with the intents of a waiting
+// request. A waiting request gives up its intents to make way for a conversion, so normally they do
+// not block one. They do if o's process already has a lock or intent at the node where l is
+// waiting.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }
 
-// isBlockedByIntentOf reports whether l is blocked by an intent of o, which is waiting further down
-// the tree.
+// isBlockedByIntentOf reports whether l is blocked by one of the intents that the waiting request o
+// has acquired so far.
 func (m *tableModel) isBlockedByIntentOf(l, o *Lock) bool {
 	for node := m.tree[o.WaitsAt()]; node != 0; node = m.tree[node] {
 		if !queue.Compatible(m.modeAt(o, o.Wanted, node), m.modeAt(l, l.Wanted, node)) {

@@ -12,17 +12,20 @@ import (
 //   - One conflicting lock on the same resource is enough to detect a self-deadlock.
 //   - One lock with a sufficient intent on a directory lets the request pass that directory.
 
-// sampleSize is the number of locks of each kind in a sample. It is more than one because the owner
-// may release some of them while the request waits.
+// sampleSize is the number of similar locks that are kept to represent a larger group of one
+// process's locks (see SampleOwnLocks). It is more than one because the process may release some of
+// them while its request waits.
 const sampleSize = 16
 
 // SampleOwnLocks reduces a list of the requesting process's other locks to a representative subset,
-// in place. It groups the locks by mode and by the directory at which their path diverges from l's,
-// and keeps a few from each group. It also keeps all locks that are waiting or that hold an
-// ancestor. l's resource must have no children.
+// in place. l's resource must have no children.
 //
-// If SelfDeadlock later stops reporting a deadlock for the request, the caller must search for the
-// process's locks again. The sampled locks may have been released while others remain.
+// Locks are grouped by their mode and by their nearest common ancestor with l's resource, and a few
+// are kept from each group. Waiting requests are always kept, and so are locks on the ancestors of
+// l's resource.
+//
+// The process may later release the sampled locks but keep others. If SelfDeadlock first returns a
+// lock for l and later returns nil, the caller must therefore search for the process's locks again.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {
@@ -47,9 +50,9 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	})
 }
 
-// takeSample picks at most sampleSize of the given locks, which all have the same resource and
-// mode. It always picks the last lock, and picks earlier ones only if they take part in deadlock
-// detection.
+// takeSample picks at most sampleSize locks to represent a list of locks with the same resource and
+// mode. It always picks the last element. It skips any other lock that has the NoDlckBlk flag,
+// because deadlock detection ignores such locks.
 func takeSample(locks []*Lock) (sample []*Lock) {
 	for i := len(locks) - 1; i >= 0 && len(sample) < sampleSize; i-- {
 		if sample == nil || locks[i].Flags&queue.NoDlckBlk == 0 {

@@ -9,34 +9,37 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// OwnLocks identifies the other locks of the process that makes a request. A lock may be in both
-// the list and the index.
+// OwnLocks identifies the other locks of the process that makes a request. A lock may appear in
+// both fields.
 type OwnLocks struct {
 	Locks []*Lock       // see [Table.PotentialConflicts]
 	Index *ProcessIndex // see [Table.OmitIndexed]; may be nil
 }
 
-// copyOwn returns a copy of what l's pending request knows about the other locks of its process,
-// for use when the request is restarted.
+// copyOwn returns a copy of the OwnLocks that are stored with l's pending request. The copy is
+// needed if the request is withdrawn and then submitted again.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
-// DependsOnOwners reports whether the outcome of requesting the given mode for l depends on who
-// owns the other locks. It does if the request would have to wait at a resource on its path that
-// other local locks hold or are waiting for. If l is held, the request is a conversion.
+// DependsOnOwners reports whether the outcome of a request depends on which processes own the other
+// local locks. The request is for l in the given mode, and is a conversion if l is held. The result
+// is true if the request would have to wait at a resource that has other local holders or waiters.
+// That resource may be an ancestor of l's.
 //
-// Ownership matters even if only the host lock blocks the request. If another host is waiting for
-// EX on db, and a local process that holds db/x requests db/y, each would otherwise wait for the
-// other.
+// Ownership matters even if only the host lock blocks the request. Suppose that a local process
+// holds db/x, and another host is waiting for EX on db. If the process requests db/y, it needs an
+// intent on db. Queuing it behind the other host, like a request from any other process, would
+// cause a deadlock.
 func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// PotentialConflicts returns the locks that could block a request, depending on which process owns
-// them; see DependsOnOwners. It examines the first resource where the request would wait, and
-// returns that resource's holders, the locks held below it, and the requests waiting there. There
-// may be many waiting requests, so it considers only those that the iterator argument yields. The
-// caller determines which of the locks belong to l's process, and passes those to Request, Convert
-// or SetOwnLocks.
+// PotentialConflicts returns the locks that could block a request for l in the given mode. Whether
+// they do depends on which process owns them; see DependsOnOwners. The caller determines which of
+// them belong to the requesting process, and passes those to Request, Convert or SetOwnLocks.
+//
+// The result covers the first resource where the request would wait. It contains that resource's
+// holders, the locks held below it, and the requests waiting there. There may be many waiting
+// requests, so the caller supplies an iterator over the ones to consider.
 func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -93,9 +96,9 @@ func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.S
 }
 
 // contestedResource returns the resource at which l competes with other local locks, or nil if
-// there is none. For a waiting request, that is the resource where it is waiting. For a new
-// request, it is the first resource on its path where it would have to wait and that has other
-// local locks.
+// there is none. For a waiting request, that is the resource where l is queued. For a new request,
+// contestedResource searches from the root down to l's resource, and returns the first one for
+// which isContested is true.
 func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	if l.waitResource() != nil {
 		return l.waitResource()
@@ -124,8 +127,9 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	return nil
 }
 
-// isContested reports whether a request by l for the given mode would have to wait at r, and other
-// local locks hold r or are waiting for it. r must be on l's path.
+// isContested reports whether a request by l for the given mode would compete with other local
+// locks at r. That requires two things: the request would have to wait at r, and r has other local
+// holders or waiters. r must be l's resource or one of its ancestors.
 func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	req := queue.Request[*Lock]{Holder: l, Mode: mode}
 	if r.ino != l.Ino {
@@ -139,10 +143,12 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 	return false
 }
 
-// SetOwnLocks tells the table which of the locks that could conflict with the waiting request l
-// belong to l's own process. Such locks that were found earlier, at other resources, are remembered
-// too, because they may have let the request pass an ancestor. If they were forgotten, the request
-// would move back to that ancestor to make way for another host, only to pass it again immediately.
+// SetOwnLocks tells the table which of a waiting request's potential conflicts belong to the
+// requesting process.
+//
+// The table keeps any locks that earlier calls listed outside the subtree where l is waiting. Those
+// locks may be the reason why l could acquire an intent on an ancestor. If they were forgotten, l
+// would give up that intent to make way for another host, only to acquire it again immediately.
 func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
@@ -180,8 +186,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	}
 }
 
-// addMutualOwnLocks adds l to the same-owner lists of its process's other waiting requests, so that
-// the mode that l is granted later does not block them.
+// addMutualOwnLocks tells the other waiting requests of l's process that l belongs to their
+// process. Otherwise l would block them after it has been granted.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if o.waitResource() != nil {
@@ -190,8 +196,8 @@ func (t *Table) addMutualOwnLocks(l *Lock) {
 	}
 }
 
-// recheckWaiting re-evaluates the waiting request l after its owner's locks have changed. The
-// request may be granted at its current resource, or move up in the queue.
+// recheckWaiting re-evaluates the waiting request l after its process's other locks have changed.
+// The queue in which l is waiting may then grant it, or move it closer to the front.
 func (t *Table) recheckWaiting(l *Lock) {
 	r := l.waitResource()
 	t.markDirty(r)
@@ -210,18 +216,19 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether l's owner already holds something at r. Two kinds of lock count: a
-// lock below r that has an intent at r, and a lock on r itself in CR or stronger. The second kind
-// counts only if l requests something below r. Waiting requests do not count, because they would
-// give up their intents (see retreat.go).
+// ownerHoldsAt reports whether l's process already has an intent or a lock at r. A lock on r itself
+// counts only if it is CR or stronger and l requests a resource below r. (If l requests r itself,
+// such a lock can block l like anyone else's.) The intents of waiting requests do not count,
+// because they are given up when they block a conversion (see retreat.go).
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
 
-// convertsAt reports whether l's request counts as a conversion at r, a resource on its path, and
-// so goes ahead of new requests. It does if l or its owner already holds something there.
+// convertsAt reports whether l's request counts as a conversion at r, and so goes ahead of new
+// requests. That is the case if l is already held at r, as a lock or an intent, or if ownerHoldsAt
+// finds another lock of the same process there. r must be l's resource or one of its ancestors.
 func (t *Table) convertsAt(l *Lock, r *resource) bool {
 	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
 }
@@ -235,9 +242,10 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	})
 }
 
-// isBlockedByOtherTask reports whether another task of l's process (see Lock.Task) holds the
-// directory r in a mode that conflicts with l's intent. If so, l must not reuse the intents of that
-// task's locks below r to pass r, even though those locks belong to the same process.
+// isBlockedByOtherTask reports whether another task of l's process holds the directory r in a mode
+// that conflicts with l's intent. A task is a part of a process, such as a goroutine; see
+// Lock.Task. A request can normally skip r's queue if its process already has an intent at r. If
+// another task blocks it, however, it must queue.
 func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	if l.Task == 0 {
 		return false

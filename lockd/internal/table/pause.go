@@ -15,8 +15,8 @@ func NeverWaitsForHolder(mode queue.Mode, flags queue.Flags) bool {
 	return mode == queue.NL || flags&queue.TryFlags != 0
 }
 
-// SetPaused pauses or resumes granting. While paused, Request and Convert grant only try-locks, NL
-// requests and conversions to a mode that the lock already covers. Requests can still be refused or
+// SetPaused pauses or resumes granting. While the table is paused, it grants only try-locks, NL
+// requests and conversions to the same or a weaker mode. Requests can still be refused or
 // cancelled.
 func (t *Table) SetPaused(paused bool) {
 	t.isPaused = paused
@@ -29,16 +29,20 @@ func (t *Table) SetPaused(paused bool) {
 	t.processChanges()
 }
 
-// isPausedAt reports whether SetPaused prevents granting l's request at r, a resource on its path.
-// It never does at an ancestor, because acquiring an intent is invisible to the caller.
+// isPausedAt reports whether SetPaused keeps r's queue from granting l's request. The result is
+// always false if r is an ancestor of l's resource. An ancestor grants only an intent, which the
+// requesting process cannot observe.
 func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor returns the waiter for which r's host lock should be raised while grants
-// are paused for a reload. That is the first try-lock or NL request, since those are still granted.
-// It has to overtake the requests ahead of it, so it is returned only if nothing local blocks it
-// and the host lock already covers all of those requests.
+// firstUnpausedToRaiseFor is the variant of nextToRaiseFor that applies while grants are paused for
+// a reload. It looks for the first try-lock or NL request, because those are still granted. Such a
+// request has to overtake the paused requests ahead of it, so the second result is true only if
+// both of these hold:
+//
+//   - Nothing on this host blocks the request.
+//   - The host lock already covers all the paused requests ahead of it.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -32,14 +32,15 @@ type unpersistedGrant struct {
 // IsPersistent reports whether the lock outlives its process.
 func (l *Lock) IsPersistent() bool { return l.persistentID != 0 }
 
-// IsPersisting reports whether the lock's request is only waiting for the state to record it. Such
-// a request cannot be cancelled.
+// IsPersisting reports whether the request has been granted locally, but the state has yet to
+// record the persistent lock. Such a request cannot be cancelled.
 func (l *Lock) IsPersisting() bool { return l.isPersisting }
 
 // IsBecomingOrphan reports whether the lock has no process and is about to become an orphan lock.
 func (l *Lock) IsBecomingOrphan() bool { return l.isBecomingOrphan }
 
-// setFlags sets the flags of a held lock, making the Persistent flag match IsPersistent.
+// setFlags sets the flags of a held lock. It ignores the Persistent flag in the argument, and
+// instead sets that flag if the lock really is persistent.
 func (l *Lock) setFlags(flags queue.Flags) {
 	l.Flags = flags &^ queue.Persistent
 	if l.IsPersistent() {
@@ -65,8 +66,8 @@ func (t *Table) nextPersistentID() uint32 {
 func (l *Lock) PersistentID() uint32 { return l.persistentID }
 
 // Persist makes a held lock persistent with the given hold options, or replaces the options of a
-// hold. The lock must have no request pending, and keeps its token. The result arrives as an event,
-// as it does for a conversion.
+// hold. The lock keeps its token. The result arrives as an event, as it does for a conversion. l
+// must not have a pending request.
 func (t *Table) Persist(l *Lock, terms *statepb.Terms) {
 	t.mustBeConvertible(l)
 	l.Flags |= queue.Persistent
@@ -88,7 +89,8 @@ func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 }
 
 // proposePersist proposes a command that records l's current mode and token in the state. If g is
-// not nil, it is the grant to announce when the result arrives.
+// not nil, the table reports the outcome of that grant in an event after the command has been
+// applied.
 func (t *Table) proposePersist(l *Lock, g *unpersistedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
@@ -130,8 +132,9 @@ func (t *Table) finishPersisting(pending pendingCommand, code state.Code) {
 	}
 }
 
-// findResult infers from the state whether the command that records the grant succeeded. It is
-// needed when the host has missed the command's result because it restored a snapshot.
+// findResult infers whether the command to make g's lock persistent succeeded, by looking for the
+// lock in the state. It is needed when the host has missed the command's result because it restored
+// a snapshot.
 func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code {
 	if p := v.PersistentLock(state.PersistentKey{Ino: g.ino, Session: session, ID: uint64(g.id)}); p != nil && p.Mode == g.mode {
 		return state.OK
@@ -168,10 +171,12 @@ func (l *Lock) forgetRecord() {
 	l.Flags &^= queue.Persistent
 }
 
-// MakeOrphan turns a persistent lock into an orphan and removes l from the table. Until the
-// Orphaned event, the given substitute holds the lock; it must be an unused Lock for the same
-// resource. The event is delayed as long as the owner has another lock, on an ancestor or
-// descendant, that would conflict with the orphan.
+// MakeOrphan removes the persistent lock l from the table and starts turning it into an orphan. The
+// given substitute holds the lock until the table emits an Orphaned event. The substitute must be a
+// Lock for the same resource that is not in the table yet.
+//
+// The owner may hold other locks on an ancestor or descendant that would conflict with the orphan.
+// In that case, the event is delayed until those locks are released.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: MakeOrphan of a lock that is not persistent")
@@ -199,22 +204,25 @@ func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// orphanBlocker identifies what keeps a lock from becoming an orphan. It names a resource on the
-// lock's path, and the mode that the orphan would have there. The host lock on that resource cannot
-// yet be lowered far enough to be compatible with that mode.
+// orphanBlocker identifies what keeps a lock from becoming an orphan. An orphan is held separately
+// from its former host's locks, so the host must lower any host lock that would conflict with it.
+// An orphanBlocker names a resource whose host lock cannot be lowered that far yet, and the mode
+// that the orphan would have there. The resource is either the lock's own or an ancestor.
 type orphanBlocker struct {
 	resource *resource
 	mode     queue.Mode
 }
 
-// isActive reports whether overlapping local locks or a pending adoption still prevent lowering the
-// host lock to a mode compatible with o.mode.
+// isActive reports whether the resource still keeps locks from becoming orphans. It does while the
+// same process holds another lock or intent there that would conflict with the orphan's mode. It
+// also does while an Adopt command that affects the resource is pending. In both cases, the host
+// cannot lower its host lock to make way for the orphan.
 func (o orphanBlocker) isActive() bool {
 	return o.resource.q.HasOverlap(o.mode) || o.resource.adoptions > 0
 }
 
-// findOrphanBlocker returns the first resource, from l's own up to the root, that keeps l from
-// becoming an orphan.
+// findOrphanBlocker looks for a host lock that would conflict with l as an orphan, and that cannot
+// be lowered yet. It checks l's resource first, and then each ancestor up to the root.
 func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		if o := (orphanBlocker{r, mode}); o.isActive() {
@@ -224,8 +232,9 @@ func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	return orphanBlocker{}, false
 }
 
-// proposePendingOrphans proposes LeaveLock for each lock in pendingOrphans that is ready to become
-// an orphan. Blocked locks are set aside until their blocker is gone.
+// proposePendingOrphans proposes the commands that turn the locks in pendingOrphans into orphans. A
+// lock has to wait if the orphan would conflict with a host lock that cannot be lowered yet. Such a
+// lock is moved to blockedOrphans.
 func (t *Table) proposePendingOrphans() {
 	for i := 0; i < len(t.pendingOrphans); i++ { // orphaning one lock may append others
 		l := t.pendingOrphans[i]
@@ -241,8 +250,8 @@ func (t *Table) proposePendingOrphans() {
 	t.pendingOrphans = nil
 }
 
-// blockOrphan sets the lock l aside until the blocker o no longer prevents it from becoming an
-// orphan.
+// blockOrphan postpones turning l into an orphan. l stays in blockedOrphans until o.isActive
+// returns false.
 func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	list := t.blockedOrphans[o]
 	// Before growing the list, drop revoked locks and the duplicates that a move leaves behind.
@@ -261,8 +270,9 @@ func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	t.blockedOrphans[o] = append(list, l)
 }
 
-// recheckOrphanBlockers finds the locks that r no longer prevents from becoming orphans, and moves
-// them back to pendingOrphans.
+// recheckOrphanBlockers checks whether r's host lock can be lowered to make way for locks that are
+// waiting to become orphans. If so, it moves those locks from blockedOrphans back to
+// pendingOrphans.
 func (t *Table) recheckOrphanBlockers(r *resource) {
 	for mode := queue.NL; mode <= queue.EX && len(t.blockedOrphans) > 0; mode++ {
 		if o := (orphanBlocker{r, mode}); !o.isActive() {

@@ -21,7 +21,8 @@ func (t *Table) Pin(ino uint64) bool {
 	return true
 }
 
-// Unpin undoes one Pin, which lets the waiting requests continue.
+// Unpin undoes one call to Pin. After the last one is undone, the table resumes granting locks on
+// the resource and its descendants.
 func (t *Table) Unpin(ino uint64) {
 	r := t.resources[ino]
 	if r == nil || r.pins == 0 {
@@ -33,7 +34,7 @@ func (t *Table) Unpin(ino uint64) {
 	t.processChanges()
 }
 
-// isPinned reports whether r or one of its ancestors is pinned.
+// isPinned reports whether Pin has suspended grants on r or on one of its ancestors.
 func (t *Table) isPinned(r *resource) bool {
 	for ; r != nil; r = r.parent {
 		if r.pins > 0 {
@@ -56,8 +57,8 @@ func (t *Table) isTreeInUse(r *resource) bool {
 	return false
 }
 
-// stopGrants prevents any further grants on r and the resources below it, by lowering their queues'
-// ceilings.
+// stopGrants prevents any further grants on r and the resources below it. It sets each queue's
+// ceiling, the strongest mode that the queue may grant, to None.
 func (t *Table) stopGrants(r *resource) {
 	r.q.SetCeiling(queue.None) // lowering the ceiling cannot grant anything
 	t.markDirty(r)

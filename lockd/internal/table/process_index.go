@@ -8,9 +8,13 @@ import (
 )
 
 // A ProcessIndex keeps requests and releases fast even for a process with a million locks. It
-// contains the process's held locks, and counts their intents at each directory. A request that
-// refers to the index can ignore those intents without having to list the individual locks. A lock
-// stays in its index until it is released. The zero value is an empty index.
+// contains the process's held locks, and counts their intents at each directory.
+//
+// A request is not blocked by the intents of its own process, so the table needs to know how many
+// there are. Passing the index in [OwnLocks] provides those counts without listing the individual
+// locks.
+//
+// A lock stays in its index until it is released. The zero value is an empty index.
 type ProcessIndex struct {
 	locks            map[resourceMode][]*Lock
 	lockCount        int
@@ -29,8 +33,8 @@ type indexPosition struct {
 	index int
 }
 
-// indexTaskKey selects locks in a ProcessIndex: either those of one task within the process (see
-// Lock.Task), or all of them.
+// indexTaskKey selects either all locks in a ProcessIndex, or only those of one task. A task is a
+// part of a process, such as a goroutine; see Lock.Task.
 type indexTaskKey struct {
 	owner *ProcessIndex
 	task  uint64 // Lock.Task, or allTasks
@@ -38,11 +42,12 @@ type indexTaskKey struct {
 
 const allTasks = math.MaxUint64
 
-// intentCounts holds the number of CR and CW intents that each indexed process and task has at one
-// directory.
+// intentCounts holds the numbers of CR and CW intents at one directory, for the locks in each
+// ProcessIndex. It has a total for each process, and a subtotal for each value of Lock.Task.
 type intentCounts map[indexTaskKey][2]uint32
 
-// Size returns the number of locks and intent counters in the index, which is 0 if it is empty.
+// Size returns the number of locks in the index, plus the number of per-directory intent counts
+// that are kept for them. An empty index has size 0.
 func (y *ProcessIndex) Size() int { return y.lockCount + y.intentEntryCount }
 
 // ProcessIndexOf returns the index that contains l, or nil.
@@ -55,10 +60,11 @@ func (t *Table) AddToProcessIndex(y *ProcessIndex, l *Lock) {
 	t.processChanges()
 }
 
-// indexLock adds the lock l, in its current mode, to the index y. A waiting request ignores the
-// intents of its own process, which it finds both in its list of that process's locks and in the
-// index. It must not subtract l's intents twice, so they are removed from the totals for each such
-// list before they are added to the index.
+// indexLock adds the lock l, in its current mode, to the given index.
+//
+// A waiting request ignores the intents of its own process. It gets their number from two sources:
+// its ownLocks list and the index. If l is in such a list, its intents must never be counted by
+// both. indexLock therefore removes them from the list's count before it adds them to the index.
 func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	if y.locks == nil {
 		y.locks = make(map[resourceMode][]*Lock)
@@ -104,15 +110,15 @@ func (t *Table) unindexLock(l *Lock) *ProcessIndex {
 	return y
 }
 
-// countIndexedLock updates the index y's intent counts at every ancestor of l's resource. It adds
-// l's intents if sign is 1, and subtracts them if sign is -1.
+// countIndexedLock updates the number of intents that the given index records at each ancestor of
+// l's resource. It adds l's intents if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedLock(y *ProcessIndex, l *Lock, sign int) {
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, allTasks}, intentsOf(l.Mode), sign)
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, uint64(l.Task)}, intentsOf(l.Mode), sign)
 }
 
-// countIndexedIntents updates the intent counts of one indexed process or task, at dir and all its
-// ancestors. It adds the given intents if sign is 1, and subtracts them if sign is -1.
+// countIndexedIntents updates the intent counts that are stored under the given key, at dir and all
+// its ancestors. It adds the given intents if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2]uint32, sign int) {
 	for ; dir != nil && intents != [2]uint32{}; dir = dir.parent {
 		counts := t.indexedIntents[dir]
@@ -132,8 +138,9 @@ func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2
 	}
 }
 
-// countIndexedWithin updates the intent counts at r's ancestors when r is moved. It adds the
-// intents of all indexed locks at and below r if sign is 1, and subtracts them if sign is -1.
+// countIndexedWithin updates the intent counts at r's ancestors when r is moved. It covers every
+// lock at or below r that is in a ProcessIndex. Their intents are added if sign is 1, and
+// subtracted if sign is -1.
 func (t *Table) countIndexedWithin(r *resource, sign int) {
 	for part, intents := range t.indexedIntents[r] {
 		t.countIndexedIntents(r.parent, part, intents, sign)
@@ -148,8 +155,9 @@ func (t *Table) countIndexedWithin(r *resource, sign int) {
 	}
 }
 
-// recheckQueuesAbove re-evaluates the requests waiting at r's ancestors, after a ProcessIndex has
-// gained intents there.
+// recheckQueuesAbove re-evaluates the requests waiting at r's ancestors. Call it after adding locks
+// at or below r to the counts of a [ProcessIndex]. That process's requests can then ignore the
+// intents of those locks, and so may become grantable.
 func (t *Table) recheckQueuesAbove(r *resource) {
 	for a := r.parent; a != nil; a = a.parent {
 		if a.q.WaiterCount() > 0 {
@@ -159,9 +167,13 @@ func (t *Table) recheckQueuesAbove(r *resource) {
 	}
 }
 
-// indexedIntentsAt returns the number of CR and CW intents at r that do not block l because they
-// belong to locks in its process's index. If l belongs to a task (see Lock.Task) and requests a
-// directory, the conflicting locks of other tasks below that directory still block it.
+// indexedIntentsAt returns how many CR and CW intents at r the request l may ignore because they
+// belong to its own process. It counts only the locks in the [ProcessIndex] that was passed with
+// the request.
+//
+// A process may be divided into tasks, such as goroutines; see Lock.Task. If a task requests a
+// directory, it must still wait for other tasks' conflicting locks below that directory. The
+// intents of those locks are therefore left out.
 func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	y := l.processIndex()
 	if y == nil {
@@ -181,24 +193,30 @@ func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	return n
 }
 
-// isIndexedFor reports whether o is in the ProcessIndex that l's request refers to.
+// isIndexedFor reports whether the lock o is in the [ProcessIndex] that was passed with the request
+// l.
 func (t *Table) isIndexedFor(l, o *Lock) bool {
 	return l.processIndex() != nil && l.processIndex() == t.ProcessIndexOf(o)
 }
 
-// OmitIndexed shortens a list of the locks that could conflict with l's request, given that the
-// request will refer to the index y. It drops the locks that the index accounts for, and then adds
-// back those that the table must still know individually (see IndexedOnPath). The caller therefore
-// does not need to include indexed locks, unless they are waiting. The slice is modified in place.
+// OmitIndexed shortens a list of the locks that could conflict with l's request, in place. The
+// caller must pass the index y along with the result in [OwnLocks].
+//
+// OmitIndexed drops the held locks that are in the index, because the table can count their intents
+// from the index alone. It then adds any locks from the index that the table needs individually
+// (see IndexedOnPath). The list therefore need not include locks that are in the index, unless they
+// are waiting.
 func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags, rivals []*Lock) []*Lock {
 	rivals = slices.DeleteFunc(rivals, func(o *Lock) bool { return !o.IsWaiting() && t.ProcessIndexOf(o) == y })
 	return append(rivals, t.PotentialConflictsAmong(l, mode, slices.Values[[]*Lock](nil), t.IndexedOnPath(y, l, mode, flags))...)
 }
 
 // IndexedOnPath returns the locks in the index y that are held on l's resource or its ancestors.
-// The index lets a request ignore only intents, so the caller may have to pass these locks
-// individually in OwnLocks. The result has only a sample of the locks in each mode, but includes
-// every lock on an ancestor that would block the request.
+// When a request comes with an index, the table uses the index only to count the process's intents.
+// The caller may therefore have to list these locks in OwnLocks.Locks as well.
+//
+// If many locks have the same resource and mode, only a few of them are returned. However, the
+// result includes every lock on an ancestor that would block the request.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

@@ -17,12 +17,13 @@ type pendingCommand struct {
 	tryLock       *Lock             // the try-lock that an AskInUse is for, or nil
 }
 
-// commandStep records how a pending command affects one resource, so that the resource's counters
-// can be updated when the result arrives.
+// commandStep records how a pending command affects one resource. When the result arrives, the
+// table uses it to update the resource's counts of pending commands, such as
+// hostLock.pendingLowers.
 type commandStep struct {
 	resource *resource
-	// the request that needs the raise; nil if the command only lowers the host lock, or was
-	// proposed before a reload
+	// lock is the request for which the pending command raises the host lock. It is nil if the
+	// command only lowers the host lock, or was proposed before a reload.
 	lock          *Lock
 	isRaise       bool
 	isNullRequest bool // it requests NL in addition to a waiting raise
@@ -35,9 +36,10 @@ func (t *Table) propose(pending pendingCommand) {
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise r's host lock for the given waiting request. The two modes are the
-// one that local locks are using and the one to raise the host lock to. The same command also
-// raises the host locks that the request needs further down its path.
+// proposeRaise proposes to raise r's host lock for the given waiting request. The first mode
+// argument is the mode that local locks are using, and the second is the target mode. If r is an
+// ancestor of the requested resource, the same command also raises the host locks further down the
+// tree.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
 	var builder acquireBuilder
@@ -51,8 +53,9 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	}
 }
 
-// addNextSteps extends an Acquire command with the raises that l will need below r, to save round
-// trips. It stops at the first resource where a local lock or waiter would block l.
+// addNextSteps extends an Acquire command so that it also raises the host locks that l will need on
+// r's descendants. This saves round trips. It stops at the first resource where a local lock or
+// waiter would block l.
 func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	below := false
 	for _, s := range t.requestPath(l) {
@@ -83,20 +86,22 @@ func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 }
 
-// proposeCancel proposes to cancel r's queued raise, which no request needs anymore.
+// proposeCancel proposes to withdraw the host's queued request to raise r's host lock. It is called
+// when no local request needs the stronger mode.
 func (t *Table) proposeCancel(r *resource) {
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Cancel{Cancel: &statepb.Cancel{Ino: r.ino}}}})
 }
 
-// acquireBuilder collects the steps of an Acquire command.
+// acquireBuilder builds an Acquire command, which has one statepb.Step for each host lock that it
+// raises.
 type acquireBuilder struct {
 	pbSteps []*statepb.Step
 	steps   []commandStep
 }
 
-// addStep adds a step that raises r's host lock on behalf of the request l. The two modes are the
-// one that local locks are using and the one to raise the host lock to. addStep also records in r
-// that the raise is pending.
+// addStep extends the command so that it raises r's host lock on behalf of the request l. The first
+// mode argument is the mode that local locks are using, and the second is the target mode. addStep
+// also marks r's host lock as being raised.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
 	flags := l.Flags & queue.IntentMask
 	if r == l.resource {

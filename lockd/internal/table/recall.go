@@ -17,8 +17,9 @@ type recallState struct {
 	bounces       uint8      // recalls without a second local use, see maxBounces
 	isListed      bool       // the resource is in Table.recalledResources
 
-	// The host has allowed other hosts to unlink the file, and must revoke that permission before
-	// it grants anything.
+	// removable is set if this host has told the cluster, with SetRemovable, that its locks do not
+	// prevent unlinking the file. The host must revoke that permission before it grants another
+	// lock on the file.
 	removable           bool
 	isRevokingRemovable bool  // the latest SetRemovable revokes the permission
 	pendingRemovable    uint8 // number of SetRemovable commands in flight
@@ -72,7 +73,8 @@ func (s *recallState) dueMode() queue.Mode {
 	return queue.None
 }
 
-// clearTryLocks forgets all remote try-locks that were waiting for a response.
+// clearTryLocks forgets the recalls for other hosts' try-locks, so that this host will not respond
+// to them.
 func (s *recallState) clearTryLocks() {
 	switch {
 	case s.mode == queue.None:
@@ -83,9 +85,9 @@ func (s *recallState) clearTryLocks() {
 }
 
 // applyRecall records that the host lock is blocking a request on another host. The record stays
-// until the state cancels or replaces the recall, or the host lock is released entirely. It must
-// last that long because this host may raise its lock ahead of the waiting request, and the state
-// does not repeat the recall afterward.
+// until the state cancels or replaces the recall, or the host lock is released entirely. In
+// particular, it stays when the host lock is raised. This host may have overtaken the remote
+// request in the state's queue, and the state does not repeat the recall in that case.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -120,7 +122,8 @@ func (t *Table) applyRecall(c state.Change) {
 	t.markDirty(r)
 }
 
-// applyRecallCancelled ends a recall whose request no longer needs it.
+// applyRecallCancelled forgets a recall that the state has cancelled because the other host does
+// not need it anymore.
 func (t *Table) applyRecallCancelled(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil {
@@ -134,8 +137,8 @@ func (t *Table) applyRecallCancelled(c state.Change) {
 	t.markDirty(r)
 }
 
-// clearRecall forgets the recall for a waiting remote request. Recalls for try-locks are
-// unaffected.
+// clearRecall forgets the recall that a waiting request on another host caused. Recalls caused by
+// try-locks are unaffected.
 func (t *Table) clearRecall(r *resource) {
 	if r.recall.mode != queue.None {
 		t.recallCount--
@@ -146,9 +149,12 @@ func (t *Table) clearRecall(r *resource) {
 	}
 }
 
-// overtakesRecall reports whether the host lock is being raised to the given mode for a local
-// holder that already blocks the other host's request. Such a raise must not start a new cohort.
-// Otherwise each holder that converts would let in the next one, and the other host would starve.
+// overtakesRecall reports whether raising r's host lock to the given mode overtakes the remote
+// request that recalled it. That is the case if the host lock is raised for a local holder that
+// already blocks the remote request.
+//
+// The host must not start a new cohort then. Otherwise each conversion would let another local
+// process get the lock and convert it in turn, and the remote request would starve.
 func (r *resource) overtakesRecall(mode queue.Mode) bool {
 	l := r.host.raiseWaiter
 	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r

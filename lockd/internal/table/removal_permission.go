@@ -21,7 +21,9 @@ func (r *resource) outlivesName() bool {
 	return r.adoptions == 0
 }
 
-// permitRemoval lets other hosts remove the name of a file that is locked here.
+// permitRemoval proposes a SetRemovable command, which lets other hosts unlink r's file even though
+// this host has a lock on it. It is the response to a recall for an unlink if all local locks would
+// survive the unlink.
 func (t *Table) permitRemoval(r *resource) {
 	if r.recall.removable && !r.recall.isRevokingRemovable && r.recall.pendingRemovable > 0 {
 		return // already proposed
@@ -31,8 +33,9 @@ func (t *Table) permitRemoval(r *resource) {
 	t.markDirty(r)
 }
 
-// revokeRemovable withdraws the permission to unlink r's file, if that permission is all that
-// blocks a local request.
+// revokeRemovable withdraws the permission that permitRemoval gave other hosts to unlink r's file.
+// The table grants nothing on the file while that permission is in effect. The permission is
+// withdrawn only if a local request could otherwise be granted.
 func (t *Table) revokeRemovable(r *resource) {
 	if !r.recall.removable || r.recall.pendingRemovable > 0 {
 		return
@@ -54,16 +57,19 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 	})
 }
 
-// noteRemovable records that a SetRemovable command was proposed, which gives or revokes other
-// hosts' permission to unlink the file. Local grants stop as soon as the host proposes to give the
-// permission. They resume only when the command that revokes it has been applied.
+// noteRemovable records that a SetRemovable command was proposed. The command either permits other
+// hosts to unlink the file, or revokes that permission.
+//
+// Local grants stop as soon as the permission is proposed, because a new lock might have to prevent
+// the unlink. They resume only when a command that revokes the permission has been applied.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isRevokingRemovable = true, !removable
 	s.pendingRemovable++
 }
 
-// handleRemovableResult records the result of a SetRemovable command. Local grants resume once no
-// such command is pending, provided that the latest one revoked the permission to unlink the file.
+// handleRemovableResult records the result of a SetRemovable command. Local grants are suspended
+// while other hosts may unlink the file. They resume if this was the last pending SetRemovable and
+// it revoked the permission to unlink.
 func (s *recallState) handleRemovableResult() {
 	s.pendingRemovable--
 	if s.pendingRemovable == 0 && s.isRevokingRemovable {

@@ -7,8 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// passedLock is a request that a resource's queue has just granted, and that still has to be
-// advanced along the rest of its path.
+// passedLock is a request that one resource's queue has just granted. If that resource is an
+// ancestor, the request has only gained an intent, and must move on to the next resource down the
+// tree.
 type passedLock struct {
 	lock     *Lock
 	resource *resource
@@ -38,9 +39,9 @@ func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLock
 	t.processChanges()
 }
 
-// Cancel withdraws a waiting request, and reports whether the lock is still held. A lock whose
-// conversion is cancelled keeps its mode. If the request was granted just before the call, Cancel
-// changes nothing and returns true.
+// Cancel withdraws a waiting request or conversion, and reports whether l is held afterward. After
+// a cancelled conversion, l is still held in its old mode. If the request was granted just before
+// the call, Cancel changes nothing and returns true.
 func (t *Table) Cancel(l *Lock) (granted bool) {
 	if l.waitResource() != nil {
 		t.withdrawRequest(l)
@@ -82,8 +83,8 @@ func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Ow
 	t.startAttempt(l, mode, alts != 0 || flags&queue.TryFlags != 0)
 }
 
-// startAttempt starts one attempt of l's request, for either its original mode or an alternate. If
-// try is true, the attempt is a try-lock.
+// startAttempt tries to acquire l in the given mode, which is either the requested mode or a
+// fallback (see queue.AltPR). If the last argument is true, the attempt is a try-lock.
 func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	l.Wanted, l.waiting.isTryLock = mode, try
 	if try {
@@ -92,8 +93,9 @@ func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	t.advanceRequest(l, nil)
 }
 
-// requestPath returns the resources that a request has to pass, in order: the ancestors where the
-// lock still needs an intent, then its own resource. The slice is reused by the next call.
+// requestPath returns the resources whose queues must grant l's request, in order. These are the
+// ancestors where l still needs an intent, starting at the root, and then l's own resource. The
+// slice is reused by the next call.
 func (t *Table) requestPath(l *Lock) []*resource {
 	path := t.pathBuffer[:0]
 	intent := l.Wanted.Intent()
@@ -108,7 +110,8 @@ func (t *Table) requestPath(l *Lock) []*resource {
 	return path
 }
 
-// modeAt returns the mode that l requests at r, a resource on its path.
+// modeAt returns the mode that l requests at r. That is the wanted mode if r is l's resource, and
+// the corresponding intent if r is an ancestor.
 func (l *Lock) modeAt(r *resource) queue.Mode {
 	if r == l.resource {
 		return l.Wanted
@@ -116,8 +119,9 @@ func (l *Lock) modeAt(r *resource) queue.Mode {
 	return l.Wanted.Intent()
 }
 
-// advanceRequest moves a request along its path until it has to wait or is granted. The second
-// argument is the resource that the request has just passed, or nil if there is none yet.
+// advanceRequest submits a request to each queue in its requestPath in turn, until it has to wait
+// or all of them have granted it. It starts after the given resource, whose queue has just granted
+// the request. If that resource is nil, it starts at the beginning.
 func (t *Table) advanceRequest(l *Lock, from *resource) {
 	path := t.requestPath(l)
 	i := 0
@@ -135,8 +139,8 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	t.completeRequest(l)
 }
 
-// requestAt submits l's request to the queue of r, a resource on its path. It returns true if the
-// queue granted it, and false if it is now waiting there.
+// requestAt submits l's request to r's queue. r must be l's resource or one of its ancestors. The
+// result is true if the queue granted the request, and false if the request is waiting there.
 func (t *Table) requestAt(l *Lock, r *resource) bool {
 	t.removeIdle(r)
 	if r.recall.cohortEnded {
@@ -163,8 +167,9 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	return out == queue.Granted
 }
 
-// startWaiting records that l is waiting at r. hasPassed is true if l previously waited at an
-// ancestor.
+// startWaiting records that l is waiting in r's queue. A request acquires its intents from the root
+// down, so it may wait several times. hasPassed is true if l has already waited at an ancestor of
+// r.
 func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	if l.waitResource() == nil {
 		t.addWaiting(l)
@@ -231,7 +236,7 @@ func (t *Table) isBlockedHere(l *Lock, r *resource) bool {
 	return false
 }
 
-// isBlockedByHolder reports whether a held lock of r blocks the waiter l.
+// isBlockedByHolder reports whether the waiter l is blocked by a lock that is held on r.
 func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 	for b := range r.q.Blockers(l) {
 		if !b.Ceiling {
@@ -241,7 +246,8 @@ func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 	return false
 }
 
-// completeRequest grants a request that has passed all resources of its path.
+// completeRequest grants a request after the queues of its resource and of all the ancestors have
+// accepted it.
 func (t *Table) completeRequest(l *Lock) {
 	mode, oldMode, wasConversion := l.Wanted, l.Mode, l.isConversion()
 	if l.waitResource() != nil {
@@ -308,8 +314,9 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 }
 
-// refuseRequest withdraws a waiting request and emits Refused. If the reason is Busy and the
-// request has another alternate mode, it tries that instead.
+// refuseRequest withdraws a waiting request and emits Refused. However, if the reason is Busy and
+// the request has a fallback mode left (see queue.AltPR), the request is retried in that mode
+// instead.
 func (t *Table) refuseRequest(l *Lock, reason Reason) {
 	if reason == Busy && t.tryNextAlternate(l) {
 		return

@@ -18,13 +18,16 @@ import (
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
 // cohort has ended.
 
-// wouldRetreat reports whether a waiting request would give up its intents and move back to the
-// directory r, to make way for a conversion there. If the conversion argument is nil, it reports
-// whether the request would do so for another host's request.
+// wouldRetreat reports whether a request that is waiting below the directory r would retreat to
+// make way for a conversion at r. To retreat is to give up the intents at and below r, and to wait
+// in r's queue instead. If the conversion argument is nil, the request would be making way for
+// another host.
 //
-// A request does not move back for a conversion by its own process, or if it counts as a conversion
-// at r itself. It counts as one if it converts a lock that has an intent at r, or if its process
-// already holds a lock on r or a lock with an intent at r.
+// A request does not retreat in any of these cases:
+//
+//   - The conversion belongs to the same process.
+//   - The request converts a lock that already has an intent at r.
+//   - The request's process already holds a lock on r, or a lock with an intent at r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
@@ -32,8 +35,9 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 	return !t.convertsAt(request, r)
 }
 
-// countRetreatingIntents returns how many of the CR and CW intents at r belong to waiting requests
-// that would give them up; see wouldRetreat.
+// countRetreatingIntents returns how many of the CR and CW intents at r would be given up to make
+// way for the given conversion. A nil conversion stands for another host's request. Only waiting
+// requests give up their intents; see wouldRetreat.
 func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
 	for _, request := range t.waitsWithIntentAt(r) {
 		if t.wouldRetreat(request, r, conversion) {
@@ -45,9 +49,9 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion makes way for r's first waiter, if that waiter is a conversion that is
-// blocked only by the intents of waiting requests. Those requests give up the intents and move back
-// to r. It reports whether any request moved.
+// retreatForConversion makes way for a conversion at the head of r's queue, and reports whether it
+// moved any request. It acts only if the conversion is blocked solely by the intents of requests
+// that are waiting below r. Those requests give up their intents and wait in r's queue instead.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -75,9 +79,10 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost makes way for another host's request for r in the given mode, if that request is
-// blocked only by the intents of local waiting requests. Those requests give up the intents and
-// move back to r. It reports whether any request moved.
+// retreatForHost makes way for another host's request for r in the given mode, and reports whether
+// it moved any local request. It acts only if the other host is blocked solely by the intents of
+// requests that are waiting below r. Those requests give up their intents and wait in r's queue
+// instead.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
@@ -102,9 +107,11 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	return t.retreatAll(r, nil, blocking)
 }
 
-// retreatAll moves waiting requests back to the directory r, and reports whether it moved any. The
-// blocking argument selects the kinds of intent, CR and CW, that must be cleared from r. A request
-// is moved if it has such an intent and wouldRetreat returns true for it.
+// retreatAll frees the directory r of intents that block a conversion or another host. It does so
+// by moving requests that are waiting below r into r's own queue, and reports whether it moved any.
+//
+// The array says which intent modes are in the way: first CR, then CW. A request is moved if it has
+// such an intent at r and is not exempt (see wouldRetreat).
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
@@ -136,8 +143,8 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	return len(retreating) > 0
 }
 
-// retreatTo takes a request out of the queue where it waits, and releases its intents on r and
-// below. The request is in no queue until waitAfterRetreat.
+// retreatTo takes a request out of the queue where it waits, and releases its intents at and below
+// r. The request is then in no queue, so the caller must pass it to waitAfterRetreat.
 func (t *Table) retreatTo(request *Lock, r *resource) {
 	path := slices.Clone(t.requestPath(request))
 	i, j := slices.Index(path, r), slices.Index(path, request.waitResource())
@@ -166,10 +173,10 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	}
 }
 
-// waitAfterRetreat queues a request at the directory r after it has given up its intents there and
-// below. It waits as a new request, behind the conversions, even if its owner holds something at r.
-// The table's caller may not have searched for the owner's locks at r yet, so a Waiting event
-// prompts it to do so.
+// waitAfterRetreat adds a request to the queue of the directory r, after retreatTo has released the
+// request's intents. The request waits behind the conversions, even if its process already has a
+// lock or intent at r. The table may not know yet which locks at r belong to that process, so it
+// emits a Waiting event to ask its caller.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

@@ -209,7 +209,8 @@ func (w *world) checkHosts() {
 	}
 }
 
-// takeOutputs takes the output of all hosts, and reports whether any command is proposed.
+// takeOutputs drains the output of every host's table, printing the events and queuing the proposed
+// commands. It reports whether any host has commands queued.
 func (w *world) takeOutputs() (any bool) {
 	for _, h := range w.hosts {
 		for h.table.HasOutput() {
@@ -561,7 +562,8 @@ func (w *world) flags(args []string) (mode queue.Mode, flags queue.Flags) {
 }
 
 // lock implements the script command "lock HOST NAME PATH MODE [FLAGS…]". Like lockd, it tries the
-// cache first. With lock-posix, the lock survives the unlinking of its file.
+// cache first. It also implements the command "lock-posix", which takes a lock that survives the
+// unlinking of its file.
 func (w *world) lock(args []string, outlivesName bool) {
 	h := w.host(args[0])
 	mode, flags := w.flags(args[3:])
@@ -587,7 +589,8 @@ func (w *world) convert(args []string) {
 	n.host.table.Convert(l, mode, flags, w.findOwn(n.host, l, mode))
 }
 
-// show implements the script command "show HOST", which prints its host locks and local locks.
+// show implements the script command "show HOST", which prints that host's host locks and local
+// locks.
 func (w *world) show(args []string) {
 	t := w.host(args[0]).table
 	for r := range t.HostLocks() {

@@ -9,8 +9,8 @@ func (t *Table) reportDeadlock(l *Lock, r *resource) {
 	}
 }
 
-// SelfDeadlock returns a lock of the same process that l is waiting for, or nil. Only the local
-// host can detect such a cycle.
+// SelfDeadlock checks whether the request l is blocked by a lock that its own process holds. It
+// returns that lock, or nil. Only the process's own host can detect this kind of deadlock.
 func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	r := l.waitResource()
 	if r == nil || r != l.resource || l.Flags&queue.NoDlckWt != 0 {
@@ -24,8 +24,9 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 	return nil
 }
 
-// WaitsFor reports whether l's conversion is waiting for another lock on the same resource. It is
-// if the other lock is held in a conflicting mode, or has a conversion ahead of l's in the queue.
+// WaitsFor reports whether l's conversion is waiting for another lock on the same resource. That is
+// the case if the other lock is held in a conflicting mode, or has a conversion ahead of l's in the
+// queue.
 func (l *Lock) WaitsFor(other *Lock) bool {
 	if other.IsHeld() && !queue.Compatible(other.Mode, l.Wanted) {
 		return true

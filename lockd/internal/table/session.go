@@ -8,9 +8,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// StartSession starts a session with the given ID, and proposes the raises that waiting requests
-// need. tokenBase is the state's offset for fencing tokens (see token.go). The lease cannot expire
-// before the first call to [Table.RenewLease] sets its end.
+// StartSession starts a session with the given ID, and requests the host locks that waiting
+// requests need. tokenBase is the result of View.TokenBase, which is added to the high part of each
+// fencing token (see token.go). The lease has no expiry time until [Table.RenewLease] is first
+// called.
 func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
@@ -106,8 +107,9 @@ func (t *Table) RenewLease(halfway, end int64) {
 }
 
 // Deadline returns the next time at which the lease changes state: the start of jeopardy, or the
-// end of the lease. Only Tick acts on the time, so once the deadline has passed, the caller must
-// call Tick before any other input. Deadline returns MaxInt64 if there is no lease.
+// end of the lease. It returns MaxInt64 if there is no lease. Only Tick checks the lease against
+// the clock. Once the deadline has passed, the caller must therefore call Tick before any other
+// method that changes the table.
 func (t *Table) Deadline() int64 {
 	switch {
 	case t.session == 0 || t.leaseEnd == 0:
