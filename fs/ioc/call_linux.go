@@ -68,7 +68,8 @@ func token(fd int, cmd uint32) (Token, error) {
 	return DecodeToken(b)
 }
 
-// SequencerOf returns the sequencer of a descriptor's lock.
+// SequencerOf returns the sequencer of a descriptor's lock, a string that lets others check the
+// lock. The sequencer is in the result's Text field.
 func SequencerOf(fd int) (Check, error) {
 	b := make([]byte, TextSize)
 	if err := call(fd, CmdSequencer, b); err != nil {
@@ -77,8 +78,8 @@ func SequencerOf(fd int) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// CheckSequencer checks whether the lock that a sequencer identifies is still held. fd may be any
-// descriptor of the mount.
+// CheckSequencer checks whether the lock that a sequencer identifies is still held. fd may refer to
+// any open file or directory in the mount.
 func CheckSequencer(fd int, sequencer string) (Check, error) {
 	if len(sequencer) > MaxSequencer {
 		return Check{}, syscall.EINVAL
@@ -101,8 +102,8 @@ func ActAlone(fd int, alone bool) error {
 }
 
 // ReadEntries returns one batch of lock descriptions from an open directory below .lockfs/held or
-// .lockfs/waiting. For the next argument, pass 0 in the first call, and the Next field of the
-// previous result in each later call. See [Entries].
+// .lockfs/waiting. The second argument selects the batch: pass 0 in the first call, and the Next
+// field of the previous result in each later call. See [Entries].
 func ReadEntries(fd int, next uint32) (Entries, error) {
 	b := make([]byte, ValueSize)
 	Entries{Next: next}.Encode(b)
@@ -167,8 +168,8 @@ func GetValue(fd int) (Value, error) {
 	}
 }
 
-// getOnce makes one attempt to read all pieces of the value. It returns false if a commit changed
-// the value partway through.
+// getOnce makes one attempt to read the whole value, which may take several ioctl(2) calls. The
+// second result is false if a commit changed the value between those calls.
 func getOnce(fd int, b []byte) (whole Value, same bool, err error) {
 	for {
 		Value{Offset: uint64(len(whole.Data))}.Encode(b)

@@ -21,8 +21,8 @@ const (
 	LostLock                // the lock was lost
 )
 
-// Info is the argument of CmdInfo, which describes a descriptor and its lock. The descriptor need
-// not hold a lock. All fields are outputs.
+// Info describes a descriptor and its lock. It is the argument of CmdInfo, and all of its fields
+// are outputs. The descriptor need not hold a lock.
 type Info struct {
 	Ino        uint64 // inode number of the resource, even for an alias
 	Generation uint64
@@ -83,19 +83,19 @@ const (
 	Unchecked Verdict = iota // the value to send in the request
 	// Stands means that the sequencer is valid: its lock is still held, with the same token.
 	Stands
-	// Passed means that the sequencer is NOT valid: its lock is no longer held with that token.
-	// Reject the request that carries the sequencer.
+	// Passed means, despite its name, that the check FAILED: the sequencer's lock is no longer held
+	// with that token. Reject the request that carries the sequencer.
 	Passed
 )
 
 // Check is the argument of CmdSequencer and CmdCheck.
 //
-// CmdSequencer returns the sequencer of the descriptor's lock in Text. The error is EINVAL if there
+// CmdSequencer sets Text to the sequencer of the descriptor's lock. It fails with EINVAL if there
 // is no lock.
 //
 // CmdCheck validates the sequencer in Text by consulting the log and the host that holds the lock.
-// It works on any descriptor of the mount; the lockfs commands use .lockfs/status. The error is
-// EINVAL if the sequencer is malformed, and EIO without a quorum.
+// It works on any descriptor in the mount; the lockfs commands open .lockfs/status to get one. It
+// fails with EINVAL if the sequencer is malformed, and with EIO if there is no quorum.
 type Check struct {
 	Verdict Verdict // out
 	// Token (out) is a fencing token. CmdSequencer returns the token of the descriptor's lock, and

@@ -10,15 +10,18 @@ const NoGrace time.Duration = -1
 // 0.4 return ENOTTY.
 //
 // To get a deadline, read CLOCK_BOOTTIME before the call and add Left. Repeat the call periodically
-// to extend it. Work that finishes by the deadline has finished before another host gets the lock,
-// even if the daemon hangs. Package fs/lease implements this. If many holders on a host poll the
-// lease, Left is shortened by up to a tenth of the session TTL.
+// to get a later deadline. Work that finishes by the deadline has finished before another host gets
+// the lock, even if the daemon hangs. Package fs/lease implements this.
+//
+// Many holders need longer to stop than one, because they compete for the CPU. If many holders on a
+// host use CmdLease, the daemon therefore reduces Left by up to a tenth of the session TTL.
 type Lease struct {
-	// Grace (in), if positive, announces that the holder will stop its work and close the
-	// descriptor within this time after losing the lock. If the lock is then revoked, its TTL
-	// expires or the daemon shuts down, the next request waits for that close, for at most one
-	// session TTL. The same applies to byte ranges locked through the descriptor with F_OFD_SETLK.
-	// The announcement lasts as long as the lock. 0 leaves it unchanged.
+	// Grace is an input. A positive value announces that the holder will stop its work and close
+	// the descriptor within this time after losing the lock. The next request then waits for that
+	// close, for at most one session TTL, in three cases: the lock is revoked, its TTL expires, or
+	// the daemon shuts down. The same applies to byte ranges locked through the descriptor with
+	// F_OFD_SETLK. The announcement lasts as long as the lock, and a Grace of 0 keeps any earlier
+	// one.
 	Grace time.Duration
 
 	Left       time.Duration // out: time left on the lease, or 0 if there is none

@@ -1,6 +1,7 @@
 package ioc
 
-// Kind is the type of a notice. The kinds are the same as in name@events.
+// Kind is the type of a notice. The kinds are the same as those that a program reads from a file's
+// @events alias.
 type Kind uint32
 
 const (

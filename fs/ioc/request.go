@@ -27,14 +27,15 @@ const (
 	// Adopt takes over an orphan lock of the requested mode, without waiting. The error is ENOENT
 	// if there is none, and EAGAIN if it has a different mode.
 	Adopt
-	// ThisHost restricts Adopt to a lock that this host orphaned. The error is EAGAIN while a
-	// process on this host still holds a persistent lock on the file.
+	// ThisHost restricts Adopt to a lock that became an orphan on this host. The request fails with
+	// EAGAIN as long as a process on this host holds a persistent lock on the file.
 	ThisHost
-	// IvClose marks the value invalid if the lock is closed or lost while in PW or EX, unless it is
-	// persistent. It applies until the next conversion.
+	// IvClose marks the value invalid if the lock is closed or lost while in PW or EX. The flag has
+	// no effect on a persistent lock, and lasts until the next conversion.
 	IvClose
-	// NoDlckTime exempts the request from --deadlock-wait: a cycle that includes it counts as a
-	// deadlock only if no thread can release a lock, however long the cycle lasts.
+	// NoDlckTime exempts the request from --deadlock-wait, the time after which any wait cycle may
+	// count as a deadlock. A cycle that includes this request counts as one only if no thread can
+	// release any of its locks.
 	NoDlckTime
 
 	allFlags = 1<<iota - 1
@@ -55,14 +56,15 @@ type Request struct {
 	Mode  uint32
 	Flags Flags         // in
 	Wait  time.Duration // in: fail with ETIMEDOUT after this time; 0 waits forever
-	// TTL (in) limits how long the lock lasts after it is granted. A TTL of 0 means no limit for a
-	// new lock, and leaves the TTL unchanged in a conversion.
+	// TTL is an input that limits how long the lock lasts after it is granted. A TTL of 0 means no
+	// limit for a new lock, and leaves the TTL unchanged in a conversion.
 	TTL time.Duration
 
-	// Task (in) identifies which part of a process, such as a goroutine, is requesting a new lock.
-	// Normally, a process's locks do not block its own requests for directories above them or files
-	// below them. They do block such requests from a different task. Task 0 stands for the whole
-	// process. Daemons before version 0.4 reject any other value with EINVAL.
+	// Task is an input that identifies which part of a process, such as a goroutine, is requesting
+	// a new lock. Normally, a process's lock does not block that process's requests for a directory
+	// above it or a file below it. If the lock and the request belong to different tasks, it does.
+	// Task 0 stands for the whole process. Daemons before version 0.4 reject a nonzero Task with
+	// EINVAL.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant

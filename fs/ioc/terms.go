@@ -19,16 +19,18 @@ const (
 	// CheckKey returns the status of the keyed lock that has the given Key.
 	CheckKey
 	// Reclaim attaches an orphan lock to a descriptor that has no lock. It selects the keyed lock
-	// with the given Key, or a hold if Key is 0. The lock stays persistent, so call EndPersistence
-	// before releasing it. The error is EAGAIN while a session still holds the lock, and during a
-	// lock delay.
+	// with the given Key. If Key is 0, it selects a hold instead. The lock stays persistent, so
+	// closing the descriptor makes it an orphan again unless you call EndPersistence first. Reclaim
+	// fails with EAGAIN while a session still holds the lock, and during a lock delay.
 	Reclaim
-	// ReclaimLocalHold is like Reclaim, but only for a hold that was created on this host.
+	// ReclaimLocalHold attaches a hold to a descriptor that has no lock. Unlike Reclaim, it accepts
+	// only a hold that was created on this host.
 	ReclaimLocalHold
 )
 
-// HasOwner must be set in Terms.Flags if the Note names an owner. Daemons before version 0.7 would
-// ignore the owner, and this flag makes them fail with EINVAL instead.
+// HasOwner must be set in Terms.Flags if the Note names an owner. Daemons before version 0.7 know
+// nothing about owners. The flag makes them reject the request with EINVAL, rather than silently
+// ignore the owner.
 const HasOwner Flags = 1 << 31
 
 // KeyStatus is a set of flags that describe the state of a keyed lock.
@@ -44,15 +46,18 @@ const (
 // format level 5 (EOPNOTSUPP otherwise), and daemons before version 0.6 return ENOTTY.
 //
 // A persistent lock with these options expires once it has been an orphan for Time. Without a key,
-// it is a hold. With a key, only its holder can adopt or revoke it, except by force. Work under a
-// keyed lock may continue for Time beyond the end of the lease. To get that deadline, read
-// CLOCK_BOOTTIME, call CheckKey, and add Left and Time, provided that Left is not 0.
+// it is a hold. With a key, only its holder can adopt or revoke it, except by force.
+//
+// Work under a keyed lock may continue for Time beyond the end of the lease. To get that deadline,
+// read CLOCK_BOOTTIME and then call CheckKey, which sets Left to the time left on the lease. The
+// deadline is the clock reading plus Left plus Time. If Left is 0, the call yields no new deadline.
 //
 // All operations except SetTerms work on any descriptor of the file, and apply only to the calling
 // user's locks. If there is no such lock, the error is ENOKEY.
 //
 // A hold's Note may start with an owner, quoted as a Go string literal: [lockfs owner="job-17"].
-// Only a caller whose Note names the same owner can reclaim that hold, and Adopt ignores it.
+// Such a hold can be adopted only with Reclaim or ReclaimLocalHold, by a caller whose Note names
+// the same owner. A request with the Adopt flag skips the hold.
 type Terms struct {
 	Op    TermsOp
 	Flags Flags         // in: HasOwner; for Reclaim, also NoBAST and NoDlckBlk

@@ -13,10 +13,10 @@ import (
 // tree is a test model of a file tree. It maps each name to the node that it refers to.
 type tree map[Name]Entry
 
-// TestStepsLeadToTheActualTree changes a tree at random while taking changes (steps) from the
-// backlog. Each step must be valid in the tree that watchers have seen so far, and in the end that
-// tree must match the real one. Every name that a program has seen must get an event when it is
-// removed.
+// TestStepsLeadToTheActualTree changes a tree at random, and replays the changes from a Backlog on
+// a second tree, which models what inotify watchers see. Each replayed [Step] must be valid in the
+// second tree, and in the end the two trees must match. If any program has looked up a name, the
+// removal of that name must produce an event.
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
@@ -125,8 +125,9 @@ func checkSteps(t *rapid.T) {
 	}
 }
 
-// show applies the backlog's next step, if any, to the tree that watchers have seen. It returns the
-// deleted nodes that are still waiting for their DeleteSelf step.
+// show takes the next change, if any, from the Backlog and applies it to shown, the tree as inotify
+// watchers see it. The ended slice lists the deleted nodes that have yet to get IN_DELETE_SELF.
+// show returns the updated list.
 func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
 	s, ok := names.StartStep()
 	if !ok {
@@ -188,7 +189,8 @@ func (t tree) isBelow(dir, top uint64) bool {
 	return false
 }
 
-// TestSteps checks the steps produced by various changes, in both a short and a long backlog.
+// TestSteps checks which [Step] values a Backlog queues for various changes to the tree. Each case
+// runs on a short Backlog, and on one that is long enough to merge changes.
 func TestSteps(t *testing.T) {
 	file, other := Entry{Ino: 2}, Entry{Ino: 3}
 	a, b := Name{1, "a"}, Name{1, "b"}
@@ -232,8 +234,9 @@ func TestSteps(t *testing.T) {
 	}
 }
 
-// TestBacklogIsBounded checks that the backlog stays bounded when names are created and removed
-// faster than their events are emitted, as can happen on another host.
+// TestBacklogIsBounded checks that a Backlog, the queue of changes that await inotify events,
+// cannot grow without limit. Another host can create and remove names faster than this host emits
+// the events.
 func TestBacklogIsBounded(t *testing.T) {
 	var l Backlog
 	for i := range uint64(3 * maxPending) {

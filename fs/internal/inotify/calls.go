@@ -63,20 +63,20 @@ func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error)
 	return err
 }
 
-// hasCurrentStep reports whether the started step still needs to be emitted. MarkEmitted may have
-// dropped it in the meantime.
+// hasCurrentStep reports whether the change that the Emitter is working on still needs its inotify
+// events. MarkEmitted can drop that change even after the Emitter has started on it.
 func (r *Emitter) hasCurrentStep() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.CurrentStep() != nil
 }
 
-// maxAttempts is how many times a step's system call is attempted. The call can fail if another
-// program uses the same name concurrently.
+// maxAttempts is how many times the Emitter attempts the system call that generates an inotify
+// event. The call can fail if another program uses the same name concurrently.
 const maxAttempts = 3
 
-// emitNameChange emits the events of a Create, Delete, Move or DeleteSelf step by making the
-// matching system call, with retries.
+// emitNameChange generates the inotify events for a change of kind Create, Delete, Move or
+// DeleteSelf. It makes the matching system call on the mount, and retries if the call fails.
 func (r *Emitter) emitNameChange(s *Step) (err error) {
 	first := 0
 	if r.movesActualDir(s) {
@@ -119,23 +119,25 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 	return err
 }
 
-// isBehind reports whether the backlog has more than maxAheadOfMove steps. If so, and a directory
-// has been moved twice, the Emitter makes the kernel look up the latest name right away, instead of
-// first emitting the events of the second move.
+// isBehind reports whether more than maxAheadOfMove changes are waiting for their inotify events.
+//
+// This matters for a directory that was moved twice. After the first move's events, the Emitter
+// normally leaves it to the second move to tell the kernel the final name. If the Emitter is
+// behind, that would take too long, so it makes the kernel look up the final name immediately.
 func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.Len() > maxAheadOfMove
 }
 
-// movesActualDir reports whether a step's system call should rename the real directory rather than
-// a placeholder. Only renaming the real one emits IN_MOVE_SELF. A file does not need this, because
-// it can be renamed through a second path based on its inode number. That does not work for a
-// directory, because the kernel allows a directory only one name.
+// movesActualDir reports whether the Emitter should rename the real directory to emit the events of
+// a move. Otherwise it renames a throwaway inode, and the directory gets no IN_MOVE_SELF. A file
+// gets that event from a separate rename, under a second name (see moveSelf), but the kernel allows
+// a directory only one name.
 //
-// The call must not move the directory back into a parent that it has since left, because ".."
-// would then point there again. For a move between two directories, the kernel itself prevents that
-// with ESTALE (__d_unalias).
+// The rename must not put the directory back into a parent that it has since left, because ".."
+// would then point there again. movesActualDir returns false in that case, unless the kernel would
+// itself refuse the move between two directories with ESTALE (__d_unalias).
 func (r *Emitter) movesActualDir(s *Step) bool {
 	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
 		return false
@@ -145,22 +147,23 @@ func (r *Emitter) movesActualDir(s *Step) bool {
 }
 
 // lookUp makes the kernel look up a moved directory under its new name. Until that happens,
-// getcwd(2) fails inside the directory, and ".." still leads to its old parent. No step may be in
-// progress.
+// getcwd(2) fails inside the directory, and ".." still leads to its old parent. lookUp must not be
+// called between Backlog.StartStep and Backlog.FinishStep.
 func (r *Emitter) lookUp(n Name) {
 	_ = r.callAt(r.pathOfName(n), func(_, dir int) error { // only the resulting LOOKUP matters
 		return unix.Fstatat(dir, n.Name, new(unix.Stat_t), unix.AT_SYMLINK_NOFOLLOW)
 	})
 }
 
-// maxAheadOfMove is how many steps may be pending before the Emitter tells the kernel a moved
-// directory's new name without delay. It normally looks up the new name only after emitting the
-// move's events, because an earlier lookup can suppress IN_MOVE_SELF. With a longer backlog, that
-// would leave the kernel with the old name for too long.
+// maxAheadOfMove is how many changes may be queued ahead of a directory's move before the Emitter
+// takes a shortcut. Normally, it emits the move's events first and then makes the kernel look up
+// the new name, because an earlier lookup can suppress IN_MOVE_SELF. With a longer queue, the
+// kernel would keep the old name for too long, so the lookup comes first.
 const maxAheadOfMove = 32
 
-// lookUpMovedDirs makes the kernel look up moved directories under their new names right away. It
-// handles the directories whose Move steps are too far back in the backlog (see maxAheadOfMove).
+// lookUpMovedDirs makes the kernel look up moved directories under their new names, without waiting
+// for their inotify events. It does so for moves that were queued behind more than maxAheadOfMove
+// other changes. Otherwise the kernel would keep the old names for too long.
 func (r *Emitter) lookUpMovedDirs() {
 	r.mu.Lock()
 	dirs, index := r.movedDirs, r.index
@@ -175,8 +178,8 @@ func (r *Emitter) lookUpMovedDirs() {
 	}
 }
 
-// makeStepCall makes the system call that emits a step's events. It runs on the Emitter's thread.
-// dir is a descriptor for the directory that contains s.Name.
+// makeStepCall makes the system call that generates the inotify events for the change s. It runs on
+// the Emitter's thread. dir is a descriptor for the directory that contains s.Name.
 func (r *Emitter) makeStepCall(s *Step, root, dir int, to namePath) error {
 	switch {
 	case s.Kind == DeleteSelf:
@@ -227,8 +230,8 @@ func openDir(root int, names []string) (fd int, err error) {
 	return fd, nil
 }
 
-// joinPath builds a path from components in reverse order. It splits the result into pieces shorter
-// than PATH_MAX, to be opened one after another.
+// joinPath joins path components, which are given from last to first. It splits the path into
+// pieces shorter than PATH_MAX, to be opened one after another.
 func joinPath(names []string) (pieces []string) {
 	if len(names) == 0 {
 		return []string{"."}

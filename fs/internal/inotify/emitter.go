@@ -19,8 +19,9 @@ type Mount interface {
 	// PathByNumber returns a path, relative to the root, through which the Emitter's thread can
 	// reach a node by inode number, even if the node has no name.
 	PathByNumber(node uint64) string
-	// UnwatchedPath returns a path, relative to the root, that only the Emitter's thread can use.
-	// The file system maps it to the zero Name.
+	// UnwatchedPath returns a path that no program can watch, because only the Emitter's thread can
+	// see it. A rename to or from this path shows watchers only one half of a move. The path is
+	// relative to the root, and the file system passes it to the Emitter as Name{}.
 	UnwatchedPath() string
 	// HasNode reports whether the kernel has cached a node.
 	HasNode(node uint64) bool
@@ -40,7 +41,8 @@ type Tree interface {
 	LinksOf(node uint64) []Name
 	// IsDir reports whether a node exists and is a directory.
 	IsDir(node uint64) bool
-	// AwaitChanges waits until the Emitter has been told about every change visible in the tree.
+	// AwaitChanges waits until every change that the tree already reflects has also been passed to
+	// [Emitter.AddChanges].
 	AwaitChanges()
 	// Root returns the node of the root directory.
 	Root() uint64
@@ -74,16 +76,16 @@ type Emitter struct {
 	blockingLocks map[uint64][]func() bool // by node: see EmitIfStillBlocking
 	movedDirs     []uint64                 // see lookUpMovedDirs
 	index         uint64                   // newest log index whose changes have been added
-	// lookedUp records whether the kernel has looked up the current step's Name and To during the
-	// current system call.
+	// lookedUp records which names the kernel has looked up during the Emitter's current system
+	// call. Element 0 is for Step.Name, and element 1 for Step.To.
 	lookedUp [2]bool
-	// stagedEntry is set while a system call targets a placeholder node instead of the real one:
-	// see emitAtStagedName.
+	// stagedEntry is set while emitAtStagedName makes a system call on a name. During that call,
+	// the name resolves to a throwaway inode instead of the real one.
 	stagedEntry *Entry
 	// isRenaming is set once the Emitter has opened both directories for its current rename.
 	isRenaming bool
-	// movesActual is set if the current rename moves the real directory rather than a placeholder:
-	// see movesActualDir.
+	// movesActual is set while the Emitter's rename(2) moves a real directory, so that the
+	// directory gets IN_MOVE_SELF. Its other renames move a throwaway inode. See movesActualDir.
 	movesActual bool
 	started     bool
 	closed      bool
@@ -118,8 +120,9 @@ func (r *Emitter) Start() {
 // connection has ended.
 const closeTimeout = 10 * time.Second
 
-// Close stops the Emitter and waits for its current system call to return. Either the mount must
-// still be serving requests, or the connection must have ended. It is safe to call Close twice.
+// Close stops the Emitter and waits for its current system call to return. That call needs a reply
+// from the mount, so the mount must keep serving requests unless the FUSE connection is already
+// closed. It is safe to call Close twice.
 func (r *Emitter) Close() {
 	r.mu.Lock()
 	wasClosed, started := r.closed, r.started
@@ -206,10 +209,12 @@ func (r *Emitter) takeBlockingLocks() map[uint64][]func() bool {
 	return locks
 }
 
-// maxStepsPerBatch is how many steps are emitted between pauses.
+// maxStepsPerBatch is how many changes the Emitter turns into inotify events before it sleeps
+// briefly.
 const maxStepsPerBatch = 128
 
-// emitPending emits one batch of steps, and schedules another if any remain.
+// emitPending emits the inotify events for one batch of queued changes, and schedules another batch
+// if any changes remain.
 func (r *Emitter) emitPending() {
 	cached := make(cachedNodes)
 	for n := 0; n < maxStepsPerBatch && r.emitNext(cached); n++ {
@@ -223,9 +228,9 @@ func (r *Emitter) emitPending() {
 // index and the Emitter is not paused. If the Emitter has been stopped, it returns false without
 // running the callback.
 //
-// A program that receives an event must be able to see the change, so the invalidations have to
-// come first. They can lag by seconds, so Pause does not wait for them. If a step is still waiting
-// here during a reload, Export hands it over to the next daemon.
+// A program that receives an inotify event must be able to see the change, so stale cache entries
+// have to be invalidated first. That can take seconds, so Pause does not wait for it. If an event
+// is still waiting here during a reload, Export hands it over to the next daemon.
 func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	r.mount.AwaitInvalidations(index, r.stop)
 	if !r.gate.Enter(r.stop) {
@@ -239,11 +244,12 @@ func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	return true
 }
 
-// cachedNodes is the set of nodes that have been found in the kernel's cache during this batch.
+// cachedNodes is a set of nodes that are known to be in the kernel's cache. Each call to
+// emitPending starts with an empty set.
 type cachedNodes map[uint64]bool
 
-// isCached reports whether the kernel has cached a node. Only positive results are remembered,
-// because a process may look the node up at any time.
+// isCached reports whether the kernel has cached a node, and if so adds the node to the given set.
+// A negative result is not saved, because it becomes wrong as soon as a process looks up the node.
 func (r *Emitter) isCached(cached cachedNodes, node uint64) bool {
 	if !cached[node] && r.mount.HasNode(node) {
 		cached[node] = true
@@ -251,7 +257,8 @@ func (r *Emitter) isCached(cached cachedNodes, node uint64) bool {
 	return cached[node]
 }
 
-// emitNext emits the next step. It returns false if there is none, or the Emitter has been stopped.
+// emitNext emits the inotify events for the next queued change. It returns false if there is no
+// such change, or if the Emitter has been stopped.
 func (r *Emitter) emitNext(cached cachedNodes) bool {
 	r.lookUpMovedDirs()
 	r.mu.Lock()
@@ -283,8 +290,8 @@ func (r *Emitter) emitNext(cached cachedNodes) bool {
 	})
 }
 
-// isWatchable reports whether the kernel has cached any node that would receive a step's events.
-// Uncached nodes cannot have watchers.
+// isWatchable reports whether any program could be watching for the inotify events of the change s.
+// Only nodes that the kernel has cached can have watchers.
 func (r *Emitter) isWatchable(s *Step, cached cachedNodes) bool {
 	if s.Kind == DeleteSelf {
 		return r.mount.HasNode(s.Entry.Ino)

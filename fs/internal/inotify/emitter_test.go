@@ -31,8 +31,9 @@ func (namelessTree) IsDir(uint64) bool          { return false }
 func (namelessTree) AwaitChanges()              {}
 func (namelessTree) Root() uint64               { return 1 }
 
-// TestBlockingLocksOfOneFile reports two blocking locks on one file, one of which is released
-// immediately. The file must get an event regardless of which lock was reported first.
+// TestBlockingLocksOfOneFile calls EmitIfStillBlocking for two locks on one file. Only one of them
+// keeps blocking a request. The file must get an inotify event regardless of the order of the
+// calls.
 func TestBlockingLocksOfOneFile(t *testing.T) {
 	for _, blocking := range [][]bool{{true, false}, {false, true}} {
 		faketime.Test(t, func(t *testing.T) {
@@ -102,13 +103,14 @@ func TestMovedDirectoryIsLookedUpAheadOfManySteps(t *testing.T) {
 	})
 }
 
-// laggingMount is a mount whose invalidations are never written.
+// laggingMount is a Mount whose kernel cache never catches up with the log.
 type laggingMount struct{ uncachedMount }
 
 func (*laggingMount) AwaitInvalidations(_ uint64, stop <-chan struct{}) { <-stop }
 
-// TestPauseDoesNotWaitForInvalidations pauses an Emitter whose next event is waiting for
-// invalidations, and checks that the event is handed over.
+// TestPauseDoesNotWaitForInvalidations pauses an Emitter, as a reload does, while an event is
+// waiting for the kernel's cache to be invalidated. Pause must return, and Export must include the
+// event.
 func TestPauseDoesNotWaitForInvalidations(t *testing.T) {
 	for _, add := range []func(*EntryChanges){
 		func(b *EntryChanges) { b.AddName(Name{1, "a"}, Entry{Ino: 2}) },

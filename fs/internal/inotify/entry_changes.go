@@ -44,9 +44,9 @@ func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, no
 // AddLinkCount records that a hard link to a file was added or removed.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// AddEventUnder records events for a node under each of the names that it had at the time of the
-// change. Every name gets the events, because FUSE does not say which one a program used to open a
-// file. If the list of names is nil, the node's current names are used.
+// AddEventUnder records events for a node under each name that the node had at the time of the
+// change. Every name gets the events, because FUSE does not say under which name a program opened a
+// file. If the names slice is nil, the node's current names are used.
 func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
@@ -65,8 +65,8 @@ func (r *Emitter) splitNames(names []Name, node uint64) (first Name, links []Nam
 	return first, r.tree.LinksOf(node)
 }
 
-// AddValue records that a file's entire value was replaced. The first argument lists the file's
-// names at the time of the change. If it is nil, the file's current names are used.
+// AddValue records that a file's entire value was replaced. The names slice lists the file's names
+// at the time of the change. If the slice is nil, the file's current names are used.
 func (c *EntryChanges) AddValue(names []Name, node uint64) {
 	c.FinishWrites(names, node)
 	c.AddEventUnder(names, node, Modify|CloseWrite)
@@ -102,8 +102,8 @@ func (c *EntryChanges) AddWrite(names []Name, node uint64, e Events) {
 	r.writtenFiles[node] = timer
 }
 
-// FinishWrites records the IN_CLOSE_WRITE that AddWrite deferred, if any. It must be called before
-// recording any change to the file's names.
+// FinishWrites records the IN_CLOSE_WRITE that AddWrite deferred for a file, if any. Call
+// FinishWrites before recording any change to that file's names.
 func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	if timer := c.r.writtenFiles[node]; timer != nil {
 		timer.Stop()
@@ -112,8 +112,9 @@ func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	}
 }
 
-// NoteSeen records that a program has successfully looked up a name, so that the name's removal is
-// not merged away (see [Backlog]). If no changes are pending, it costs one atomic load.
+// NoteSeen records that a program has successfully looked up a name. The name then gets an event
+// when it is removed, even though a long [Backlog] normally lets a creation and a removal cancel
+// out. If no changes are pending, NoteSeen costs one atomic load.
 func (r *Emitter) NoteSeen(n Name) {
 	if r.isBusy.Load() {
 		r.mu.Lock()

@@ -13,10 +13,12 @@ type Handover struct {
 	Index  uint64 // newest log index that it covers
 }
 
-// Difference is a pending name change in a Handover. Shown is the node that watchers last saw under
-// the name, and Actual is the node that is there now. If Name is zero, the Difference instead means
-// that the node in Shown was deleted. A rename is encoded as two Differences, for compatibility
-// with version 0.3.
+// Difference is a change to a name whose inotify events have not been emitted yet. Shown is the
+// node that the name refers to according to the events so far, and Actual is the node that it
+// refers to after the change.
+//
+// A Difference with a zero Name field records the deletion of a node, which is stored in Shown. A
+// rename is encoded as two Differences, for compatibility with version 0.3.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
@@ -67,8 +69,9 @@ func (r *Emitter) Import(h Handover) {
 	r.AddChanges(h.Index, func(*EntryChanges) { r.backlog.Import(h) })
 }
 
-// Export returns the pending steps in order, with name changes in Names and node events in Events.
-// A step that has been started but not finished is included.
+// Export returns the changes whose inotify events have not been emitted yet, in order. Changes to
+// names go in h.Names, and other events, such as IN_MODIFY, in h.Events. The change that is
+// currently being emitted is included.
 func (b *Backlog) Export() (h Handover) {
 	if b.current != nil {
 		h.add(b.current)
@@ -101,7 +104,7 @@ func (h *Handover) add(s *Step) {
 	}
 }
 
-// Import fills an empty Backlog with the steps exported from another.
+// Import fills an empty Backlog with the changes that [Backlog.Export] returned.
 func (b *Backlog) Import(h Handover) {
 	var from Name
 	for i, d := range h.Names {

@@ -4,7 +4,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// touch emits a Touch step's events to the watchers of the node and of its parent directory.
+// touch emits the inotify events in s.Events for the node s.Entry. They reach the watchers of that
+// node and of its parent directory.
 func (r *Emitter) touch(s *Step, cached cachedNodes) error {
 	node, events := s.Entry.Ino, s.Events
 	var err error
@@ -52,7 +53,8 @@ func (r *Emitter) touchOnce(s *Step, events Events, cached cachedNodes) error {
 	return nil
 }
 
-// entryOf returns the Entry for a node that either exists or has a pending DeleteSelf.
+// entryOf returns a node's inode number and type. It also works for a deleted node whose
+// IN_DELETE_SELF has not been emitted yet.
 func (r *Emitter) entryOf(node uint64) Entry {
 	isDir := r.tree.IsDir(node)
 	r.mu.Lock()
@@ -60,15 +62,16 @@ func (r *Emitter) entryOf(node uint64) Entry {
 	return Entry{Ino: node, Dir: isDir || r.backlog.deletedNodes[node].Dir}
 }
 
-// emitByNumber emits events only to the watchers of a node itself, not those of its directory.
+// emitByNumber emits events to the watchers of a node, but not to the watchers of its directory. It
+// reaches the node by inode number instead of by name.
 func (r *Emitter) emitByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber runs the call callback, which makes a system call that addresses a node by inode
-// number. A deleted node can be reached that way only once its deletion is in the backlog, which
-// may be slightly after it disappears from the tree. If the system call fails and the node has no
-// name, callByNumber therefore waits for the backlog to catch up, and retries once.
+// callByNumber runs a callback that makes a system call on a node, addressing the node by inode
+// number. The file system resolves the number of a deleted node only after the Emitter has recorded
+// the deletion, which may be slightly after the node leaves the tree. If the callback fails and the
+// node has no name, callByNumber therefore waits for the Emitter to catch up, and retries once.
 func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -78,9 +81,9 @@ func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error 
 	return err
 }
 
-// emitAtStagedName emits events for a name, but only to the watchers of its directory. During the
-// system call, the name resolves to a placeholder node, so this works even if the file no longer
-// has that name.
+// emitAtStagedName emits events for a name, but only to the watchers of its directory. It makes a
+// system call on the name, which resolves to a throwaway inode for the duration of that call. It
+// therefore works even if the file has since been renamed or removed.
 func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	setStaged := func(e *Entry) {
 		r.mu.Lock()
@@ -93,9 +96,10 @@ func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	return r.emitAt(r.pathOfName(n), events)
 }
 
-// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a file's watchers. It does so by renaming the file
-// from Mount.PathByNumber to Mount.UnwatchedPath. This fails for a directory that still exists,
-// because the kernel allows a directory only one name.
+// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a node's watchers. To leave the real name alone, it
+// renames the node between two private paths, Mount.PathByNumber and Mount.UnwatchedPath. That
+// gives the node a second name, which the kernel does not allow for a directory. moveSelf therefore
+// fails for a directory that still exists.
 func (r *Emitter) moveSelf(node uint64) error {
 	return r.callAt(namePath{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)

@@ -17,8 +17,9 @@ const (
 	Moved                       // with the directory being renamed, under its old name
 )
 
-// NoteLookup records a LOOKUP caused by the Emitter's current system call, and says how to reply.
-// If the reply is [Staged] or [Moved], e is the node that the name must resolve to.
+// NoteLookup records a LOOKUP caused by the Emitter's current system call, and returns the kind of
+// reply that the file system must send. For [Staged] (a throwaway inode) and [Moved] (the directory
+// being renamed), e identifies the node to put in the reply.
 func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -49,8 +50,8 @@ func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	return Actual, Entry{}
 }
 
-// PermitsMake reports whether the Emitter's current system call is meant to create n, and if so
-// returns the entry to reply with.
+// PermitsMake reports whether a request to create the name n is the one that the Emitter's current
+// system call should cause. If so, it also returns the node to put in the reply.
 func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	s := r.permittedStep(Create, n)
 	if s == nil || s.Entry.Dir != isDir {
@@ -59,23 +60,27 @@ func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	return s.Entry, true
 }
 
-// PermitsRemove reports whether the Emitter's current system call is meant to remove the name n.
-// The kernel must also have looked up the name during the same call. A removal request does not
-// identify its node, so only that lookup guarantees that the kernel removes the placeholder node
-// that the Emitter supplied, rather than a real one.
+// PermitsRemove reports whether a request to remove the name n is the one that the Emitter's
+// current system call should cause.
+//
+// It returns false unless the kernel has looked up the name during that call. The lookup gives the
+// kernel a throwaway inode to remove. Without it, the kernel might remove a real inode from its
+// cache, and the request would not show that, because it contains only the name.
 func (r *Emitter) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
 }
 
-// PermitsMove reports whether the Emitter's current system call is meant to make this rename.
+// PermitsMove reports whether a RENAME request is the one that the Emitter expects. The Emitter
+// calls rename(2) on its own mount to generate the inotify events of a move.
 func (r *Emitter) PermitsMove(from, to Name) bool {
 	s := r.permittedStep(Move, from)
 	return s != nil && s.To == to
 }
 
-// PermitsDeleteSelf reports whether the Emitter's current system call is meant to unlink a deleted
-// node, in order to emit IN_DELETE_SELF.
+// PermitsDeleteSelf reports whether a request to remove a node is the one that the Emitter expects.
+// The Emitter unlinks an already deleted node on its own mount to make the kernel emit
+// IN_DELETE_SELF.
 func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,9 +88,9 @@ func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 	return s != nil && s.Kind == DeleteSelf && s.Entry.Ino == node && s.Entry.Dir == isDir
 }
 
-// RemovedEntry returns the entry for a deleted node if the Emitter's current system call needs it.
-// The call needs it to emit the node's DeleteSelf step, to emit events from before the deletion, or
-// to change a name inside a deleted directory.
+// RemovedEntry returns the inode number and type of a deleted node, if the Emitter's current system
+// call must reach that node. That is the case if the call emits the node's IN_DELETE_SELF, emits
+// events from before the deletion, or changes a name inside a deleted directory.
 func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -102,8 +107,9 @@ func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
 }
 
-// PermitsTouch reports whether the Emitter's current system call is meant to emit events for a
-// node, by setting its times, opening it, or renaming it to the unwatched path.
+// PermitsTouch reports whether the Emitter is currently generating inotify events for the given
+// node. It does so by setting the node's times, opening it, or renaming it to Mount.UnwatchedPath,
+// and the file system must accept those requests.
 func (r *Emitter) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -111,9 +117,10 @@ func (r *Emitter) PermitsTouch(node uint64) bool {
 	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
-// permittedStep returns the step that is being emitted, if it has the given kind and name and the
-// kernel has looked up all of its names during the current system call. Otherwise it returns nil.
-// Once a step has been returned, MarkEmitted can no longer drop it from the backlog.
+// permittedStep returns the change whose events the Emitter is generating, if that change has the
+// given kind and name. Otherwise it returns nil. It also returns nil unless the kernel has looked
+// up the name, or both names of a move, during the current system call. Once permittedStep has
+// returned a change, MarkEmitted cannot drop it.
 func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -25,11 +25,11 @@ const (
 	Delete                 // IN_DELETE for Name
 	Move                   // IN_MOVED_FROM for Name and IN_MOVED_TO for To
 	DeleteSelf             // IN_DELETE_SELF for the node, which no longer has a name
-	// Touch emits the step's Events for a node. It uses the step's Name or, if that is zero, the
-	// node's current name.
+	// Touch emits the events in Step.Events for a node. They are emitted under Step.Name or, if
+	// that field is unset, under the node's current name.
 	Touch
-	// TouchLink emits the step's Events for an additional hard link to a file. They reach only the
-	// watchers of the link's directory.
+	// TouchLink emits the events in Step.Events for an additional hard link to a file. Only the
+	// watchers of the link's directory receive them.
 	TouchLink
 )
 
@@ -41,8 +41,9 @@ const (
 	Modify     Events = 1 << iota // IN_MODIFY
 	Attrib                        // IN_ATTRIB
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
-	// MoveSelf is IN_MOVE_SELF and IN_ATTRIB for a file, but only IN_ATTRIB for a directory: see
-	// Emitter.movesActualDir.
+	// MoveSelf emits IN_MOVE_SELF and IN_ATTRIB for a file. For a directory, it emits only
+	// IN_ATTRIB, because IN_MOVE_SELF needs a rename under a second name, which a directory cannot
+	// have. See Emitter.movesActualDir.
 	MoveSelf
 	LinkCount // IN_ATTRIB for the file's own watchers only
 )
@@ -64,9 +65,9 @@ func (s *Step) addsName(n Name) bool {
 // removesName reports whether the step deletes n or renames a node away from n.
 func (s *Step) removesName(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// withoutName returns a copy of the step that emits no events for the name n. It returns false if
-// no events would remain. The other half of a rename is kept, as are events for the node's own
-// watchers.
+// withoutName returns a copy of s that emits no inotify events for the name n. It returns false if
+// no events would remain. If s is a rename, the event for its other name is kept. So are events for
+// the watchers of the node itself.
 func (s Step) withoutName(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:

@@ -16,8 +16,9 @@ import (
 // check of the view.
 type AbsentNames struct {
 	mu sync.Mutex
-	// expirySeconds holds, for each slot, the time by which its negative entries will have expired,
-	// in seconds on the host's clock.
+	// expirySeconds is indexed by the hash of a name (see absentSlot). Each element is the time by
+	// which the kernel's negative entries for all names with that hash will have expired, in
+	// seconds on the host's clock.
 	expirySeconds []uint32
 	allUntil      time.Duration // see AddAll
 }
@@ -46,8 +47,8 @@ func (a *AbsentNames) Add(parent uint64, name string, now, valid time.Duration) 
 	*end = max(*end, uint32((now+valid+absentMargin)/time.Second))
 }
 
-// AddAll assumes that the kernel has a negative entry for every name, with the timeout given in
-// valid. It is used after a reload, when the previous daemon's negative entries are unknown, and
+// AddAll records that the kernel may have cached a negative entry for any name, with the given
+// timeout. It is used after a reload, when the previous daemon's negative entries are unknown. It
 // must be called before the first request.
 func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + valid + absentMargin }
 

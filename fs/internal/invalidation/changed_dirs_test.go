@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/tests/faketime"
 )
 
-// TestChangedDirs repeatedly changes two directories. Each must be invalidated once per
-// changedDirsTime, including after the last change.
+// TestChangedDirs repeatedly changes two directories. Each must be invalidated once in every
+// interval of changedDirsTime. The last change must also be followed by an invalidation.
 func TestChangedDirs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		var dirs ChangedDirs

@@ -10,8 +10,8 @@ import (
 // until it has caught up, and makes waiters wait until everything already cached has expired.
 
 const (
-	// MaxLen is the queue length at which invalidations of names and attributes start to be
-	// dropped.
+	// MaxLen is the length at which a [Queue] is full. A full Queue discards new invalidations of
+	// names and attributes, but still accepts invalidations of pages.
 	MaxLen = 1 << 16
 	// replyMargin is added to each cache timeout, because the timeout starts only when the
 	// requesting thread has received the reply.
@@ -25,9 +25,10 @@ type expiry struct {
 	lowestDropped uint64    // lowest dropped index whose cache entries may be live, or noIndex
 }
 
-// CacheTime returns how long the kernel may cache the name or attributes in a reply. The result is
-// the given maximum, or 0 while the queue is behind. Every timeout sent to the kernel must come
-// from here, so that the queue knows when the cache expires.
+// CacheTime returns the cache timeout to put in a reply that contains a name or attributes. The
+// result is the given maximum, or 0 while q is late in sending invalidations to the kernel. Every
+// timeout sent to the kernel must come from CacheTime, so that q knows when the kernel's cache
+// expires.
 func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -44,9 +45,9 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 // cache anyway. That is true of names and attributes, but not of pages.
 func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
 
-// fallBehind disables kernel caching after a Wait call has timed out, and returns the time left
-// until the kernel's cache expires. If the invalidations up to the given log index have been
-// written in the meantime, it does nothing and returns 0.
+// fallBehind disables kernel caching, and returns the time left until the kernel's cache expires.
+// It is called when [Queue.Wait] times out. If the invalidations up to the given log index have
+// reached the kernel in the meantime, it does nothing and returns 0.
 func (q *Queue) fallBehind(index uint64) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -57,8 +58,9 @@ func (q *Queue) fallBehind(index uint64) time.Duration {
 	return time.Until(q.expiry.expiresAt)
 }
 
-// drop records that an invalidation was discarded because the queue is full. Its log index counts
-// as unwritten until the kernel's cache has expired. The caller holds mu.
+// drop records that an invalidation for the given log index was discarded because the queue is
+// full. Replies that wait for that invalidation then wait until the kernel's cache has expired. The
+// caller holds mu.
 func (q *Queue) drop(index uint64) {
 	if index == 0 {
 		return // no reply waits for it
@@ -75,8 +77,9 @@ func (q *Queue) drop(index uint64) {
 	q.lowestUnwritten.Store(min(q.lowestUnwritten.Load(), index))
 }
 
-// forgetDropped runs once the kernel's cache has expired. It wakes the Wait calls that were blocked
-// on discarded invalidations.
+// forgetDropped wakes the Wait calls that are waiting for invalidations that a full queue has
+// discarded. It runs once the kernel's cache has expired, which makes those invalidations
+// unnecessary.
 func (q *Queue) forgetDropped() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -84,10 +87,12 @@ func (q *Queue) forgetDropped() {
 	q.wakeWaiters()
 }
 
-// MarkOverdue records that a reply is being sent before the invalidations up to the given log index
-// have been written, and disables caching until they are. It calls dropAttributes for each inode
-// that an unwritten invalidation affects; for a name, that is the directory. It skips the inodes
-// that an earlier call covered, unless the kernel has cached something since.
+// MarkOverdue records that a reply is about to overtake the invalidations up to the given log
+// index. It disables caching until those invalidations have reached the kernel.
+//
+// It also calls dropAttributes for each inode that has a pending invalidation, and for the
+// directory of each name that has one. It skips the inodes that an earlier call covered, unless the
+// kernel has cached something since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	q.markMu.Lock()
 	defer q.markMu.Unlock()
@@ -96,8 +101,9 @@ func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	}
 }
 
-// takeUnmarked marks index as overdue, and returns the inodes whose attributes MarkOverdue must
-// drop.
+// takeUnmarked records that a reply is overtaking the invalidations up to the given log index. It
+// returns the inodes whose cached attributes MarkOverdue must drop: those that have a pending
+// invalidation and that an earlier call has not covered.
 func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -120,10 +126,10 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	return inodes
 }
 
-// addInodes adds the inodes that an invalidation affects to the set whose cached attributes
-// MarkOverdue drops. It also adds the parent directory, v.Dir. The kernel cannot drop the
-// attributes of an inode that it is still looking up, but every path to that inode leads through
-// the parent.
+// addInodes adds the inode that v affects, and its parent directory v.Dir, to a set. MarkOverdue
+// drops the cached attributes of the inodes in that set. The kernel cannot drop the attributes of
+// an inode that it is still looking up. Dropping the parent's covers that case, because every path
+// to the inode leads through the parent.
 func (v *Invalidation) addInodes(set map[uint64]bool) {
 	set[v.Ino] = true
 	if v.Dir != 0 {
@@ -131,8 +137,8 @@ func (v *Invalidation) addInodes(set map[uint64]bool) {
 	}
 }
 
-// Overdue returns the highest index passed to MarkOverdue, or 0 if all invalidations up to that
-// index have been written.
+// Overdue returns the highest log index whose invalidations a reply has overtaken (see
+// MarkOverdue). It returns 0 once all invalidations up to that index have reached the kernel.
 func (q *Queue) Overdue() uint64 {
 	if index := q.overdue.Load(); !q.IsWritten(index) {
 		return index

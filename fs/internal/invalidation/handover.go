@@ -44,8 +44,8 @@ func (q *Queue) Resume() {
 	q.gate.Resume()
 }
 
-// Pending is an unwritten invalidation that is handed over to the mount's next Queue in a reload.
-// See [Invalidation] for the fields.
+// Pending is an invalidation that has not been sent to the kernel yet. A reload hands it over to
+// the new daemon's Queue. See [Invalidation] for the fields.
 type Pending struct {
 	Kind           Kind
 	Ino            uint64
@@ -54,8 +54,9 @@ type Pending struct {
 	Flags          uint32
 	At             Name // At.Parent holds Invalidation.Dir
 	Index          uint64
-	// ExpiresIn is the time left until the kernel's cache has expired. It is set only in the
-	// special entry that represents the invalidations that a full queue has discarded.
+	// ExpiresIn is the time left until the kernel's cache expires. It is set only if Kind is
+	// dropped. Such a Pending stands for all invalidations that were discarded because the queue
+	// was full.
 	ExpiresIn time.Duration
 }
 

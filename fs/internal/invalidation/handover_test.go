@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/faketime"
 )
 
-// TestPauseKeepsUnwrittenInvalidations pauses a queue in the middle of a batch. The remaining
-// invalidations must be written exactly once by a queue that imports them, and by the original
-// queue after Resume.
+// TestPauseKeepsUnwrittenInvalidations pauses a queue in the middle of a batch. A second queue that
+// imports the remaining invalidations must write each of them once. After Resume, the original
+// queue must do the same.
 func TestPauseKeepsUnwrittenInvalidations(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})

@@ -6,9 +6,10 @@ import "sync"
 // or watches in any other directory, so changes there need no invalidation or inotify event. That
 // helps because most hosts use only a small part of the tree.
 //
-// A directory is added before the reply that passes it to the kernel, and the host publishes a
-// change before checking this set. So if the directory is unknown at that point, every future
-// LOOKUP in it sees the change.
+// A concurrent lookup cannot miss a change. A directory is added to the set before any reply tells
+// the kernel about it, and a change appears in the host's view before the set is checked. If the
+// check does not find the directory, every LOOKUP in it is therefore still to come, and will see
+// the change.
 type KnownDirs struct {
 	mu   sync.Mutex
 	inos map[uint64]struct{}
@@ -38,7 +39,8 @@ func (k *KnownDirs) Remove(ino uint64) {
 	delete(k.inos, ino)
 }
 
-// Has reports whether the kernel may have cached a directory other than the root.
+// Has reports whether the kernel may have cached the given directory. The root is always cached,
+// and the caller must check for it separately.
 func (k *KnownDirs) Has(ino uint64) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()

@@ -38,15 +38,16 @@ type Queue struct {
 	mu           sync.Mutex
 	queue        []*Invalidation
 	lowestQueued uint64 // the lowest index in queue, or noIndex
-	// bySubject finds the queued invalidation for a subject. It excludes the batch that the writer
-	// goroutine has already taken.
+	// bySubject indexes the queued invalidations by the inode or name that they apply to. It
+	// excludes the batch that the writer goroutine has already taken.
 	bySubject    map[subject]*Invalidation
 	waiters      []waiter // sorted by index
 	closed       bool
 	paused       chan struct{}   // see Paused; nil until it is needed
 	unwritten    []*Invalidation // the rest of the writer's batch, not yet started
 	currentWrite *Invalidation   // the invalidation being written, or nil
-	// lowestTaken is the lowest unwritten index in the writer's batch, or noIndex.
+	// lowestTaken is the lowest log index among the invalidations that the writer goroutine has
+	// dequeued but not yet sent to the kernel, or noIndex.
 	lowestTaken    uint64
 	expiry         expiry
 	unusedNames    []Name          // see DropUnused
@@ -97,7 +98,8 @@ type Invalidation struct {
 	Flags          uint32 // for Entry
 
 	index uint64 // index of the log entry that caused it, or 0
-	// lowestNext is the lowest index among the later invalidations in the same batch, or noIndex.
+	// lowestNext is the lowest log index among the invalidations that follow this one in its batch,
+	// or noIndex.
 	lowestNext uint64
 }
 
@@ -137,9 +139,10 @@ func NewClosed() *Queue {
 	return q
 }
 
-// Inode queues an invalidation of an inode's attributes, and of length bytes of its pages starting
-// at offset. A length of 0 means to the end of the file, and an offset of -1 keeps all pages.
-// Merging two different ranges invalidates the whole file.
+// Inode queues an invalidation of an inode's attributes and of the pages in a byte range. The first
+// argument is the index of the log entry that caused it. A length of 0 extends the range to the end
+// of the file, and an offset of -1 keeps all pages. If a different range of the inode is already
+// queued, the whole file is invalidated.
 func (q *Queue) Inode(index, ino uint64, offset, length int64) {
 	q.InodeIn(index, 0, ino, offset, length)
 }
@@ -170,9 +173,9 @@ func (q *Queue) Len() int {
 	return len(q.queue) + len(q.unwritten)
 }
 
-// DropUnused asks the kernel to evict a name that is still valid, in order to free memory. These
-// evictions have low priority: at most one is written between batches of real invalidations.
-// DropUnused returns false if too many are already queued.
+// DropUnused asks the kernel to evict a name from its cache to free memory, even though the name is
+// not stale. Such requests have low priority: at most one is sent between batches of real
+// invalidations. DropUnused returns false if too many are already queued.
 func (q *Queue) DropUnused(name Name) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -184,20 +187,24 @@ func (q *Queue) DropUnused(name Name) bool {
 	return true
 }
 
-// IsWritten reports whether every invalidation up to index has either been written, or been dropped
-// and become unnecessary. It costs one atomic load.
+// IsWritten reports whether every invalidation up to the given log index has been sent to the
+// kernel. One that was discarded counts as sent once the kernel's cache has expired. IsWritten
+// costs one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
 	return q.lowestUnwritten.Load() > index
 }
 
-// Wait blocks until every invalidation up to index that was queued before the call has been
-// written. It returns false if cancel is closed first, or if the timeout has passed and all names
-// and attributes in the kernel's cache have since expired. Cached pages do not expire.
+// Wait blocks until the invalidations up to the given log index have been sent to the kernel. It
+// covers only those that were queued before the call. It returns false if the cancel channel is
+// closed first. After the timeout, it also returns false as soon as all names and attributes in the
+// kernel's cache have expired. Cached pages do not expire.
 //
-// A handler whose reply reveals a change calls Wait with that change's log index, after calling
-// conn.Loop.Park if IsWritten is false. A handler must not call Wait for a cached READ, or while
-// the kernel has a directory locked for its request (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME,
-// SETATTR), because the invalidation may be waiting for that very reply.
+// A handler whose reply reveals a change calls Wait with that change's log index. If IsWritten is
+// false, the handler must call conn.Loop.Park first.
+//
+// An invalidation may itself be waiting for a reply. A handler must therefore not call Wait for a
+// READ that fills the page cache, or while the kernel has a directory locked for its request
+// (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME, SETATTR).
 func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	if q.IsWritten(index) {
 		return true
@@ -263,8 +270,8 @@ func (q *Queue) add(v *Invalidation) {
 	}
 }
 
-// push queues an invalidation, or merges it into a queued one with the same subject. The caller
-// holds mu.
+// push queues an invalidation, or merges it into a queued one for the same inode or name. The
+// caller holds mu.
 func (q *Queue) push(v *Invalidation) {
 	if queued := q.bySubject[v.subject]; queued != nil {
 		queued.merge(v)
@@ -333,9 +340,10 @@ func (q *Queue) run() {
 	}
 }
 
-// takeAll removes and returns all queued invalidations as a batch, followed by at most one name
-// from DropUnused. Later invalidations are never merged into the batch, because they may be for
-// changes made after a write has started.
+// takeAll removes all queued invalidations and returns them as a batch. If DropUnused has queued
+// any evictions, it appends one of them. Later invalidations are never merged into the batch: the
+// one that they would join may already be on its way to the kernel, and so would not cover the
+// later change.
 func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()

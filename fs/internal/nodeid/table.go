@@ -13,8 +13,9 @@ import (
 )
 
 // Table assigns node IDs to nodes that are not in the tree: aliases, and the files and directories
-// of .lockfs. A node keeps its ID for as long as the kernel references it. Left alone, the kernel
-// forgets unused nodes only under memory pressure, so DropOldNames makes it evict the oldest ones.
+// of .lockfs. A node keeps its ID for as long as the kernel references it. The kernel normally
+// forgets unused nodes only under memory pressure. To keep the table small, DropOldNames asks it to
+// evict the oldest nodes.
 type Table[T comparable] struct {
 	FileOf func(T) uint64 // returns the file that a node belongs to, or 0; needed only for OfFile
 	Memory *memory.Ledger
@@ -49,9 +50,9 @@ type countedNode[T comparable] struct {
 	charge         memory.Charge // charged to the user who first looked it up
 }
 
-// Add counts a LOOKUP of a node and returns the node's ID. The bit argument indicates the kind of
-// node, and is set in the ID of a new node. Add fails if a new node would exceed the user's memory
-// limit.
+// Add increments a node's lookup count and returns its ID. If the node is new, Add assigns an ID
+// that has the given bit set, which marks the kind of node. Add fails if a new node would exceed
+// the user's memory limit.
 func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint64, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,8 +77,9 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 	return id, nil
 }
 
-// noteSurplus is called for each new node. If the node's file now has more than maxNamesOfFile
-// cached names, it schedules an older one for eviction. The caller holds mu.
+// noteSurplus limits how many names the kernel caches for one file, such as its aliases. It is
+// called for each new FUSE node. If the underlying file then has more than maxNamesOfFile names, it
+// schedules an older name for eviction. The caller holds mu.
 func (t *Table[T]) noteSurplus(node T) {
 	if t.FileOf == nil {
 		return
@@ -104,20 +106,22 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 }
 
 const (
-	// maxKeptNames is how many unused names the kernel may cache per table. If the per-user memory
-	// limit is low, DropOldNames keeps fewer, so that they use at most an eighth of it.
+	// maxKeptNames is how many of a Table's names the kernel may keep cached while no program has
+	// them open. DropOldNames keeps fewer if the names would otherwise take more than an eighth of
+	// the per-user memory limit.
 	maxKeptNames = 1 << 16
-	// maxNamesOfFile is how many cached names may belong to a single file. Every change to the file
-	// invalidates all of them, and a program that retries with a decreasing timeout creates a new
-	// alias each time.
+	// maxNamesOfFile is how many cached names may belong to a single file. The limit is needed
+	// because every change to the file invalidates all of them. Names can pile up quickly: a
+	// timeout is part of an alias's name, so a program that retries with a decreasing timeout uses
+	// a new name each time.
 	maxNamesOfFile = 64
 	// dropsPerLookup is how many old names each LOOKUP considers for eviction.
 	dropsPerLookup = 4
 )
 
-// DropOldNames must be called after each LOOKUP. If too many names are cached, it makes the kernel
-// evict some of the oldest, and thereby forget their nodes. Names of open files are kept, because
-// programs see them in /proc.
+// DropOldNames asks the kernel to evict some of the oldest names if too many are cached. The kernel
+// then sends FORGET for their nodes. Names of open files are kept, because programs see them in
+// /proc. DropOldNames must be called after each LOOKUP.
 func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
@@ -153,8 +157,8 @@ func (t *Table[T]) set(id uint64, node T) {
 	t.index(id, node)
 }
 
-// index adds an ID to the maps that find it by node and by file. After Replace, two IDs can have
-// equal nodes, in which case LOOKUP returns the ID that was indexed last. The caller holds mu.
+// index records an ID in t.ids and t.byFile. Replace can make two IDs refer to the same node.
+// LOOKUP then returns the ID that was recorded last. The caller holds mu.
 func (t *Table[T]) index(id uint64, node T) {
 	t.ids[node] = id
 	if t.FileOf == nil || t.FileOf(node) == 0 {
@@ -222,7 +226,8 @@ type NameHandover struct {
 	Name       string
 }
 
-// ExportNames returns the names that the next daemon may need to evict, oldest first.
+// ExportNames returns the names under which the kernel has cached the table's nodes, oldest first.
+// After a reload, the new daemon needs them to evict those nodes from the kernel's cache.
 func (t *Table[T]) ExportNames() (names []NameHandover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -235,8 +240,9 @@ func (t *Table[T]) ExportNames() (names []NameHandover) {
 	return names
 }
 
-// ImportNames restores the eviction list, and must be called after Restore. Without it, each reload
-// would leak up to maxKeptNames nodes in the kernel.
+// ImportNames restores the names that ExportNames returned. It must be called after Restore. The
+// kernel can be asked to evict a node only by name, so without the names each reload would leak up
+// to maxKeptNames nodes.
 func (t *Table[T]) ImportNames(names []NameHandover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -248,7 +254,8 @@ func (t *Table[T]) ImportNames(names []NameHandover) {
 	}
 }
 
-// RestoreCounter sets the ID counter to the value that Each returned in the previous daemon.
+// RestoreCounter restores the counter from which new IDs are assigned. Its argument is the result
+// of [Table.Each] in the previous daemon.
 func (t *Table[T]) RestoreCounter(last uint64) { t.last = last }
 
 // Get returns the node with the given ID, or false if the kernel has forgotten it.

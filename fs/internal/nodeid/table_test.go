@@ -40,8 +40,8 @@ func TestNodeIDsAreForgotten(t *testing.T) {
 	table.Forget(1<<61|99, 5) // forgetting an unknown ID is harmless
 }
 
-// TestOldNamesAreDroppedAfterBurstOfLookups checks that all surplus names are evicted, even if the
-// loop serves many lookups in a row before the invalidation queue gets to run.
+// TestOldNamesAreDroppedAfterBurstOfLookups checks that all names beyond the limit are evicted from
+// the kernel's cache, even if many lookups arrive before the invalidation queue gets to run.
 func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const kept, lookups = 10, 500

@@ -11,13 +11,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Table counts each node's open descriptors. It also keeps a copy of a deleted node for as long as
-// the node is open here, because reading a file, with read(2) or through a mapping, must not fail
-// when some host renames another file over it. Deleted nodes that are not open are kept briefly,
-// because a program may look up a name just before the deletion and open it just after.
+// Table counts each node's open descriptors, and keeps copies of deleted nodes.
 //
-// A copy's memory is charged to one of the users who have the node open. If they are all out of
-// memory, no copy is kept, and reads fail with ESTALE.
+// A copy is kept for as long as the node is open on this mount. Any host may rename another file
+// over an open file, and reads must keep working, both with read(2) and through a mapping. A
+// deleted node that is not open is kept briefly, because a program may look up a name just before
+// the deletion and open it just after.
+//
+// A copy's memory is charged to one of the users who have the node open. If it would exceed the
+// memory limit of each of them, no copy is kept, and reads fail with ESTALE.
 type Table struct {
 	Memory *memory.Ledger
 
@@ -48,8 +50,9 @@ type removedNode struct {
 // DeletedNode is a copy of a node as of its deletion from the state.
 type DeletedNode struct {
 	Node *state.Node
-	// Index is the log index of the deletion. It is 0 if the host missed that entry, in which case
-	// the copy may also be missing earlier changes.
+	// Index is the log index of the deletion. It is 0 if the host learned of the deletion from a
+	// snapshot. Node is then the last state that the host saw, and may lack changes from the
+	// entries that it skipped.
 	Index uint64
 }
 
@@ -154,7 +157,8 @@ func (o *Table) HasWriter(ino uint64) bool {
 }
 
 // NoteDeletion keeps a copy of a deleted node. If the node is open, the copy is kept until the last
-// close; otherwise it is kept only briefly. e.Node is nil if the host never saw the node.
+// close; otherwise it is kept only briefly. NoteDeletion does nothing if e.Node is nil, which means
+// that the host never saw the node.
 func (o *Table) NoteDeletion(e DeletedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -167,8 +171,9 @@ func (o *Table) NoteDeletion(e DeletedNode) {
 	}
 }
 
-// keepRemoved keeps a copy of an open, deleted node, replacing any earlier copy. It charges the
-// first of the node's users who has enough memory. The caller holds mu.
+// keepRemoved keeps a copy of an open, deleted node, replacing any earlier copy. Among the users
+// who have the node open, it charges the memory to the first one whose limit allows it. The caller
+// holds mu.
 func (o *Table) keepRemoved(e DeletedNode) {
 	ino := e.Node.Ino
 	o.dropRemoved(ino)
@@ -183,8 +188,8 @@ func (o *Table) keepRemoved(e DeletedNode) {
 	}
 }
 
-// keepFor keeps a copy of a deleted node if the user has it open and has enough memory for it. The
-// caller holds mu.
+// keepFor keeps a copy of a deleted node, and charges its memory to the given user. It fails if the
+// user does not have the node open, or would exceed their memory limit. The caller holds mu.
 func (o *Table) keepFor(uid uint32, e DeletedNode) (isKept bool) {
 	charge := memory.Charge{UID: uid, Kind: memory.RemovedValues}
 	if !o.isOpenBy(e.Node.Ino, uid) || o.Memory.TrySet(&charge, int(e.Node.Size())) != nil {
@@ -194,7 +199,8 @@ func (o *Table) keepFor(uid uint32, e DeletedNode) (isKept bool) {
 	return true
 }
 
-// dropRemoved forgets the copy of a node, if there is one, and returns it. The caller holds mu.
+// dropRemoved removes and returns the saved state of a deleted node, if the table has it. The
+// caller holds mu.
 func (o *Table) dropRemoved(ino uint64) DeletedNode {
 	e := o.removed[ino]
 	delete(o.removed, ino)
@@ -202,7 +208,7 @@ func (o *Table) dropRemoved(ino uint64) DeletedNode {
 	return e.DeletedNode
 }
 
-// Removed returns the copy of a deleted node that is still open here, or nil.
+// Removed returns the last state of a deleted node that is still open on this mount, or nil.
 func (o *Table) Removed(ino uint64) *state.Node { return o.Deleted(ino).Node }
 
 // Deleted returns the copy of a deleted node that is still open here, together with the log index
@@ -213,9 +219,9 @@ func (o *Table) Deleted(ino uint64) DeletedNode {
 	return o.removed[ino].DeletedNode
 }
 
-// RemovedOrRecent returns the copy of a deleted node that is open here or was deleted recently, or
-// nil. If a recently deleted node has since been opened, its copy is then kept until the last
-// close.
+// RemovedOrRecent returns the last state of a deleted node, or nil. The table has that state if the
+// node is open on this mount or was deleted recently. If the node was opened after its deletion,
+// RemovedOrRecent also keeps the state until the last close.
 func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -229,8 +235,8 @@ func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	return e.Node
 }
 
-// Truncate empties the local copy of a deleted file. It implements O_TRUNC when this host cannot
-// retain the file in the replicated state. It returns ESTALE if there is no copy.
+// Truncate empties this mount's private copy of a deleted file. It implements O_TRUNC when the file
+// cannot be kept in the replicated state for this host. It returns ESTALE if the mount has no copy.
 func (o *Table) Truncate(ino uint64) syscall.Errno {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -244,14 +250,15 @@ func (o *Table) Truncate(ino uint64) syscall.Errno {
 	return 0
 }
 
-// ExportedNode is the copy of a deleted node, as handed over in a reload.
+// ExportedNode is the last state of a deleted node, as handed over in a reload.
 type ExportedNode struct {
 	DeletedNode
 	ChargedUID uint32 // the user charged for the copy, if the node is open
 }
 
-// Import restores a deleted node's copy from the previous daemon, charging the same user if
-// possible. The node's descriptors must already have been counted with Add.
+// Import restores a deleted node that the previous daemon exported. If possible, it charges the
+// memory to x.ChargedUID, as that daemon did. The node's descriptors must already have been counted
+// with Add.
 func (o *Table) Import(x ExportedNode) {
 	o.mu.Lock()
 	isKept := x.Node != nil && (o.removed[x.Node.Ino].Node != nil || o.keepFor(x.ChargedUID, x.DeletedNode))
@@ -261,9 +268,9 @@ func (o *Table) Import(x ExportedNode) {
 	}
 }
 
-// Export returns the copies of deleted nodes that the next daemon needs. It includes every deleted
-// node that is still open. A recently deleted node that is not open is included only if the caller
-// passes its inode number.
+// Export returns the last state of each deleted node that the next daemon needs. It includes every
+// deleted node that is still open. A recently deleted node that is not open is included only if the
+// caller passes its inode number.
 func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

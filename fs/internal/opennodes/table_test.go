@@ -64,9 +64,10 @@ func TestUserIsChargedOnlyWhileFileIsOpen(t *testing.T) {
 	}
 }
 
-// TestOldCopyIsDroppedIfTheNewOneDoesNotFit checks that a stale copy is not kept when a node is
-// deleted a second time and the new copy exceeds the memory limit. A node can be deleted twice
-// because a host that retains an unlinked file can bring it back and modify it.
+// TestOldCopyIsDroppedIfTheNewOneDoesNotFit deletes an open node twice. The second version exceeds
+// the memory limit, and the table must not keep the stale first version in its place. A node can be
+// deleted twice because a host that still has it open can restore it to the replicated state and
+// modify it.
 func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
 	o := openedBy(1)
 	o.NoteDeletion(endedWith(100))

@@ -53,8 +53,8 @@ func (t *Table) NoteRead(f File, off uint64, data []byte) {
 	t.keep(e, off, data)
 }
 
-// NoteWrite updates the saved copies of a file's pages when data that the kernel has written back
-// is committed.
+// NoteWrite records that pages written back by the kernel have been committed. [Table.Changes]
+// compares later write-backs against this data.
 func (t *Table) NoteWrite(f File, off uint64, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +77,8 @@ func (t *Table) ensure(f File) *Entry {
 	return t.files[f.Ino][f.Node]
 }
 
-// keep stores copies of the pages in data. It ignores the user's memory limit, because failing the
-// read would raise SIGBUS.
+// keep saves a copy of each page that the data slice contains. It ignores the user's memory limit,
+// because a failed READ of a mapped page would raise SIGBUS.
 func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	for i := 0; i < len(data) && t.KeepsCopies; i += pageSize {
 		page := make([]byte, pageSize)
@@ -88,8 +88,9 @@ func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	t.Memory.Set(&e.charge, len(e.Copies)*pageSize)
 }
 
-// Changes compares written-back pages with their copies, and returns the byte ranges that differ.
-// Two ranges are merged if mayJoin returns true for the gap between them.
+// Changes returns the byte ranges that programs have modified in pages that the kernel is writing
+// back. It compares the pages with the contents that NoteRead or NoteWrite last saved. Two ranges
+// are merged if mayJoin returns true for the gap between them.
 func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) bool) (spans []Span) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -22,8 +22,8 @@ func (k *Checker) OnFile(c *lockd.Call, n *state.Node, proven Set) Set {
 	return k.permissionsOn(c, ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}, proven)
 }
 
-// MayMakeFilesIn reports whether the caller has write permission on the directory itself, as
-// opposed to its lock file.
+// MayMakeFilesIn reports whether the caller has write permission on a directory. It checks the
+// directory's own permission bits, not those of its .lock file.
 func (k *Checker) MayMakeFilesIn(c *lockd.Call, dir *state.Node) bool {
 	return k.permissionsOn(c, ownershipOf(dir), 0).Includes(Write)
 }
@@ -52,8 +52,9 @@ func (k *Checker) userOf(c *lockd.Call) User {
 	}}
 }
 
-// VisibilityOf returns a Visibility for the caller. It looks up the groups immediately, so the
-// result stays valid after the caller has exited.
+// VisibilityOf returns a Visibility, which decides what the calling user may see in the tree. It
+// reads the caller's supplementary groups immediately, so the result stays valid after the caller
+// has exited.
 func (k *Checker) VisibilityOf(c *lockd.Call) Visibility {
 	v := Visibility{Host: k.Host, User: User{UID: c.UID, GID: c.GID}}
 	if c.UID == 0 {

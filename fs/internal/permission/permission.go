@@ -113,9 +113,9 @@ func (o User) ListGroups() []uint32 {
 // IsInGroup reports whether gid is the user's primary group or a supplementary group.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// permissionsOf returns a user's permissions on a file. The proven argument holds the permissions
-// that the kernel has already checked, which the result always includes. If the process has
-// capabilities, they may exceed what the permission bits grant.
+// permissionsOf returns a user's permissions on a file. The last argument holds the permissions
+// that the kernel has already checked, and the result always includes them. For a process with
+// capabilities, those permissions may exceed what the permission bits grant.
 func permissionsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:
@@ -132,9 +132,10 @@ func permissionsOf(file ownership, user User, proven Set) Set {
 	return other
 }
 
-// AliasPerm computes the permission bits to show for an alias, from the file's own bits (perm) and
-// the permission that the alias requires (need). Each class of users that has that permission on
-// the file may open the alias in any access mode; the other classes may not open it at all.
+// AliasPerm computes the permission bits to show for an alias. Its arguments are the file's own
+// bits, and the permissions that the alias requires. A class of users (owner, group or other) gets
+// read and write access to the alias if it has the required permissions on the file. Otherwise it
+// gets no access.
 func AliasPerm(perm uint32, need Set) (bits uint32) {
 	file := ownership{perm: perm}
 	for _, shift := range []uint{0, 3, 6} {

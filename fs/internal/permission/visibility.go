@@ -70,8 +70,9 @@ func (v Visibility) CanStatAll(c *state.DeadlockRecord) bool {
 	return true
 }
 
-// CanSearchAll reports whether the user may search each of a resource's ancestor directories. An
-// empty list means that the resource has no name, so only root can see it.
+// CanSearchAll reports whether the user may search all of the given directories, which are a
+// resource's ancestors. If dirs is empty, the resource has no name, and only the root user can see
+// it.
 func (v Visibility) CanSearchAll(dirs []*state.Node) bool {
 	for _, d := range dirs {
 		if !v.User.MaySearch(d) {

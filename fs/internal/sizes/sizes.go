@@ -30,7 +30,7 @@ import (
 type StaleSet struct {
 	Gate pause.Gate // entered before each round
 
-	// Set by Start.
+	// These fields, which Start sets, are used to make system calls on the mount.
 	mount  *fusemount.Mount
 	pathOf func(node uint64) string
 	thread *thread.Thread // makes the system calls
@@ -42,7 +42,8 @@ type StaleSet struct {
 	mu       sync.Mutex
 	due      map[uint64]struct{} // node IDs of stale files that are open on this mount
 	deferred map[uint64]struct{} // node IDs of stale files that are not open
-	// round is closed when the current round completes. It is nil between rounds.
+	// round is non-nil while a batch of sizes is being refreshed, and is closed when that batch
+	// completes.
 	round      chan struct{}
 	roundNodes map[uint64]struct{} // the nodes being refreshed in the current round
 	closed     bool
@@ -56,7 +57,8 @@ func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string
 	return err
 }
 
-// IsDue reports whether any open file needs a refresh, or a round is in progress.
+// IsDue reports whether the kernel's cached size of any open file needs to be refreshed, or is
+// being refreshed.
 func (s *StaleSet) IsDue() bool { return s.thread != nil && s.dueCount.Load() != 0 }
 
 // IsThread reports whether a thread ID belongs to the thread that refreshes sizes.
@@ -81,8 +83,8 @@ func (s *StaleSet) Add(node uint64, isOpen func() bool) {
 	s.updateCounts()
 }
 
-// FileOpened records that a file has been opened. If the refresh of its size was deferred because
-// it was not open, the next round includes it.
+// FileOpened records that a file has been opened. Stale sizes are refreshed only for open files, so
+// if this file's cached size is stale, the next refresh includes the file.
 func (s *StaleSet) FileOpened(node uint64) {
 	if s.deferredCount.Load() == 0 {
 		return
@@ -96,7 +98,7 @@ func (s *StaleSet) FileOpened(node uint64) {
 	}
 }
 
-// Forget removes a file that the kernel no longer has cached.
+// Forget drops a file from the set, because the kernel has evicted the file from its cache.
 func (s *StaleSet) Forget(node uint64) {
 	if s.dueCount.Load()+s.deferredCount.Load() == 0 {
 		return
@@ -117,7 +119,7 @@ func (s *StaleSet) updateCounts() {
 	s.deferredCount.Store(int64(len(s.deferred)))
 }
 
-// Close waits for the current round to complete, and stops the thread.
+// Close waits for any refresh in progress, and then stops the thread that Start created.
 func (s *StaleSet) Close() {
 	s.mu.Lock()
 	round := s.round
@@ -164,9 +166,10 @@ func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 
 // update makes the kernel refresh the sizes of the given files. It runs on s.thread.
 //
-// It sets only the access time, so watchers see IN_ACCESS, which they must expect from readers on
-// other hosts anyway. A daemon that runs as an ordinary user may not set the times of other users'
-// files, and falls back to statx(2), which is less reliable.
+// It sets each file's access time, because the kernel always accepts the size in the reply to a
+// SETATTR. Watchers see only IN_ACCESS, which they must expect from readers on other hosts anyway.
+// An unprivileged daemon is not allowed to set the times of other users' files, so it falls back to
+// statx(2), which is less reliable.
 func (s *StaleSet) update(nodes map[uint64]struct{}) {
 	root, ok := s.mount.OpenRoot()
 	if !ok {
@@ -185,7 +188,8 @@ func (s *StaleSet) update(nodes map[uint64]struct{}) {
 	}
 }
 
-// Export returns all stale files for a reload. The next daemon passes them to Add.
+// Export returns the node IDs of all files whose cached size may be stale. After a reload, the new
+// daemon passes them to Add.
 func (s *StaleSet) Export() []uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()

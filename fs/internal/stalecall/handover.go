@@ -19,7 +19,8 @@ type Handover struct {
 	KeptLock    lockd.LockHandover
 }
 
-// Export returns the calls being retried, for a reload.
+// Export returns the system calls that the kernel is retrying after ESTALE. A reload hands them
+// over to the new daemon.
 func (t *Table) Export() (list []Handover) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -33,7 +34,8 @@ func (t *Table) Export() (list []Handover) {
 	return list
 }
 
-// Import restores the calls that the previous daemon exported.
+// Import restores the system calls that the kernel was retrying after ESTALE when the previous
+// daemon called Export.
 func (t *Table) Import(host *lockd.Host, list []Handover) {
 	t.calls = make(map[uint32]Call)
 	for _, x := range list {

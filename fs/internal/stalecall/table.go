@@ -36,8 +36,8 @@ type Table struct {
 type Call struct {
 	since       time.Time
 	awaitedName inotify.Name // see ExpectLookup; zero: none
-	// Lookups holds the results of the last two LOOKUP or MKNOD requests for distinct names, oldest
-	// first.
+	// Lookups records what the last two distinct names resolved to in this thread's LOOKUP or MKNOD
+	// requests. Lookups[1] is the more recent.
 	Lookups    [2]Lookup
 	pinnedFile *PinnedFile // see SetPinnedFile; nil: none
 	isOpening  bool        // see HoldDuringOpen
@@ -69,17 +69,17 @@ func (k *PinnedFile) startReleaseTimer(host *lockd.Host) {
 	k.timer = time.AfterFunc(MaxRetryTime, k.Release)
 }
 
-// Lookup records which node a name resolved to. The zero value means that there was no lookup. It
-// is also part of a [Handover].
+// Lookup records which node a name resolved to. The zero value means that there was no lookup. This
+// type is also used in a [Handover].
 type Lookup struct {
 	Name inotify.Name
 	Ino  uint64 // 0: the name does not exist
 }
 
 const (
-	// MaxRetryTime is the longest that the kernel is assumed to take to retry a path walk. Older
-	// entries are treated as belonging to calls that have finished. It is generous because the walk
-	// may wait for a directory lock during a leader election or a reload.
+	// MaxRetryTime is the longest that the kernel is assumed to take to retry a path walk after
+	// ESTALE. After this time, a Table treats the system call as finished. The limit is generous,
+	// because the walk may wait for a directory lock during a leader election or a reload.
 	MaxRetryTime = 5 * time.Second
 
 	// maxCalls is the table size at which Add starts purging expired entries.
@@ -111,9 +111,10 @@ func (t *Table) Add(thread uint32) {
 	t.count.Store(int64(len(t.calls)))
 }
 
-// ExpectLookup restarts the MaxRetryTime period of a thread's system call when the thread next
-// looks up the given name. RMDIR and RENAME need this, because the kernel waits for the directory
-// lock before that lookup, and other calls may hold the lock for longer than MaxRetryTime.
+// ExpectLookup gives a thread's retried system call more time: MaxRetryTime is counted afresh from
+// the thread's next lookup of the given name. RMDIR and RENAME need this, because the kernel waits
+// for the directory lock before that lookup. Other calls may hold the lock for longer than
+// MaxRetryTime.
 func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -154,8 +155,9 @@ func (t *Table) Get(thread uint32) (Call, bool) {
 	return call, ok && !call.isExpired()
 }
 
-// Remove forgets a thread's system call. If the call has pinned a file, the file stays pinned until
-// the caller invokes the returned function, which it must do once the file may safely be deleted.
+// Remove deletes the record of a thread's retried system call. The record may include a lock that
+// keeps a file from being deleted (see [PinnedFile]). The returned function releases that lock, and
+// the caller must invoke it once the file may safely be deleted.
 func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	if t.count.Load() == 0 {
 		return doNothing
@@ -171,7 +173,8 @@ func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	return call.pinnedFile.Release
 }
 
-// SetPinnedFile attaches a pinned file to a thread's call, and releases any earlier one.
+// SetPinnedFile attaches a [PinnedFile], a lock that keeps a file from being deleted, to a thread's
+// retried system call. It releases any that was attached earlier.
 func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	t.mu.Lock()
 	call, ok := t.calls[thread]
@@ -186,16 +189,19 @@ func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	}
 }
 
-// NoteReply forgets a thread's call and releases its pinned file, unless the reply is ESTALE.
+// NoteReply records a reply to a thread's request. Any reply but ESTALE means that the kernel will
+// not retry the system call. NoteReply then deletes the call's record, and releases any lock that
+// [Pin] took for it.
 func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 	if st != fuse.Status(syscall.ESTALE) {
 		t.Remove(thread)()
 	}
 }
 
-// HoldDuringOpen keeps the record of a thread's retried system call from expiring while its OPEN
-// waits for a lock, because a reload may have to replay that OPEN. Any file that the system call
-// has pinned stays pinned. The caller must invoke the returned function when the OPEN completes.
+// HoldDuringOpen keeps the table from forgetting that an OPEN is a retry after ESTALE, however long
+// the OPEN waits for a lock. A reload may replay the OPEN, and the new daemon must recognize it as
+// a retry too. Any lock that [Pin] took for the system call is kept as well. The caller must invoke
+// the returned function when the OPEN completes.
 func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	call, repeated := t.Get(thread)
 	if !repeated {
@@ -218,7 +224,8 @@ func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	}
 }
 
-// age returns the time since the call got ESTALE, or 0 while its OPEN is in progress.
+// age returns the time since the system call got the ESTALE that makes the kernel retry it. It
+// returns 0 while the retry's OPEN request is in progress, so that the record does not expire.
 func (c Call) age() time.Duration {
 	if c.isOpening {
 		return 0
@@ -228,14 +235,15 @@ func (c Call) age() time.Duration {
 
 func (c Call) isExpired() bool { return c.age() > MaxRetryTime }
 
-// IsFor reports whether the call targets the given resource: either its last lookup found that
-// resource, or it made no lookup at all, as when opening through /proc/self/fd.
+// IsFor reports whether the retried system call targets the given resource. That is the case if the
+// retry's most recent LOOKUP found the resource. It is also assumed if the retry made no LOOKUP, as
+// when opening through /proc/self/fd.
 func (c Call) IsFor(ino uint64) bool {
 	return c.Lookups[1].Ino == ino || c.Lookups[1] == Lookup{}
 }
 
-// FoundNoName reports whether the call's last lookup found nothing, which means that the call is
-// about to create the name.
+// FoundNoName reports whether the most recent LOOKUP of the retried system call found nothing. If
+// the system call continues after such a result, it is creating the name.
 func (c Call) FoundNoName() bool { return c.Lookups[1].Ino == 0 }
 
 func doNothing() {}

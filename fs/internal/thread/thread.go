@@ -33,8 +33,8 @@ type Thread struct {
 	exited chan struct{} // closed when the thread exits
 }
 
-// New starts a thread, which runs until Close. The thread gets copies of the given descriptors,
-// under the same numbers.
+// New starts a thread, which runs until Close. The thread has a private descriptor table, into
+// which New copies the given descriptors under the same numbers.
 func New(descriptors ...int) (*Thread, error) {
 	// The thread also needs the descriptors of Go's poller, since any thread may have to wake it.
 	// Starting a timer ensures that the poller exists.

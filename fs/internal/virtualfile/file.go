@@ -16,8 +16,8 @@ import (
 // File is an open file whose contents the daemon generates.
 type File interface {
 	Read(c *lockd.Call, off uint64, buf []byte) (int, syscall.Errno)
-	// Poll returns the events that poll(2) reports. See [conn.PollWaiters.NotePoll] for its
-	// arguments.
+	// Poll returns the events that poll(2) reports. kh and flags come from the POLL request, and
+	// are meant for [conn.PollWaiters.NotePoll].
 	Poll(kh uint64, flags uint32) uint32
 	// Release closes the file.
 	Release()

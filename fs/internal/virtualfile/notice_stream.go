@@ -31,7 +31,8 @@ type NoticeStream struct {
 	rest []byte          // the unread remainder of the last line
 }
 
-// streamBytes is the fixed memory charge for a stream, covering its ring buffer and first notices.
+// streamBytes is how much client memory each stream is charged up front. It covers the ring buffer,
+// and the notices that a subscription can always buffer (see notice.UnchargedNotices).
 const streamBytes = notice.UnchargedNotices + 16<<10
 
 var _ File = (*NoticeStream)(nil)
@@ -78,8 +79,8 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 	}
 }
 
-// readLines fills buf with whole lines. It splits a line only if not even the first one fits, and
-// the next call then continues that line.
+// readLines fills buf with whole lines. If the first line is longer than buf, readLines returns as
+// much of it as fits, and the next call continues that line.
 func (s *NoticeStream) readLines(buf []byte) (n int) {
 	for n < len(buf) {
 		if len(s.rest) == 0 {

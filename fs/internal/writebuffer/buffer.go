@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Buffer holds one file handle's uncommitted writes. It starts with O_TRUNC or the first write,
-// based on the file's value at that moment, and ends with a commit, a failure or a discard. The
-// zero value is an inactive buffer.
+// Buffer holds one file handle's uncommitted writes. It becomes active on O_TRUNC or the first
+// write, and records the file's value at that moment as its base. It stays active until it is
+// committed or discarded. The zero value is an inactive buffer.
 //
 //	          O_TRUNC                write                      commit
 //	none ───────────────► truncated ───────► dirty ──────────────────────► none
@@ -26,8 +26,9 @@ type Buffer struct {
 	state          State
 	baseGeneration uint64 // generation of the value that the buffer is based on
 	baseHash       uint64 // hash of that value; 0: unknown
-	// beforeLock is set if O_TRUNC came before the lock was granted. The first write then updates
-	// baseGeneration and baseHash, because the value may have changed in between.
+	// beforeLock is set if O_TRUNC came before the lock was granted. The file's value may change
+	// between O_TRUNC and the grant, so the first write records again which value the buffer will
+	// replace.
 	beforeLock bool
 	data       []byte        // the whole new value
 	failure    syscall.Errno // in state Failed
@@ -77,9 +78,9 @@ func (d *Buffer) Command(ino uint64) *statepb.Commit {
 	}
 }
 
-// Start prepares the buffer for a write. An inactive buffer is filled with a copy of the file's
-// current value. A buffer that was truncated before its lock was granted stays empty, but records
-// the current value as the one that its commit will replace.
+// Start prepares the buffer for a write, given the file's current value. If the buffer is not in
+// use yet, Start fills it with a copy of that value. If O_TRUNC came before the lock was granted,
+// the buffer stays empty. Start then only records that the commit will replace this value.
 func (d *Buffer) Start(value []byte, generation uint64) {
 	if d.state == None && d.data == nil {
 		d.baseGeneration, d.baseHash, d.data = generation, hashValue(value), slices.Clone(value)
@@ -102,14 +103,16 @@ var valueSeed = maphash.MakeSeed()
 
 func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
 
-// Truncate resets the buffer to an empty value for O_TRUNC. The granted argument says whether the
-// handle's lock has been granted yet.
+// Truncate empties the buffer for O_TRUNC. The first two arguments describe the file's current
+// value, which the commit will replace. The last is true if the handle's lock has already been
+// granted.
 func (d *Buffer) Truncate(value []byte, generation uint64, granted bool) {
 	*d = Buffer{state: Truncated, baseGeneration: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
 
 // Write writes p at off, or appends it if atEnd is set, filling any gap with zeros. Start must have
-// been called. A write that would exceed the limit writes nothing, and fails the whole buffer.
+// been called. A write that would exceed the limit discards all buffered data, and later writes
+// return the same error (see [Buffer.Fail]).
 func (d *Buffer) Write(p []byte, off uint64, atEnd bool, limit Limit) syscall.Errno {
 	if d.state == Failed {
 		return d.failure
@@ -174,14 +177,14 @@ func (d *Buffer) HasWriter(owner uint64) bool {
 	return d.hasMappedWrites || slices.Contains(d.writers, owner)
 }
 
-// Fail drops the buffered data, and makes every later write, fsync and close return errno until a
-// FLUSH discards the buffer. It returns errno.
+// Fail drops the buffered data, and records and returns the given error. Later calls to write(2),
+// fsync(2) and close(2) fail with that error, until the FLUSH for such a close discards the buffer.
 func (d *Buffer) Fail(errno syscall.Errno) syscall.Errno {
 	d.state, d.failure, d.data = Failed, errno, nil
 	return errno
 }
 
-// Discard drops all buffered writes and any failure.
+// Discard drops all buffered writes, and clears any error that Fail has recorded.
 func (d *Buffer) Discard() { *d = Buffer{} }
 
 // Value returns the buffered value. ok is false if there is none, in which case the caller should
@@ -190,7 +193,8 @@ func (d *Buffer) Value() (value []byte, ok bool) {
 	return d.data, d.state == Dirty || d.state == Truncated
 }
 
-// writeAt returns v with p at off. It extends v as needed and fills a gap with zeros.
+// writeAt copies p into v at offset off, and returns the updated slice. It extends v as needed and
+// fills any gap with zeros.
 func writeAt(v []byte, off int, p []byte) []byte {
 	if end := off + len(p); end > len(v) {
 		v = slices.Grow(v, end-len(v))

@@ -3,7 +3,8 @@ package writebuffer
 import "syscall"
 
 // Handover is a Buffer's state as handed over in a reload. It follows the compatibility rules of
-// fs.Handover. The UnknownWriter field corresponds to Buffer.hasMappedWrites.
+// fs.Handover. UnknownWriter is set if the buffer contains writes from a memory mapping, which have
+// no lock owner.
 type Handover struct {
 	State         uint8
 	Base          uint64
