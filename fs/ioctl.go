@@ -63,9 +63,9 @@ func needsLock(cmd uint32) bool {
 	return true
 }
 
-// dispatchIoctl validates the buffer sizes and calls the handler for cmd, which decodes payload and
-// encodes its result into reply. h is nil if the descriptor has no handle, such as a file in
-// .lockfs.
+// dispatchIoctl validates the buffer sizes and calls the handler for cmd. The handler decodes
+// payload and encodes its result into reply. h is nil for descriptors that have no handle, such as
+// those of files in .lockfs.
 func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply []byte) fuse.Status {
 	size := ioc.Size(cmd)
 	if size == 0 {
@@ -190,7 +190,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 }
 
 // ioctlCancel withdraws an asynchronous request or conversion. If that leaves the descriptor
-// without a lock, it can request a new one.
+// without a lock, the program can use the descriptor to request a new one.
 func (h *handle) ioctlCancel(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeToken(payload); err != nil {
 		return syscall.EINVAL

@@ -40,8 +40,9 @@ func (f *FS) ioctlHandle(c *lockd.Call, in *fuse.IoctlIn) (*handle, syscall.Errn
 	return nil, 0
 }
 
-// ensureLockHandle returns the handle for the directory's lock. The first call creates the handle,
-// which gets the permissions of the user who made that call.
+// ensureLockHandle returns the handle for the directory's lock, creating it on the first call. The
+// handle records the first caller's permissions on the directory, which determine the locks that it
+// may take.
 func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -40,8 +40,8 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 }
 
 // leaseReaders tracks the holders on this host that poll the lease. When the lease runs out, they
-// all compete for the CPU to stop their work. The daemon therefore reports a shorter lease when
-// there are many of them.
+// must all stop at the same time, which takes longer because they share the CPU. If there are many,
+// the daemon therefore reports a shorter lease, so that they start stopping earlier.
 type leaseReaders struct {
 	mu       sync.Mutex
 	handles  map[*handle]struct{}
@@ -51,16 +51,18 @@ type leaseReaders struct {
 const (
 	// timePerReader is how long a busy machine needs to terminate one `lockfs run` command.
 	timePerReader = 10 * time.Millisecond
-	// maxLeaseReaders limits the number of tracked readers, and so the work done in one ioctl.
+	// maxLeaseReaders limits how many holders leaseReaders tracks, which bounds the work done in
+	// one CmdLease call.
 	maxLeaseReaders = 1024
-	// readersPruneInterval is how often holders that have released their lock are removed from the
-	// set of lease readers. Until then, they still count as polling the lease.
+	// readersPruneInterval is how often leaseReaders forgets the holders that have released their
+	// lock. Until then, those holders still shorten the lease that is reported to the others.
 	readersPruneInterval = 100 * time.Millisecond
 )
 
-// add records that the handle's holder polls the lease. It returns how much to shorten the reported
-// lease, so that the other polling holders have time to stop too. The result is at most a tenth of
-// the session TTL.
+// add records that the handle's holder uses CmdLease, and returns how much to subtract from the
+// lease that is reported to it. All such holders must stop at the same time and share the CPU, so
+// the more there are, the earlier each must start. The result is at most a tenth of the session
+// TTL.
 func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

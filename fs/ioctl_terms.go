@@ -42,7 +42,7 @@ func (h *handle) setHoldOptions(c *lockd.Call, t ioc.Terms) error {
 }
 
 // reclaim attaches an existing hold or keyed lock to the handle. It checks no file permissions,
-// because it only returns a lock to the user who took it.
+// because users can reclaim only their own locks.
 func (h *handle) reclaim(c *lockd.Call, t ioc.Terms) (err error) {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly:

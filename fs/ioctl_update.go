@@ -57,9 +57,9 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 }
 
 // isBriefLockForUpdate reports whether to allow an EX lock on another user's sticky directory. Such
-// a lock is normally forbidden, but the caller needs it to update files in the directory. It is
-// allowed only with a short TTL, and only if the caller may take PR on the directory, which would
-// exclude all writers anyway.
+// a lock is normally forbidden, but CmdUpdate requires it. The request must have a short TTL, and
+// the caller must be allowed to take PR on the directory. With PR, the caller could already block
+// all writers, so a brief EX gives it little extra power.
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)

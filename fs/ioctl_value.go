@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// ioctlValueGet returns a part of the value that a read(2) of the descriptor would return.
+// ioctlValueGet returns up to ioc.MaxPiece bytes of the file's value, starting at the requested
+// offset. The value is the same one that read(2) on the descriptor would see.
 func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	v, err := ioc.DecodeValue(payload)
 	if err != nil {
@@ -111,24 +112,27 @@ func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bo
 	return all, isComplete, errno
 }
 
-// partialValue is the received part of a value or update that is being sent in several ioctl(2)
-// calls. Its fields are exported because it is part of the handover.
+// partialValue holds the bytes received so far of a value or an [ioc.Update]. A program may send
+// either in pieces, with one ioctl(2) call per piece. The fields are exported because the struct is
+// part of the handover.
 type partialValue struct {
 	Process uint32 // PID of the sender, or 0 if unknown
 	Tag     uint64 // identifies the transfer; see ioc.Value.Generation
 	Bytes   []byte
 }
 
-// partialValues are the transfers in progress on one handle, oldest first. Processes and threads
-// that share a descriptor may send concurrently.
+// partialValues lists the values that a handle has only partly received through ioctl(2), oldest
+// first. There can be several, because processes and threads that share a descriptor may each be
+// sending one.
 type partialValues []partialValue
 
-// maxPartialValues limits the transfers in progress per handle, because a sender may die before its
-// last piece. At the limit, the oldest transfer is dropped.
+// maxPartialValues limits how many partly received values a handle keeps, because a process may die
+// before it has sent the whole value. At the limit, the oldest is dropped.
 const maxPartialValues = 16
 
-// addPiece appends a piece to the matching transfer of the given process. A piece with offset 0
-// starts a new transfer. After the last piece, it returns the complete contents.
+// addPiece stores one piece of a value that a process is sending in several ioctl(2) calls. A piece
+// with offset 0 starts a new value. Any other piece continues the value with the same process and
+// tag (v.Generation). After the last piece, addPiece returns the complete value.
 func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	isSame := func(x partialValue) bool { return (x.Process == process || x.Process == 0) && x.Tag == v.Generation }
 	i := slices.IndexFunc(*p, isSame)

@@ -49,10 +49,12 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
-// mayLink reports whether the caller may create a hard link to n. The new name counts against the
-// quota of the file's owner, so the rule of the fs.protected_hardlinks sysctl applies even if that
-// sysctl is turned off. In a sticky directory, the caller must also be allowed to remove the new
-// name. Otherwise they could create a name that belongs to another user and shadows an alias; see
+// mayLink reports whether the calling user may create a hard link to n. The new name counts against
+// the quota of the file's owner, which other users must not be able to exhaust. mayLink therefore
+// applies the rule of the fs.protected_hardlinks sysctl even if that sysctl is off.
+//
+// In a sticky directory, the user must also be allowed to remove the new name. Otherwise anyone
+// could create a name that belongs to another user and is opened in place of an alias; see
 // isAliasOfOtherUser.
 func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// requestLock requests a lock. It retries if the lock is busy only because of a descriptor that has
-// already been closed (see requestWithRetry), or if the file has been unlinked (see
+// requestLock requests a lock, and retries in two cases. The lock may appear busy because the
+// daemon has not finished handling its previous holder's close (see requestWithRetry). Or the file
+// may have been unlinked, so that the host must first ask the cluster to keep it (see
 // retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	return f.retryWithRetention(c, r.Ino, func() error {
@@ -110,9 +111,9 @@ func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
-// isBarredReader reports whether the handle is barred from taking any lock. This applies to handles
-// without write permission if an owner has disabled locking by readers, even after the handle was
-// opened. A handle that was opened while such locking was disabled stays barred until it is closed.
+// isBarredReader reports whether the handle is barred from taking any lock. Setting
+// user.lockfs.readerlocks to 0 bars every handle without write permission, including handles that
+// are already open. A handle that was opened under that setting stays barred until it is closed.
 func (h *handle) isBarredReader() bool {
 	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
@@ -205,8 +206,8 @@ func (h *handle) releaseLock() {
 }
 
 // commitFailure is the error returned when a conversion or unlock cannot commit the handle's
-// buffered writes. flock(2) must never return EIO, so it reports this error as ENOLCK, and the
-// later close(2) returns the real error.
+// buffered writes. The underlying error may be EIO, which flock(2) must never return. flock(2)
+// therefore fails with ENOLCK, and the later close(2) returns the underlying error.
 type commitFailure struct{ errno syscall.Errno }
 
 func (e commitFailure) Error() string {

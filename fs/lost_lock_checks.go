@@ -13,8 +13,9 @@ import (
 // lock is lost. Other processes that use the same file get no error and keep waiting.
 
 // checkStat makes a GETATTR fail with EIO if the calling process has lost a lock on the file and
-// the host has no lease. Once the host has a lease again, no error is needed, because the
-// attributes are current and reveal what the next holder has done.
+// the host has no lease. Some programs verify their lock by checking that the file's mtime is
+// unchanged, and stale attributes would pass that check. Once the host has a lease again, the
+// attributes are current, so such a program sees the next holder's changes and needs no error.
 func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	if f.host.CheckLease() == nil {
 		return fuse.OK
@@ -37,8 +38,8 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 }
 
 // hasLostLock reports whether a process has lost a lock on a file: either its byte-range locks, or
-// the lock of a descriptor that it opened itself. Inherited locks do not count. A true result can
-// make fstat(2) fail, which would crash cat(1) from coreutils 9.1 if it had inherited the lock.
+// the lock of a descriptor that it opened itself. Inherited locks do not count. If they did,
+// checkStat would make fstat(2) fail in every heir, and that crashes cat(1) from coreutils 9.1.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	for _, h := range f.handles.ofResource(ino) {
 		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
@@ -54,9 +55,10 @@ func (f *FS) hasLostRanges(p byterange.Process) bool {
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// runUnlessRangesLost runs the request callback, which requests a byte-range lock. It returns
-// lockd.ErrLost if the process or its parent has lost byte-range locks on the file, either before
-// the request or while the request waits.
+// runUnlessRangesLost runs a callback that requests a byte-range lock. It returns lockd.ErrLost if
+// the process or its parent has lost byte-range locks on the file, either before the request or
+// while the request waits. The parent counts because some programs, such as CTDB's helper, verify
+// their lock by having a child lock another byte.
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost

@@ -19,10 +19,11 @@ import (
 type leaseRig struct {
 	*rig
 	node, free uint64 // a locked file, and one whose lock is only cached
-	// Handles in the lock view. The first holds EX on a file. The second has an unlocked file open,
-	// and holds no lock.
+	// Handles that were opened through the `lock` mount view. The first holds EX on a file. The
+	// second is for a different file, and holds no lock.
 	locked, plain uint64
-	// Handles of two other files in the posix view: one with flock(2), one with a byte-range lock.
+	// Handles that were opened through the `posix` mount view, each for a file of its own. The
+	// first holds a flock(2) lock, and the second a byte-range lock.
 	flocked, ranged uint64
 }
 
@@ -167,8 +168,9 @@ func (l *leaseRig) xattr(name string) fuse.Status {
 	return st
 }
 
-// The test simulates a daemon that was stopped for longer than its lease. Whichever request comes
-// first must notice the expiry, and repeating it must give the same result.
+// The test simulates a daemon that was stopped for longer than its lease. Each kind of FUSE request
+// must notice the expiry if it is the first to arrive afterwards. Sending the same request again
+// must give the same result.
 func TestRequestsAfterLeaseEnd(t *testing.T) {
 	for _, test := range afterLease {
 		t.Run(test.name, func(t *testing.T) {

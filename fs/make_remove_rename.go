@@ -68,8 +68,8 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 	return f.makeName(&in.InHeader, name, &statepb.Make{Perm: in.Mode & 0o7777, Dir: true}, out)
 }
 
-// makeName creates a file, directory or link in the request's directory. op is the command to
-// propose. The caller sets its type and mode, and makeName fills in the other fields.
+// makeName creates a file, directory or link in the request's directory by proposing op. The caller
+// sets the new node's type and mode in op, and makeName fills in the other fields.
 func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
 	parent, dir := h.NodeId, op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
@@ -150,8 +150,9 @@ func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 }
 
 // errnoForExistingName returns the error for an attempt to create a name that exists. The first
-// attempt gets ESTALE, so that the kernel repeats the lookup, and the retry gets EEXIST. See
-// makeNode.
+// attempt gets ESTALE, because an open(2) without O_EXCL must not fail with EEXIST. The kernel then
+// repeats the lookup, and normally finds the file. If the retry tries to create the name again, it
+// gets EEXIST. See makeNode.
 func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.FoundNoName() {
 		f.staleCalls.Remove(h.Pid)()
@@ -161,9 +162,9 @@ func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	return syscall.ESTALE
 }
 
-// mayOpenExisting reports whether a caller that tried to create a file may be given the existing
-// file n instead. The kernel assumes that the file is new and skips its permission check, so the
-// caller must have full access.
+// mayOpenExisting reports whether a process that tried to create a file may be given the existing
+// file n instead. The kernel assumes that the file is new, and so lets the process open it in any
+// access mode without a check. The process must therefore have both read and write permission.
 func (f *FS) mayOpenExisting(h *fuse.InHeader, n *state.Node) bool {
 	return !n.Dir && !n.Symlink && f.permissions.OnFile(f.call(h, nil), n, 0) == permission.All
 }
@@ -195,7 +196,8 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 //
 //   - A descriptor on another mount has been closed, but its RELEASE has not been handled yet. The
 //     kernel does not order requests across mounts.
-//   - This host has claimed the file's name through the dlmfs view, but no local program uses it.
+//   - This host holds an NL lock on the file to keep its name in the dlmfs view, although no local
+//     program is using the file.
 func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() fuse.Status) fuse.Status {
 	st := operation()
 	if st != fuse.Status(syscall.EBUSY) {

@@ -24,18 +24,19 @@ import (
 // isPageRead reports whether a READ fills the page cache, rather than serving read(2).
 func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
 
-// mayBeMapped reports whether pages of the file that are read now could be dirtied through a
-// mapping, and so may need to be written back.
+// mayBeMapped reports whether a program could currently modify the file through a memory mapping.
+// If so, any page that the kernel reads may later need to be written back.
 func (f *FS) mayBeMapped(ino uint64) bool {
 	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
 }
 
 // writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
-// until it has done so. The kernel caches pages per FUSE node, and a file has additional nodes for
-// its aliases. The except argument is the ID of one node to skip on the handle's own mount, or 0.
+// until it has done so. Each alias of the file is a separate inode to the kernel, with its own
+// pages, so writeBack covers those too. The last argument is the FUSE node ID of an inode to skip
+// on the handle's own mount, or 0.
 //
-// The kernel reports any error on the next close(2) or fsync(2). The handle must not have a commit
-// in progress, because the page writes would wait for that commit.
+// The kernel reports any error on the next close(2) or fsync(2). The handle must not be committing
+// its value, because the page writes would wait for that commit.
 func (h *handle) writeBack(c *lockd.Call, except uint64) {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return
@@ -108,8 +109,8 @@ func (h *handle) pageHolder() *handle {
 	return h
 }
 
-// readPages handles a READ that fills the page cache with pages that a program might then modify
-// through a mapping.
+// readPages handles a READ that fills the page cache. It is used if a program might later modify
+// those pages through a memory mapping.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
 	st := fuse.OK
@@ -127,8 +128,8 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, st
 }
 
-// readMappedWrites reads from the write buffer if it contains pages that the kernel has written
-// back. Otherwise ok is false.
+// readMappedWrites reads from the write buffer, provided that the buffer contains changes made
+// through a memory mapping. If there are no such changes, it reads nothing and returns false.
 func (h *handle) readMappedWrites(buf []byte, off uint64) (n int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

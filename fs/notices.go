@@ -19,8 +19,8 @@ type notices struct {
 	charge  memory.Charge
 	hasLoss bool // a Lost notice was queued, though it may have been read since
 
-	// isBlocking means that a Blocking notice has arrived, and that the lock may still be blocking
-	// a request. The dlmfs view uses it for poll(2).
+	// isBlocking is set when a notice says that the lock is blocking a request. In the dlmfs view,
+	// poll(2) then checks whether that is still true, and if so reports POLLIN.
 	isBlocking bool
 	requestErr error // why an asynchronous request failed, leaving no lock
 
@@ -38,13 +38,15 @@ func (n *notices) add(next notice.Notice) {
 	n.queue = append(n.queue, next)
 }
 
-// unchargedBytes is how much memory each handle may use for notices without its user being charged.
-// It is enough for one typical notice. A handle always keeps its newest notice, even if the user is
-// over their limit. Without this allowance, one revocation or waiter that notifies many holders
-// could therefore use up the memory reserved for root.
+// unchargedBytes is how much memory each handle may use for notices without counting toward its
+// user's memory limit. It is enough for one typical notice. A handle always keeps its newest
+// notice, even if its user is at the limit. If those notices were charged, one revocation or waiter
+// that notifies many holders could push the user far past the limit, into the memory reserved for
+// root.
 const unchargedBytes = 384
 
-// chargedBytes returns the memory used by the queue in excess of unchargedBytes.
+// chargedBytes returns how many bytes of the queue count toward the user's memory limit. The first
+// unchargedBytes are free.
 func (n *notices) chargedBytes() int {
 	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(notice.Notice{}))
 	for i := range n.queue {
@@ -54,8 +56,8 @@ func (n *notices) chargedBytes() int {
 }
 
 // updateNoticesCharge charges the memory of the queued notices to the user who opened the handle.
-// If that would exceed their limit, it keeps only the newest notice, and also drops that notice's
-// path if the path is long. The caller must hold noticesMu.
+// If that would exceed the user's limit, it drops all but the newest notice. If that notice still
+// exceeds unchargedBytes, its path is dropped too. The caller must hold noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {
@@ -137,9 +139,9 @@ func (h *handle) Notice(n notice.Notice) {
 	h.wakePollers()
 }
 
-// dropBlockingNotices is called after the lock has been released or converted. It drops the
-// Blocking notices that were queued for earlier modes. If the lock still blocks a request in its
-// current mode, the holder gets a separate notice for that.
+// dropBlockingNotices discards outdated Blocking notices after the lock has been released or
+// converted. A notice is outdated if it was queued while the lock had a different mode. If the
+// converted lock still blocks a request, the holder gets a new notice.
 func (h *handle) dropBlockingNotices() {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()

@@ -49,7 +49,8 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 
 	if wait {
-		// A request replayed after a reload must not park before it has resumed its wait.
+		// waited is true if a reload interrupted this request while it was waiting. Such a request
+		// must not park until LockRange has taken over the previous daemon's wait.
 		var waited bool
 		if r, waited = h.fs.host.HandedOverRange(in.Pid, h.ino, r); !waited {
 			c.ParkOnce() // the request waits for the log in any case
@@ -93,8 +94,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	return status(h.fs.host.CheckSession(session), rangeCall)
 }
 
-// mayLockRange reports whether the handle has permission for a byte-range lock. The kernel has
-// checked the descriptor's access mode, but an alias can be opened with any access mode.
+// mayLockRange reports whether the handle has permission for a byte-range lock. The kernel checks
+// only the descriptor's access mode. That is not enough, because an alias can be opened in any
+// access mode, so mayLockRange checks the permissions on the file itself.
 func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
 		return h.permissions.Includes(permission.Write)
@@ -102,8 +104,9 @@ func (h *handle) mayLockRange(r lockd.Range) bool {
 	return h.permissions.Includes(permission.Read) && h.mayLockAsReader(queue.PR)
 }
 
-// unlockRange handles F_UNLCK. Locks that have been lost need not be released. If their owner
-// unlocks the whole file, that acknowledges the loss, and the owner can then take new locks.
+// unlockRange handles F_UNLCK. If the owner's locks were lost with a session, there is nothing to
+// release in the cluster. Such an owner is refused new locks until it acknowledges the loss by
+// unlocking the whole file.
 func (h *handle) unlockRange(c *lockd.Call, r lockd.Range) fuse.Status {
 	k := byterange.Owner{Ino: h.ino, ID: r.Owner}
 	if session := h.fs.rangeOwners.Session(k); session == 0 || h.fs.host.CheckSession(session) == nil {

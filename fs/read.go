@@ -10,9 +10,11 @@ import (
 )
 
 // partialRead holds the value that a program is reading in several READs, so that all of them
-// return parts of the same generation. It is reset at the end of the value and on each grant.
-// Mount views that commit each write immediately do not use it. Programs there may read one part,
-// then take a lock, and expect the rest to be current.
+// return parts of the same generation. It is reset when the program reaches the end of the value,
+// and on each grant.
+//
+// It is not used in mount views that commit each write immediately, because a program that uses
+// such a view may read one part, take a lock, and expect the rest to be current.
 type partialRead struct {
 	value []byte
 	next  uint64 // offset at which the last READ ended
@@ -22,12 +24,13 @@ type partialRead struct {
 // return EOF without keeping the value in memory.
 var finishedValue = []byte{0}
 
-// Read reads from an open file. For a handle, the value includes the handle's own buffered writes.
+// Read reads from an open file. For a file in the tree, the result includes any uncommitted writes
+// that were made through the same open file.
 //
-// A READ that fills the page cache, recognizable by its lack of a lock owner, must not wait for
-// invalidations, because they may be waiting for that very page. Virtual files refuse such READs,
-// and therefore sendfile(2), because the kernel would stop at the size that stat(2) reports.
-// Programs then fall back to read(2).
+// A READ without a lock owner fills the page cache. It must not wait for invalidations, because
+// they may be waiting for that very page. Virtual files refuse such READs, because the kernel would
+// stop at the size that stat(2) reports. This makes sendfile(2) fail on them, and programs then
+// fall back to read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if !isPageRead(in) {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
@@ -141,8 +144,9 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, fuse.OK
 }
 
-// setPartialRead keeps a value for the next READ. If that would exceed the memory limit of the user
-// who opened the handle, it keeps nothing and returns an error. The caller must hold mu.
+// setPartialRead saves the value that a program has partly read, so that its next READ continues
+// with the same generation. If that would exceed the memory limit of the user who opened the
+// handle, it saves nothing and returns an error. The caller must hold mu.
 func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	w, kept := h.ensureWork(), r.value
 	if len(kept) <= len(finishedValue) {

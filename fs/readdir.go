@@ -31,7 +31,8 @@ type dirHandle struct {
 
 	viewTimer *time.Timer // calls dropView; nil before the first listing
 	// listingCopy is a copy of the directory's entries. If it is not nil, entries are read from it
-	// instead of from the state.View. A listing that started before a reload also uses a copy.
+	// instead of from the state.View. The copy is made when a listing takes longer than
+	// maxViewTime, or is handed over in a reload.
 	listingCopy *fixedListing
 	charge      memory.Charge // for listingCopy
 	isDropped   bool          // the copy exceeded the memory limit, so the listing cannot continue
@@ -94,11 +95,13 @@ func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList)
 }
 
 // ReadDirPlus lists a directory and looks up its entries at the same time, which saves `ls -l` one
-// request per entry. The kernel uses it as long as the program keeps accessing the entries.
+// request per entry. The kernel keeps sending READDIRPLUS as long as the program keeps accessing
+// the entries.
 //
-// The attributes come from the current state, even if the listing is older. The kernel has already
-// received the invalidations for later changes, so nothing would correct stale attributes. An entry
-// has no attributes if its name now refers to a different node, or if the kernel must not cache it.
+// The attributes come from the current state, even if the listing is older. Older attributes would
+// stay in the kernel's cache, because the invalidations for changes since the start of the listing
+// have already been sent. An entry has no attributes if its name has come to refer to a different
+// node, or if the kernel must not cache that name.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
 		view := f.host.View()
@@ -227,8 +230,9 @@ func (d *dirHandle) seek(offset uint64) {
 
 func (f *FS) ReleaseDir(in *fuse.ReleaseIn) { f.closeFile(f.handles.remove(in.Fh)) }
 
-// fixedListing is an immutable listing: either an open directory of .lockfs, or a dirHandle's copy
-// of its entries. Entries with an empty name are skipped.
+// fixedListing is an immutable list of directory entries. It serves as the open file for a
+// directory in .lockfs, and as a dirHandle's copy of its entries. Entries with an empty name are
+// skipped.
 type fixedListing struct{ entries []fuse.DirEntry }
 
 func (l *fixedListing) readDir(offset uint64, add addEntry) {

@@ -13,18 +13,19 @@ import (
 // This file copies the entries of a listing that is being read slowly, so that it does not keep an
 // entire old state in memory.
 
-// listingCopies limits the work that a mount spends on copying directory listings. A program can
-// start thousands of listings of a large directory per second, even though only a few copies would
-// fit within its memory limit.
+// listingCopies limits the work that a mount spends on copying directory listings. A slow listing
+// is copied so that it does not keep an entire old state in memory. A user's memory limit bounds
+// how many copies exist, but not how many are attempted: a program can start thousands of listings
+// of a large directory per second.
 type listingCopies struct {
 	mu           sync.Mutex     // held while a copy is made
 	refusedSizes map[uint64]int // by directory: size of a copy that exceeded the memory limit
 	resetAt      time.Duration  // when refusedSizes is next cleared, on the host's clock
 }
 
-// dropView replaces the state.View of a listing with a copy of the directory's entries. It does not
-// hold d.mu while copying, because a READDIR that blocked on the mutex would keep the mount from
-// reading further requests.
+// dropView copies a directory's entries out of the state.View that is being listed, so that the
+// view can be freed. It does not hold d.mu while copying. A READDIR waits for that mutex without
+// parking, so the mount would read no further requests in the meantime.
 func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.listingCopies.mu.Lock()
 	defer f.listingCopies.mu.Unlock()
@@ -77,8 +78,9 @@ func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) 
 	return err
 }
 
-// copyListing returns a copy of a directory's listing, in which each entry's index is its offset.
-// An entry that the mount does not list is represented by a placeholder with an empty name.
+// copyListing returns a copy of a directory's listing. Element i of the copy is the entry at
+// READDIR offset i. An entry that the mount does not list is represented by a placeholder with an
+// empty name.
 func (f *FS) copyListing(view *state.View, dir uint64) *fixedListing {
 	var list []fuse.DirEntry
 	all := dirHandle{ino: dir, view: view, nextOffset: firstEntry}

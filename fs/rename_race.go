@@ -22,8 +22,8 @@ import (
 // LOOKUP for rename(2) returns a stand-in: a different, uncached inode with the same attributes.
 // The kernel then sends RENAME, which contains only names, and the log decides who wins.
 
-// movedNodes tracks nodes that were moved or lost a name on another host or mount, for as long as
-// the kernel may still have the old name cached.
+// movedNodes tracks nodes that another host or mount has renamed or unlinked, for as long as the
+// kernel may still have the old name cached.
 type movedNodes struct {
 	observedIndex atomic.Uint64 // log index up to which moves have been recorded
 	lastIndex     atomic.Uint64 // the maximum of indexes and reloadIndex
@@ -51,9 +51,10 @@ func (f *FS) noteMove(index, ino uint64) {
 	m.lastIndex.Store(index)
 }
 
-// needsStandIn reports whether a LOOKUP that found n must return a temporary substitute inode (a
-// stand-in) instead. That is the case if the caller is in rename(2) and the kernel may still cache
-// a former name of n. If both names led to one inode, the kernel would skip the RENAME request.
+// needsStandIn reports whether a LOOKUP that found n must return a temporary inode (a stand-in)
+// instead of n. That is the case if the caller is in rename(2) and the kernel may still have a
+// former name of n cached. The source and the target could then both resolve to n, and the kernel
+// would report success without sending RENAME.
 func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	m := &f.movedNodes
 	if m.observedIndex.Load() < view.Index() {
@@ -79,10 +80,13 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 	return process.IsInRename(h.Pid)
 }
 
-// A stand-in is a temporary inode that a LOOKUP returns during rename(2) in place of a node that
-// has just moved. Its node ID is a staged node ID (see stagedBit) with standInBit set. The lowest
-// standInInoBits bits are the real inode number. The bits above are a counter, because both names
-// in one rename(2) may need a stand-in.
+// A stand-in is a temporary inode that a LOOKUP returns during rename(2), in place of a node that
+// has just moved. It keeps the kernel from skipping the RENAME because both names resolve to one
+// inode.
+//
+// A stand-in's node ID has stagedBit, which marks all throwaway inodes, and standInBit set. The low
+// bits hold the real inode number, and standInInoBits is their width. The bits above them hold a
+// counter, because both names in one rename(2) may need a stand-in.
 const (
 	standInBit     = 1 << 59
 	standInInoBits = 47
@@ -90,15 +94,17 @@ const (
 
 func isStandIn(node uint64) bool { return isStaged(node) && node&standInBit != 0 }
 
-// replyStandIn replies to a LOOKUP with a new, uncached inode that has the attributes of n.
+// replyStandIn replies to a LOOKUP with a new, uncached inode that has the attributes of n. It is
+// used during rename(2), which the kernel would skip if both names resolved to the same inode.
 func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
 	out.NodeId, out.Generation = stagedBit|standInBit|f.stagedCount.Add(1)<<standInInoBits%standInBit|n.Ino, 1
 	f.fillAttr(&out.Attr, n.Ino, n)
 	return fuse.OK
 }
 
-// standInAttr handles a GETATTR of a temporary inode that stands in for a moved node during
-// rename(2). It returns the attributes of the real node.
+// standInAttr handles a GETATTR request for a temporary inode from replyStandIn, by returning the
+// attributes of the real node. Such an inode keeps the kernel from skipping a rename(2) that races
+// with another host's.
 func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := f.host.View().Node(in.NodeId % (1 << standInInoBits))
 	if n == nil {
@@ -108,10 +114,13 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// refuseStandIn returns ESTALE for a request on a stand-in, the temporary inode that replaces a
-// moved node during rename(2). Such a request arrives if the node is a directory or symbolic link
-// that one of rename(2)'s paths goes through. The kernel retries the call only once and must then
-// get the real node, so refuseStandIn first waits for the pending invalidations.
+// refuseStandIn fails a request on a temporary inode from replyStandIn with ESTALE. Such an inode
+// is meant to be only the source or target of a rename(2). It gets requests of its own if it is a
+// directory or symbolic link in the middle of one of the paths.
+//
+// ESTALE makes the kernel retry the rename(2), but only once, so the retry must get the real node.
+// LOOKUP returns temporary inodes until the moved node's old name has been invalidated in the
+// kernel's cache. refuseStandIn therefore waits for that invalidation first.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
 	// Limit the wait, because the caller may hold the directory lock that the invalidations need.

@@ -13,13 +13,15 @@ import (
 )
 
 // Restrictions limit what programs may do through one mount, like NFS export options. The zero
-// value imposes no limits. A mount with any restriction accepts no daemon commands and provides no
-// snapshot.
+// value imposes no limits. A mount with any restriction refuses administrative commands such as
+// `lockfs leave`, `lockfs upgrade` and `lockfs snapshot save`.
 //
-// The kernel handles some calls without the daemon, which leads to a few exceptions. stat(2) of a
-// known name and inotify(7) work in a directory that the squashed user may not search. With only
-// SquashRoot, access(2) and chdir(2) behave as they would for root. With SquashAll, only a file's
-// real owner can remove it from a sticky directory.
+// The kernel handles some calls without the daemon, which leads to a few exceptions:
+//
+//   - Even if the squashed user lacks search permission on a directory, inotify(7) works there. So
+//     does stat(2), if the program already knows the name.
+//   - With only SquashRoot, access(2) and chdir(2) behave as they would for root.
+//   - With SquashAll, only a file's real owner can remove it from a sticky directory.
 type Restrictions struct {
 	ReadOnly bool // names, values and attributes cannot be changed; locks can be taken
 
@@ -43,7 +45,8 @@ func (r Restrictions) String() string {
 	return strings.Join(names, ",")
 }
 
-// isSquashed reports whether a request with this UID may be the result of squashing another user.
+// isSquashed reports whether uid is the one to which this mount maps root or all users, like
+// root_squash and all_squash in NFS. A request with this UID may really come from another user.
 func (r *Restrictions) isSquashed(uid uint32) bool {
 	return (r.SquashRoot || r.SquashAll) && uid == r.UID
 }
@@ -56,7 +59,8 @@ func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
 	return process.Groups(c.PID)
 }
 
-// replaceUser applies squashing to the UID and GID of a request.
+// replaceUser maps the UID and GID of a request to r.UID and r.GID, like root_squash and all_squash
+// in NFS.
 func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	switch {
 	case r.SquashAll, r.SquashRoot && h.Uid == 0:
@@ -110,8 +114,9 @@ const (
 	permRead    = 4
 )
 
-// checkPermission returns an error if the request comes from the squashed user, and that user
-// cannot reach the node or lacks the needed permission bits.
+// checkPermission checks a request from the user to whom this mount maps root or all users. It
+// returns an error if that user cannot reach the node or lacks the needed permission bits. Requests
+// from other users always pass.
 func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
 	a, st := r.attrOf(h, node)
 	switch {
@@ -123,8 +128,9 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 	return fuse.OK
 }
 
-// attrOf returns a node's attributes for a permission check, or EACCES if the squashed user cannot
-// reach the node. It returns nil and OK if the request does not come from the squashed user.
+// attrOf returns a node's attributes for a permission check, or EACCES if the calling user cannot
+// reach the node. Only the user to whom this mount maps root or all users needs such a check. For
+// any other user, attrOf returns nil and OK.
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
@@ -182,8 +188,8 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 	return fuse.OK
 }
 
-// isReadOnly reports whether the read-only restriction forbids the request to modify the node.
-// Files in .lockfs and the daemon's own threads are exempt.
+// isReadOnly reports whether a request that modifies the node must be refused because the mount is
+// read-only. Files in .lockfs and the daemon's own threads are exempt.
 func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
 	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
 }
@@ -259,7 +265,9 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 // The methods below check the restrictions and then delegate to the dispatcher. Requests on an open
 // handle need no check, because the restrictions were checked during OPEN.
 
-// Lookup checks search permission only below .lockfs, where the kernel caches no names.
+// Lookup handles a LOOKUP, and checks search permission if the directory is .lockfs or lies below
+// it. The kernel caches no names there. Elsewhere a check would be ineffective, because the kernel
+// shares its cached names among all users.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		if st := r.checkPermission(h, h.NodeId, permExecute); st != fuse.OK {
@@ -283,8 +291,8 @@ func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse
 	return r.dispatcher.OpenDir(cancel, in, out)
 }
 
-// Access handles access(2) and chdir(2). The kernel sends it only if it does not check permissions
-// itself; see fusemount.Options.
+// Access handles the ACCESS request, which access(2) and chdir(2) cause. The kernel sends this
+// request only on mounts where permission checks are left to the daemon; see fusemount.Options.
 func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus

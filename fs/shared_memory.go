@@ -16,8 +16,9 @@ import (
 // uses the mapping. LMDB does the same with lock.mdb or DATABASE-lock. Hosts cannot share memory,
 // so only one host at a time may hold such a lock.
 
-// isSharedMemory reports whether a file is one that SQLite or LMDB uses as shared memory, judging
-// by its name and its neighbors. It is always false outside the posix view.
+// isSharedMemory reports whether SQLite or LMDB uses a file as shared memory, judging by its name
+// and by the other files in its directory. It is always false unless the mount has the `posix`
+// view.
 func (f *FS) isSharedMemory(ino uint64) bool {
 	if !f.rules.isWriteThrough {
 		return false
@@ -53,8 +54,10 @@ func (f *FS) openFlags(ino uint64) uint32 {
 	return fuse.FOPEN_DIRECT_IO
 }
 
-// hasSharedMemoryConflict reports whether r is a read lock on a shared-memory file that overlaps
-// another host's lock. If both hosts continued, each would overwrite the other's database commits.
+// hasSharedMemoryConflict reports whether r is a read lock that would let two hosts use one file as
+// shared memory. SQLite and LMDB hold such a lock while they map the file, so an overlapping lock
+// on another host means that the file is mapped there. Hosts cannot share memory, so each would
+// overwrite the other's database commits.
 func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
 	if r.Write || !f.isSharedMemory(ino) {
 		return false

@@ -17,9 +17,10 @@ import (
 // This file handles requests from system calls that run into a removed node, or that the kernel
 // retries after ESTALE. See package stalecall.
 
-// removedNode returns a removed node if the request may still use it. That is the case if the node
-// is open on this mount, or if the kernel is retrying the system call and the retry's LOOKUP found
-// the node. Otherwise removedNode returns nil, and the caller must reply ESTALE.
+// removedNode returns the last state of a removed node, for a FUSE request that still refers to it.
+// The request may use the node in two cases: the node is open on this mount, or the kernel is
+// retrying a system call after ESTALE and found the node during that retry. Otherwise removedNode
+// returns nil, and the caller must reply ESTALE.
 func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	// openNodes may not have been notified of the removal yet.
 	f.host.AwaitObservers(func() { f.park(h) })
@@ -30,12 +31,13 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 }
 
 // removedNodeForAttr returns the removed node whose attributes a GETATTR should report, or an
-// error.
+// error. The error is normally ESTALE, which makes the kernel retry the system call.
 //
-// inotify_add_watch(2) checks permissions after its path walk, and the kernel does not retry that
-// call. It therefore gets the removed node immediately, as on a local file system. The node's link
-// count is 0, which makes the kernel emit IN_DELETE_SELF for the new watch. If the daemon cannot
-// read the program's /proc/PID/syscall, the call fails with ESTALE.
+// inotify_add_watch(2) is an exception, because the kernel does not retry the permission check that
+// follows its path walk. That check therefore gets the removed node's attributes, as on a local
+// file system. The link count is 0, which makes the kernel emit IN_DELETE_SELF for the new watch.
+// The daemon recognizes inotify_add_watch(2) by reading /proc/PID/syscall. If it cannot read that
+// file, the program gets ESTALE.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {
@@ -56,9 +58,10 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns a removed node if the kernel is retrying a system call after ESTALE, and
-// the retry's LOOKUP found that node. Otherwise it returns nil and records that the system call is
-// about to be retried. The caller must then reply ESTALE.
+// nodeOfStaleCall returns the last state of a removed node, for a system call that the kernel is
+// retrying after ESTALE. The retry's LOOKUP must have found that node. In any other case,
+// nodeOfStaleCall returns nil, and the caller must reply ESTALE. That reply makes the kernel retry,
+// so nodeOfStaleCall records the thread in order to recognize the retry.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -71,8 +74,8 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 }
 
 // nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. A removed node can
-// be opened only if the open takes no lock. The caller must call the returned function once its
-// lock request has finished.
+// be opened only without a lock, that is, if mode is queue.None. The caller must call the returned
+// function once the OPEN's lock request has finished.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
 	// Retries cannot be recognized without a thread ID.
 	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 {
@@ -84,10 +87,12 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
-// pinUntilOpen protects a file from removal while the kernel retries the caller's open(2) after
-// ESTALE. Until the file has been opened, it counts as in use and cannot be removed. Only opens
-// that take a lock need this, because they cannot open a removed file. The made argument is true if
-// the open(2) itself created the file. pinUntilOpen returns false if the file is already gone.
+// pinUntilOpen keeps a file from being removed until the OPEN arrives, if the kernel is retrying an
+// open(2) after ESTALE. It returns false if the file is already gone. The last argument is true if
+// the open(2) itself created the file.
+//
+// Only an open that takes a lock needs this protection. Any other retried open succeeds even if the
+// file has just been removed (see nodeToOpen).
 func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	if _, repeated := f.staleCalls.Get(h.Pid); !repeated || n.Dir {
 		return true
@@ -119,12 +124,13 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 //
 // RMDIR and RENAME carry only names. On success, the kernel treats whichever directory it has
 // cached under the name as removed or moved. If that is a different directory, which still exists
-// elsewhere, it would look empty on this host forever. checkKernelDirs therefore returns ESTALE if
-// any invalidations are pending. The kernel then looks up the names again, which tells us what it
-// has cached.
+// elsewhere, it would look empty on this host forever.
 //
-// A directory may have moved again even after those lookups. Programs do not expect ESTALE, so the
-// result is then ENOENT or ENOTEMPTY, whichever was accurate at some point during the call.
+// If any invalidations are pending, the first attempt therefore gets ESTALE. The kernel then looks
+// up the names again and retries. It caches the replies to those lookups, so on the retry
+// checkKernelDirs can compare them with the tree. They may still differ if a directory has moved
+// again. A second ESTALE would reach the program, so the retry then gets ENOENT or ENOTEMPTY,
+// whichever was accurate at some point during the call.
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
 	f.host.AwaitObservers(func() { f.park(h) })
 	view := f.host.View()

@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 )
 
-// An RMDIR must fail with ESTALE while invalidations are pending, even if the same thread's
-// previous call has just failed with ESTALE. What that earlier call looked up says nothing about
-// this directory, so the kernel must be made to look it up again.
+// An RMDIR must fail with ESTALE while invalidations are pending, so that the kernel looks up the
+// directory again. That holds even if the same thread's previous system call has just got ESTALE.
+// The RMDIR must not be mistaken for the retry of that call, which looked up a different name.
 func TestRmdirAfterStaleCall(t *testing.T) {
 	r := newRig(t)
 	h := header(rootIno, 0)

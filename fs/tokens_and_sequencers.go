@@ -33,8 +33,8 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// fewHandles is the largest number of handles that ownLock scans right away. If a resource has more
-// handles, users take turns to scan them (see FS.tokenTurns).
+// fewHandles is the largest number of handles that ownLock scans without waiting. Longer scans are
+// queued and run round-robin by user (see FS.tokenTurns), so that one user cannot delay the others.
 const fewHandles = 64
 
 // ownLock returns the handle through which the calling process holds a lock on a resource, whether
@@ -101,7 +101,6 @@ func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ 
 	return nil, syscall.EINVAL
 }
 
-// sequencer returns the sequencer of the handle's lock.
 func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 	switch mode := h.lock.Mode(); {
 	case h.fs.host.CheckLock(&h.lock) != nil:

@@ -13,14 +13,15 @@ import (
 // watchers are told about it.
 const announceAfter = 100 * time.Millisecond
 
-// unannouncedKeys tracks keys that this mount's kernel has never been told about. A key is an
-// ephemeral file that was created, on any host, through an alias with the create option.
+// unannouncedKeys tracks short-lived files that this mount's kernel has never been told about.
+// These are the ephemeral files that any host has created through an alias with the create option.
+// They are called keys here, but have nothing to do with keyed locks.
 //
-// Most keys are deleted within milliseconds. Notifying the kernel of each would cost every host
-// several system calls under the directory lock, which is more than the lock itself costs. It is
-// also unnecessary, because the kernel caches neither the names nor the listing of an ephemeral
-// directory. A key that comes and goes unnoticed therefore causes only an IN_ATTRIB on its
-// directory, whose cached times may lag briefly.
+// Most keys are deleted within milliseconds. To report one, every host would have to make several
+// system calls, each with the directory locked in the kernel. That costs more than locking the key
+// does. It is also unnecessary, because the kernel caches neither the names nor the listing of an
+// ephemeral directory. A key that comes and goes unnoticed therefore causes only an IN_ATTRIB on
+// its directory, whose cached times may lag briefly.
 //
 // A key is announced, and becomes an ordinary file, once it is older than announceAfter, a program
 // looks it up, or anything about it changes.
@@ -32,8 +33,8 @@ type unannouncedKeys struct {
 	churnedDirs map[uint64]struct{} // directories in which keys were deleted unannounced
 	isTicking   bool
 
-	// Buffers for the results of filter, which is called only by the goroutine that applies the
-	// log.
+	// The filter method reuses these buffers for its results. That is safe because only the
+	// goroutine that applies the log calls it.
 	changes []state.Change
 	origins []any
 }
@@ -47,9 +48,9 @@ func newUnannouncedKeys(f *FS) *unannouncedKeys {
 	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churnedDirs: make(map[uint64]struct{})}
 }
 
-// filter removes from a log entry's changes the creation and deletion of short-lived files that the
-// kernel is not told about. It returns the remaining changes and the origin of each. The results
-// are valid until the next call.
+// filter returns a log entry's changes, except those that create or delete short-lived files that
+// the kernel is not told about. It also returns the matching elements of the from slice, which say
+// who made each change (see lockd.Host.OnChange). The results are valid until the next call.
 func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []any) ([]state.Change, []any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -97,9 +98,12 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	return true
 }
 
-// announceBeforeReply emits the deferred IN_CREATE event for an ephemeral file before a reply makes
-// the file known to the kernel. It returns false if the file has been deleted in the meantime,
-// possibly without an invalidation.
+// announceBeforeReply must be called before a reply makes an ephemeral file known to the kernel. If
+// the file's IN_CREATE event was held back because such files are usually short-lived, it emits
+// that event.
+//
+// It returns false if the file has been deleted in the meantime. The reply must then not include
+// the file, because the kernel may never be told about the deletion.
 func (u *unannouncedKeys) announceBeforeReply(ino uint64, park func()) bool {
 	u.fs.host.AwaitObservers(park)
 	u.mu.Lock()
@@ -114,7 +118,7 @@ func (u *unannouncedKeys) announceAll() {
 	u.announceUntil(u.fs.host.Now())
 }
 
-// announce emits IN_CREATE for an ephemeral file, if that event has been deferred until now. The
+// announce emits IN_CREATE for an ephemeral file, if that event is still being held back. The
 // caller must hold mu.
 func (u *unannouncedKeys) announce(ino uint64) {
 	if key, ok := u.keys[ino]; ok {
@@ -123,9 +127,9 @@ func (u *unannouncedKeys) announce(ino uint64) {
 	}
 }
 
-// announceUntil emits the deferred IN_CREATE events for files that were created at or before the
-// given time, oldest first. It also emits IN_ATTRIB on each directory in which files were deleted
-// before watchers learned of them. The caller must hold mu.
+// announceUntil emits the IN_CREATE events that have been held back for short-lived files, oldest
+// first. It covers the files that were created at or before the given time. If a file was deleted
+// before its IN_CREATE was emitted, its directory gets IN_ATTRIB instead. The caller must hold mu.
 func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	var due []uint64
 	for ino, key := range u.keys {

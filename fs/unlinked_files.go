@@ -21,10 +21,11 @@ type removalPlan struct {
 	drop  bool // with posix: no descriptor on this host can lock or write it
 }
 
-// planRemoval decides how an unlink or rename removes the node n, which is nil if nothing is
-// removed. It returns EBUSY if a lock on this host protects the file's name. Otherwise, every OPEN
-// of the file waits until the caller calls the returned function, so that no program opens a file
-// that the plan assumes to be closed.
+// planRemoval decides how an unlink or rename removes the node n. For an operation that removes
+// nothing, n is nil. planRemoval returns EBUSY if a lock on this host protects the file's name.
+//
+// The decision depends on whether the file is open. On success, every OPEN of the file therefore
+// blocks until the returned function is called.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -42,10 +43,10 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 
 func doNothing() {}
 
-// hasUsableDescriptor reports whether any descriptor on any mount of this host can lock or write
-// the file. If none can, the replicated state need not keep the removed file for this host, because
-// a local copy is enough for reading. The copy is charged to the user who opened the file, rather
-// than to its owner.
+// hasUsableDescriptor reports whether this host has a descriptor, on any mount, through which the
+// file can be locked or written. If it has none, the replicated state need not keep the file for
+// this host after its removal. Readers use a copy in the daemon's memory instead (see package
+// opennodes), which counts against a reader's limit rather than the quota of the file's owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -100,8 +101,9 @@ func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
 }
 
-// noteClose records that a descriptor has been closed. If it was the last one that could lock or
-// write an unlinked file, the host stops retaining the file.
+// noteClose records that a descriptor has been closed. The replicated state keeps an unlinked file
+// for each host that can still lock or write it. If this was the host's last such descriptor,
+// noteClose tells the cluster that the host does not need the file anymore.
 func (f *FS) noteClose(ino uint64, uid uint32) {
 	if f.openNodes.Remove(ino, uid) {
 		if f.hostMounts.mappedCount.Load() > 0 {

@@ -92,7 +92,8 @@ type writtenBytes struct {
 	data  []byte
 }
 
-// writeUnbuffered commits a single write directly to the latest value.
+// writeUnbuffered commits a single write, bypassing the write buffer. The write is applied on top
+// of whatever value the file has at the time of the commit.
 func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, limit writebuffer.Limit) (uint32, fuse.Status) {
 	commit := &statepb.Commit{}
 	switch {

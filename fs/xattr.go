@@ -63,9 +63,9 @@ var computedXattrs = []computedXattr{
 // maxBlockers is the maximum number of sessions that blockingSessions returns.
 const maxBlockers = 16
 
-// describeBlockers describes what an EX request would wait for, apart from local processes. There
-// is one line for a lock delay, and one for each other host that has a conflicting lock on the
-// resource or on a directory above it.
+// describeBlockers lists the reasons why an EX request on n would have to wait. It ignores locks
+// held by local processes. There is one line if a lock delay is in effect, and one for each other
+// host that has a conflicting lock on the resource or on a directory above it.
 func (f *FS) describeBlockers(n *state.Node) (text string) {
 	v := f.host.View()
 	if at := v.FindLockDelay(n.Ino, queue.EX); at != 0 {
@@ -99,8 +99,9 @@ func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 type lockSummary struct {
 	holders, waiters int
 	mode             queue.Mode // the join of the granted modes
-	// token is the highest token that this host knows of. The actual token may be higher, because
-	// grants from another host's cached lock are not in the log.
+	// token is the resource's highest fencing token that this host knows of. Another host may have
+	// issued a higher one, because a host that has the lock cached grants it without writing to the
+	// log.
 	token uint64
 }
 

@@ -54,9 +54,13 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 	h.unlock()
 }
 
-// RenewLease extends the lease after a batched renewal, whose timestamp is not stored in the log.
-// stamp is the value that was passed to Log.Renew. Package cluster calls RenewLease from any
-// goroutine, after HandleEntry for the batch. An expired lease is never revived.
+// RenewLease extends the lease after the leader has renewed the session as part of a batch. The
+// lease runs from when the renewal was sent, but the batch's log entry does not record that time.
+// The stamp argument supplies it, and is the value that was passed to Log.Renew. An expired lease
+// is never revived.
+//
+// Package cluster may call RenewLease from any goroutine, once it has passed the batch's entry to
+// HandleEntry.
 func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.mu.Lock()
 	if h.phase == phaseNew || h.phase == phaseClosed || session != h.session.id() || stamp <= h.session.lease.start {

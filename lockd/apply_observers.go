@@ -10,8 +10,8 @@ import (
 
 // observers holds the callbacks registered with OnChange.
 type observers struct {
-	// mu is held from just before View starts returning a new state until all callbacks have been
-	// called for that state.
+	// mu is locked just before a new state becomes visible through Host.View. It is unlocked once
+	// all OnChange callbacks have been called for that state.
 	mu      sync.Mutex
 	list    []func(index uint64, changes []state.Change, from []any)
 	origins []any // buffer that originsOf reuses for each entry
@@ -29,8 +29,8 @@ func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)
 }
 
 // AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
-// returned so far. If it has to block, it first calls the wait function, because the callbacks can
-// take a long time to handle a snapshot.
+// returned so far. That can take a long time after a snapshot. Before blocking, AwaitObservers
+// therefore calls its argument, in which a FUSE handler can park.
 func (h *Host) AwaitObservers(wait func()) {
 	if !h.observers.mu.TryLock() {
 		wait()
@@ -39,9 +39,12 @@ func (h *Host) AwaitObservers(wait func()) {
 	h.observers.mu.Unlock()
 }
 
-// originsOf returns, for each tree change in an entry, the Call.Origin of the local caller that
-// caused it. It finds the caller through the session's next CommandDone change, which always
-// follows the other changes of a command. The returned slice is reused for the next entry.
+// originsOf returns a slice that says who made each of an entry's changes. If a local caller
+// modified the tree, the element is the Origin field of its Call, and otherwise it is nil. The
+// slice is reused for the next entry.
+//
+// A command's changes are always followed by its CommandDone. The next CommandDone for this host's
+// session therefore identifies the command, and with it the caller.
 func (h *Host) originsOf(changes []state.Change) []any {
 	o := &h.observers
 	session := h.session.currentID.Load()
@@ -61,8 +64,9 @@ func (h *Host) originsOf(changes []state.Change) []any {
 	return o.origins
 }
 
-// appendOrigins extends the from slice until it has one element per change. For each tree change
-// that the given session made, it appends origin. For any other change, it appends nil.
+// appendOrigins extends a slice of Call.Origin values until it has one element per change, and
+// returns it. For each change that the given session made to the tree, it appends the first
+// argument. For any other change, it appends nil.
 func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {

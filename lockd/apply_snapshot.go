@@ -71,8 +71,9 @@ func (h *Host) isRunning() bool {
 	return h.phase != phaseNew && h.phase != phaseClosed
 }
 
-// restoreSessions handles the sessions that were opened or ended in the entries that a snapshot
-// skipped, including this host's. own is the host's session before the snapshot.
+// restoreSessions catches up on the sessions that were opened or ended in the entries that a
+// snapshot replaced. It publishes notices for them, and lets this host recognize a new session of
+// its own. The first argument is the ID of this host's session before the snapshot.
 func (h *Host) restoreSessions(own uint64, at applyContext) {
 	old, v := at.oldView, at.view
 	for s := range old.Sessions() {

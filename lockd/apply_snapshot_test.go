@@ -60,8 +60,8 @@ func (r *rig) gap(f func()) {
 	synctest.Wait()
 }
 
-// TestSnapshotAnnouncesSkippedTreeChanges checks that the tree changes in skipped entries are
-// announced in one batch.
+// TestSnapshotAnnouncesSkippedTreeChanges makes a host restore a snapshot instead of applying some
+// log entries. Subscribers must be notified of the tree changes in those entries, in one batch.
 func TestSnapshotAnnouncesSkippedTreeChanges(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -107,8 +107,9 @@ func TestSnapshotAnnouncesSkippedTreeChanges(t *testing.T) {
 	})
 }
 
-// TestSnapshotDeliversSkippedGrant checks that a lock granted in a skipped entry is held, with a
-// higher token.
+// TestSnapshotDeliversSkippedGrant makes a host restore a snapshot instead of applying the entry
+// that grants it a lock. The waiting request must still get the lock, with a higher fencing token
+// than the previous holder's.
 func TestSnapshotDeliversSkippedGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -157,8 +158,8 @@ func TestSnapshotDeliversSkippedRecall(t *testing.T) {
 	})
 }
 
-// TestTryLockFailsAfterSkippedRefusal checks that a try-lock fails even if the host skipped the
-// entry that refused it.
+// TestTryLockFailsAfterSkippedRefusal makes a host restore a snapshot instead of applying the entry
+// that refuses its try-lock. The try-lock must still fail.
 func TestTryLockFailsAfterSkippedRefusal(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -179,8 +180,9 @@ func TestTryLockFailsAfterSkippedRefusal(t *testing.T) {
 	})
 }
 
-// TestSnapshotDeliversSkippedRangeGrant checks that a byte range granted in a skipped entry is
-// held, and that other requests keep waiting.
+// TestSnapshotDeliversSkippedRangeGrant makes a host restore a snapshot instead of applying the
+// entries that grant it byte ranges. The granted requests must succeed, and the others must keep
+// waiting.
 func TestSnapshotDeliversSkippedRangeGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -216,8 +218,8 @@ func TestSnapshotDeliversSkippedRangeGrant(t *testing.T) {
 	})
 }
 
-// TestSnapshotDeliversSkippedSessionOpen checks that a host adopts a session that was opened in a
-// skipped entry.
+// TestSnapshotDeliversSkippedSessionOpen makes a host restore a snapshot instead of applying the
+// entry that opens its new session. The host must still start using that session.
 func TestSnapshotDeliversSkippedSessionOpen(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

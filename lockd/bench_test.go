@@ -73,7 +73,8 @@ func BenchmarkWarm(b *testing.B) {
 	}
 }
 
-// BenchmarkWarmParallel takes and releases cached locks on all CPUs, each on its own file.
+// BenchmarkWarmParallel takes and releases cached locks in one goroutine per CPU. Each goroutine
+// uses its own file.
 func BenchmarkWarmParallel(b *testing.B) {
 	h, inos := startBench(b, runtime.GOMAXPROCS(0))
 	next := make(chan uint64, len(inos))
@@ -185,8 +186,9 @@ func BenchmarkMemory(b *testing.B) {
 	}
 }
 
-// BenchmarkWaiters grants a lock to the first of many local waiters and queues a new one. With
-// 10,000 waiters, each waits long enough to be reported to the cluster, which adds to the cost.
+// BenchmarkWaiters grants a lock to the first of many local waiters, and adds a new waiter to the
+// queue. With 10,000 waiters, each waits long enough to be reported to the cluster, which adds to
+// the cost.
 func BenchmarkWaiters(b *testing.B) {
 	for _, n := range []int{10, 1000, 10_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {

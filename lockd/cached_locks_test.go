@@ -8,9 +8,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A cached lock must be released soon after its last use, so that another host's try-lock succeeds
-// even if the caching host then fails. A host's ticker slows down while a lock is held for a long
-// time, so the end of that use must wake the ticker.
+// A cached lock must be released soon after its last use. Otherwise a later failure of the caching
+// host would make other hosts' try-locks fail. The goroutine that expires cached locks (runTicker)
+// wakes less often while a process holds a lock for a long time, so the process's release must wake
+// it.
 func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	for _, c := range []struct {
 		mode             queue.Mode
@@ -47,8 +48,8 @@ func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 }
 
 // A host must not keep a strong mode cached just because it still holds, or keeps taking, weaker
-// locks. Otherwise a host that wrote once below a directory would block other hosts if it failed
-// later.
+// locks. Otherwise a single write lock below a directory would leave a write intent cached on that
+// directory. If the host then failed, the intent would block other hosts.
 func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		read, written := r.make("/d/read"), r.make("/d/written")

@@ -96,7 +96,8 @@ func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	_ = h.UnlockRange(nil, c.file, want) // after an error, the range is still unlocked eventually
 }
 
-// enter checks that no other owner holds a conflicting range.
+// enter records that an owner has been granted a byte range. It fails the test if another owner
+// with a live session holds an overlapping range, and either range is a write lock.
 func (c *chaosRanges) enter(owner uint64, mine held) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

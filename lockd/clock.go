@@ -27,10 +27,10 @@ func bootTime() int64 {
 	return mono + o.boot
 }
 
-// bootTimeOffset returns the difference between CLOCK_BOOTTIME and the monotonic time since
-// clockStart. The two clocks cannot be read atomically, so it retries if the thread was paused
-// between the reads. Otherwise bootTime would run ahead by the length of that pause and jump back
-// at the next refresh, and a lease would last that much longer than the cluster assumes.
+// bootTimeOffset returns CLOCK_BOOTTIME minus time.Since(clockStart). The two clocks cannot be read
+// atomically, so it retries if the thread was paused between the reads. Such a pause would make the
+// offset too large, and bootTime would jump back the next time that it recomputed the offset. A
+// lease would then last longer than the cluster assumes.
 func bootTimeOffset() int64 {
 	for {
 		before := time.Since(clockStart)
@@ -41,16 +41,18 @@ func bootTimeOffset() int64 {
 	}
 }
 
-// maxReadingGap is the longest interval in which two clock reads still count as simultaneous. It is
-// a few hundred times as long as the reads normally take.
+// maxReadingGap is the most time that bootTimeOffset allows between its reads of the monotonic
+// clock and of CLOCK_BOOTTIME. It is a few hundred times as long as the reads normally take.
 const maxReadingGap = 50 * time.Microsecond
 
 // clockDrift is how far the wall clock may move relative to the monotonic clock before bootTime
-// rereads CLOCK_BOOTTIME. A shorter suspension goes unnoticed.
+// rereads CLOCK_BOOTTIME. Such a move is how bootTime detects that the machine was suspended,
+// because the monotonic clock stops during a suspend. A suspend shorter than clockDrift goes
+// unnoticed.
 const clockDrift = int64(time.Millisecond)
 
-// clockOffset caches how far the wall clock and CLOCK_BOOTTIME are ahead of the monotonic time
-// since clockStart, in nanoseconds. It lets bootTime avoid a system call.
+// clockOffset caches how far the wall clock and CLOCK_BOOTTIME are ahead of time.Since(clockStart),
+// in nanoseconds. It lets bootTime avoid a system call.
 type clockOffset struct{ wall, boot int64 }
 
 var (

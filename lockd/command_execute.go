@@ -22,11 +22,13 @@ type Result = pending.Result
 type waitLimits struct {
 	timeout time.Duration   // fail with ErrNoQuorum after this long; 0 means no timeout
 	cancel  <-chan struct{} // fail with ErrInterrupted when this channel is closed
-	// If holdsLockUntilApplied is set and the caller gives up, the caller's lock keeps excluding
-	// others until the command can no longer be applied.
+	// holdsLockUntilApplied matters if the caller stops waiting for the result. The command may
+	// still be applied after that. If this field is set, the caller's lock keeps excluding others
+	// until the command has been applied, or is certain never to be.
 	holdsLockUntilApplied bool
-	// abortsIfCallerDies makes the wait fail with ErrInterrupted if the calling process is killed,
-	// because that process cannot exit until we reply.
+	// abortsIfCallerDies makes execute return ErrInterrupted if the calling process is killed. A
+	// killed process cannot exit until its FUSE request gets a reply, so it would otherwise linger
+	// until the command completes.
 	abortsIfCallerDies bool
 	staysQueued        bool // do not withdraw the command if the caller gives up
 }

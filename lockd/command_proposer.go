@@ -188,13 +188,14 @@ func (p *proposer) addLimits(cmd *statepb.Command) {
 	}
 }
 
-// queueControl queues a command that opens or closes a session, or that is issued on behalf of a
-// former session.
+// queueControl queues a command that bypasses the current session's queue. Such a command either
+// opens or closes a session, or lowers a host lock that a crashed daemon's session still holds (see
+// lowerFormerLocks).
 func (p *proposer) queueControl(cmd *statepb.Command) { p.control = append(p.control, cmd) }
 
-// withdraw removes a command whose caller has given up. If the command has already been proposed,
-// it may still be applied. A barrier takes its place in the queue, because a session's sequence
-// numbers must have no gaps.
+// withdraw removes a command whose caller has stopped waiting. A session's sequence numbers must
+// have no gaps, so a Barrier, which changes nothing, takes the command's place in the queue. If the
+// command has already been proposed, it may still be applied.
 func (p *proposer) withdraw(x *pendingCommand) {
 	if p.removeSessionlessCommand(x) || p.queue == nil {
 		return
@@ -239,9 +240,10 @@ func (p *proposer) retireQueue() {
 	p.lazy = lazyReleases{timer: p.lazy.timer}
 }
 
-// resolveFormerQueue is called once the former session has ended in the state, at which point its
-// pending commands will never be applied. Commands tied to that session fail with ErrLost. The
-// others are retried in the next session if their caller is still waiting.
+// resolveFormerQueue settles the commands that were pending when this host lost its session. It is
+// called once that session has ended in the state, so none of them can be applied anymore. A
+// command that is valid only in that session fails with ErrLost. Any other is retried in the next
+// session if its caller is still waiting.
 func (p *proposer) resolveFormerQueue() {
 	q := p.formerQueue
 	p.formerQueue = nil
@@ -299,8 +301,8 @@ func (p *proposer) pendingCount() int {
 }
 
 // addProcessNames fills in the process names in a command, so that other hosts can show them. The
-// names map caches lookups across the commands of one entry. addProcessNames reads /proc, so the
-// caller must not hold the mutex unless the host is suspended.
+// second argument caches names by PID across the commands of one entry. addProcessNames reads
+// /proc, so the caller must not hold the mutex, except while the host is stopped for a reload.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]

@@ -33,8 +33,8 @@ func (p *proposer) resendAll(session uint64) {
 
 // restore reconciles q with a snapshot, and reports whether the queue's session still exists.
 // Commands that the snapshot already covers fail with errResultMissed, because their results are
-// unknown. The rest are proposed again, since the state may have rejected them after a sequence
-// gap.
+// unknown. The rest are proposed again. The state rejects a command that arrives out of sequence,
+// and the snapshot does not show whether that happened.
 func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
@@ -84,8 +84,8 @@ func (p *proposer) originOf(session, seq uint64) any {
 }
 
 // committingLock returns the local lock under which a value was committed, or nil if there is none.
-// c is the change that the commit produced, and the rest slice holds the entry's later changes. The
-// session's first CommandDone among those identifies the commit command.
+// c is the change that the commit produced, and the second argument lists the changes that follow c
+// in its entry. Among those, the first CommandDone for c.Session identifies the commit command.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

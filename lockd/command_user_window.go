@@ -10,8 +10,8 @@ const (
 	// windowBytes is how many bytes of commands one user may have in flight. A larger command is
 	// admitted only when the user has nothing else in flight.
 	windowBytes = 256 << 10
-	// minCommandBytes is the size that a smaller command is counted as. This caps the number of
-	// commands that one user can have in flight.
+	// minCommandBytes is the least that a command counts toward windowBytes, the per-user limit on
+	// bytes in flight. It therefore also limits each user to 64 commands in flight.
 	minCommandBytes = windowBytes / 64
 )
 
@@ -37,8 +37,9 @@ type windowTicket struct {
 	isAdmitted, hasLeft bool // guarded by userWindows.mu
 }
 
-// enter requests admission for a command of the given size. The caller must call leave, whether or
-// not the command was admitted.
+// enter queues a command of the given size until it fits within the user's limit on bytes in
+// flight. It does not block: the ticket's admitted channel is closed when the command may be
+// proposed. The caller must call leave, whether or not that has happened.
 func (u *userWindows) enter(uid uint32, bytes int) *windowTicket {
 	t := &windowTicket{uid: uid, bytes: min(max(bytes, minCommandBytes), windowBytes), admitted: make(chan struct{})}
 	u.mu.Lock()
@@ -70,7 +71,8 @@ func (u *userWindows) leave(t *windowTicket) {
 	}
 }
 
-// admit admits waiting commands in order until one does not fit in the window.
+// admit lets the user's waiting commands be proposed, in order. It stops at the first one that
+// would take the user's bytes in flight above windowBytes.
 func (w *userWindow) admit() {
 	for ; len(w.waiting) > 0; w.waiting = w.waiting[1:] {
 		switch t := w.waiting[0]; {

@@ -25,9 +25,10 @@ type Log interface {
 	// Renew asks the leader to renew the session, without blocking. stamp is the current value of
 	// Config.Now.
 	Renew(session uint64, stamp int64)
-	// ReadIndex obtains an index for a linearizable read without writing to the log: when ReadIndex
-	// was called, no host had applied an entry beyond index. done is called exactly once, possibly
-	// before ReadIndex returns. After an error, the read must fall back to a barrier.
+	// ReadIndex obtains a log index for a linearizable read, without writing to the log. The index
+	// is at least as high as that of any entry that any host had applied before the call. The done
+	// callback is called exactly once, possibly before ReadIndex returns. After an error, the
+	// reader must instead propose a no-op command (a Barrier) and wait for its result.
 	ReadIndex(done func(index uint64, err error))
 	// CheckSpace returns an error if the log and state cannot grow, for example because a disk is
 	// full. It does not block.
@@ -61,9 +62,9 @@ type Config struct {
 	UnusedInstances []uint32
 
 	// DaemonName identifies this daemon on the machine. It must be stable across restarts, and two
-	// daemons with the same name must never run concurrently. It names the shared-memory file in
-	// which the host tracks the write locks in use, for its successor to read after a crash. If it
-	// is empty, they are not tracked.
+	// daemons with the same name must never run concurrently. It names a shared-memory file in
+	// which the host tracks the write locks in use, for its successor to read after a crash. An
+	// empty DaemonName turns that tracking off.
 	DaemonName string
 
 	// IsReload is set if this process takes over the session of a daemon that is still running. See
@@ -80,9 +81,9 @@ type Config struct {
 	// and the maximum is one hour.
 	SessionTTL time.Duration
 	OpTimeout  time.Duration // timeout for namespace operations and commits; default 5 s
-	// DeadlockWait applies to a wait cycle that one of its processes might still break. It is how
-	// long such a cycle must persist to count as a deadlock. The default is 10 s, and a negative
-	// value means forever.
+	// DeadlockWait is how long a wait cycle must persist to count as a deadlock, if one of its
+	// processes might still break the cycle. The default is 10 s, and a negative value means
+	// forever.
 	DeadlockWait time.Duration
 	// OtherNamespaceWait is how long a process in another PID namespace may be blocked by another
 	// such process before it gets ErrDeadlock. Zero means forever. See other_pid_namespace.go.

@@ -368,7 +368,7 @@ func TestLockIsLostBeforeAnotherHostGetsIt(t *testing.T) {
 }
 
 // TestLockDelayBetweenHosts checks that the lock delay applies when the holder's session expires,
-// but not when its host shuts down cleanly.
+// but not when the holder's host shuts down cleanly.
 func TestLockDelayBetweenHosts(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.log.StartExpiringSessions()

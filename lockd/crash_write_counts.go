@@ -34,22 +34,22 @@ import (
 // updating them never waits for a disk.
 const writeCountsPrefix = "/dev/shm/lockfs-writes-"
 
-// maxLowered limits how many of a crashed daemon's host locks lowerFormerLocks lowers, because the
-// releases must fit in the entry that closes the session. Any locks beyond the limit have their
-// values invalidated.
+// maxLowered is the most host locks that a restarted daemon downgrades after a crash (see
+// lowerFormerLocks). Each downgrade is a command, and all of them must fit in the entry that closes
+// the old session. The values of any remaining resources are invalidated.
 const maxLowered = 10_000
 
 const writeCountsSize = int(unsafe.Sizeof(table.WriteCounts{}))
 
 func writeCountsPath(run string) string { return writeCountsPrefix + run }
 
-// nextWriteCountsPath returns the temporary path that the new daemon uses for its write counts
-// until a reload has finished.
+// nextWriteCountsPath returns the path of the shared-memory file in which a new daemon counts the
+// write locks in use. The path is temporary, and is used only until the reload has finished.
 func nextWriteCountsPath(run string) string { return writeCountsPrefix + run + "-next" }
 
-// openWriteCounts returns the write counts that the previous daemon process left behind, or nil if
-// there are none. It also creates this process's own counts in shared memory, and returns them
-// along with the file that backs them.
+// openWriteCounts sets up the shared memory in which the daemon counts the write locks in use. It
+// returns the counts that the previous daemon process left behind, or nil if there are none. It
+// also returns this process's new counts, and the file that backs them.
 func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File, err error) {
 	path := writeCountsPath(run)
 	former = readWriteCounts(path)
@@ -58,10 +58,10 @@ func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File,
 	return former, now, file, err
 }
 
-// openWriteCountsForReload creates the shared-memory file in which the new daemon in a reload
-// tracks the write locks in use. The previous daemon's file describes the same session, and would
-// be wrong after our first grant. It is therefore removed first, even though creating the new file
-// may then fail.
+// openWriteCountsForReload creates a shared-memory file for counting the write locks in use. The
+// new daemon calls it during a reload. The previous daemon's file describes the same session, and
+// would be wrong as soon as the new daemon granted a lock. That file is therefore removed first, so
+// that it is gone even if the new one cannot be created.
 func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(writeCountsPath(run)); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -69,9 +69,9 @@ func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) 
 	return createWriteCounts(nextWriteCountsPath(run))
 }
 
-// createWriteCounts creates a write-count file and maps it into memory. The mapping is never
-// removed, because locks can be released until the process exits. The returned file holds a flock,
-// which tells other daemons that it is in use.
+// createWriteCounts creates and maps a file for counting the write locks in use. The mapping is
+// never removed, because releasing a lock updates the counts, and that can happen until the process
+// exits. The returned file holds a flock, which tells other daemons that it is in use.
 func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -97,8 +97,9 @@ func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	return (*table.WriteCounts)(unsafe.Pointer(unsafe.SliceData(room))), h, nil
 }
 
-// removeStaleWriteCounts removes the files of daemons that crashed and were never restarted, once
-// their sessions must have expired.
+// removeStaleWriteCounts removes the files in /dev/shm left by daemons that crashed and were never
+// restarted. It waits until a file is older than state.MaxTTL, by which time its daemon's session
+// is assumed to have expired.
 func removeStaleWriteCounts() {
 	paths, _ := filepath.Glob(writeCountsPrefix + "*")
 	for _, path := range paths {
@@ -138,9 +139,11 @@ func readWriteCounts(path string) *table.WriteCounts {
 	return w
 }
 
-// lowerFormerLocks keeps a crashed daemon's cached write locks from invalidating their values. It
-// proposes a downgrade to PR for each of the former session's PW and EX host locks that no process
-// was using at the time of the crash. The caller must close that session next.
+// lowerFormerLocks keeps values valid when a restarted daemon closes its crashed predecessor's
+// session. Closing that session invalidates the value of every resource that it holds in PW or EX,
+// even if the lock was only cached. lowerFormerLocks therefore proposes a downgrade to PR for each
+// such host lock that no process was using at the time of the crash. The caller must close the
+// session next.
 func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWriteCounts == nil || s.formerWriteCounts.Session != former.ID {
 		return

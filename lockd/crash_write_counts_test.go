@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrashInvalidatesOnlyWhatWasHeld checks that a restarted daemon keeps values valid if their
-// locks were released just before the crash. It must not lower any lock while a process may still
-// be using the old session.
+// TestCrashInvalidatesOnlyWhatWasHeld checks that a value stays valid after a crash if its lock was
+// only cached. The restarted daemon achieves that by lowering such locks. However, the daemon must
+// not lower any lock while a process may still be using the old session.
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {

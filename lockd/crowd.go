@@ -38,9 +38,10 @@ func hasMany[T any](locks iter.Seq[T]) bool {
 	return false
 }
 
-// visitInBatches first passes the number of locks to the begin callback, which may run with or
-// without the mutex. It then calls visit for each lock, with the mutex held. It releases the mutex
-// after every CrowdSize locks, and skips locks that were released in the meantime.
+// visitInBatches calls visit for each of the given locks, without holding the mutex for too long.
+// visit runs with the mutex held, but the mutex is released after every CrowdSize locks. Locks that
+// are released in the meantime are skipped. Before the first visit, the begin callback receives the
+// number of locks; it must not assume that the mutex is held.
 func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -88,11 +89,12 @@ type inspectLimits struct {
 	uid          uint32 // user whose rate limit is charged for a full scan
 }
 
-// inspectRequester reads a process's open files, so that the locks that it holds or has inherited
-// can be found. If one of those files has a crowd of locks, checking each lock against the
-// process's descriptors is expensive. inspectRequester enables that full scan only if the process
-// may have inherited a lock from outside its ancestry, and its user's rate limit covers the cost
-// (see chargeForFullScan). The caller must not hold the mutex.
+// inspectRequester reads a process's open files, as a first step in finding the locks that it holds
+// or has inherited. The caller must not hold the mutex.
+//
+// If one of those files has a crowd of locks, comparing each lock with the process's descriptors is
+// expensive. inspectRequester enables that full scan only if the process may be a detached heir,
+// and its user has not exceeded the rate limit on such comparisons (see chargeForFullScan).
 func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
@@ -127,8 +129,8 @@ func (rp *reporter) lockCountOn(file process.File) int {
 }
 
 // locksOpenInProcess yields the held locks on the files that a process has open. If a file has a
-// crowd of locks and no full scan was allowed, it yields only those of the file's reported locks
-// that belong to the process's ancestors.
+// crowd of locks, it yields all of them only if inspectRequester has allowed that. Otherwise it
+// limits that file's locks to those that belong to the process's ancestors and have been reported.
 func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
@@ -186,12 +188,13 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 	}
 }
 
-// OwnerOf returns an Owner that tests which descriptors belong to the given thread's process.
+// OwnerOf returns an [Owner] for the given thread's process. Use it to check whether that process
+// has a particular descriptor open.
 func (h *Host) OwnerOf(thread uint32) Owner { return h.processes().Owner(thread, process.File{}) }
 
-// LikelyListeners returns the listeners of the locks on ino that a process is likely to hold. These
-// are the locks that belong to the process or its ancestors, and the locks that are too new to have
-// been reported.
+// LikelyListeners picks the locks on ino that a process is likely to hold, and returns their
+// listeners. It picks the reported locks of the process and its ancestors. It also picks every lock
+// that has not been reported yet, because such locks may be missing from the per-process index.
 func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]struct{} {
 	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()

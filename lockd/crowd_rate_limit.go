@@ -13,20 +13,24 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// These constants limit how often, for each user, the host may check whether a lock's descriptor is
-// open in a process. Each such comparison takes about 25 µs.
+// These constants set a per-user rate limit on comparisons. A comparison tests whether a process
+// has a lock's descriptor open, and takes about 25 µs.
 const (
 	comparisonBurst      = 16384
 	comparisonsPerSecond = 1024
 )
 
-// chargeForFullScan decides whether to check every lock on a process's crowded files against its
-// descriptors, in order to find the locks that it has inherited. Such a full scan is needed only if
-// the process has more descriptors of a file than it and its ancestors have locks on that file.
-// chargeForFullScan returns true if the scan is needed and the user's rate limit has paid for it.
+// chargeForFullScan decides whether to run a full scan, which compares a process's descriptors with
+// every lock in a crowd on one of its open files. It returns true if the scan is needed and the
+// user's rate limit allows it, and then deducts the scan's cost from that limit.
 //
-// If a scan is needed, by.crowdSize is raised to limits.freeScanSize. Files with fewer locks then
-// no longer count as crowded, and are scanned without a charge.
+// The scan finds locks that the process has inherited from a process other than its ancestors. It
+// is needed only if the process has more descriptors for a file than its own and its ancestors'
+// locks account for, because the extra descriptors may carry such locks.
+//
+// Small scans are free. If a scan is needed, chargeForFullScan raises the threshold for a crowd
+// (by.crowdSize) to limits.freeScanSize, so that files with fewer locks are scanned without a
+// charge.
 func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
 	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
@@ -52,9 +56,9 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 	return by.comparisonDeficit == 0
 }
 
-// largestUnexplainedCrowd looks for crowded files on which a process may have inherited a lock from
-// outside its ancestry. That is possible if it has more descriptors of a file than it and its
-// ancestors have locks on that file. The result is the largest lock count among those files, or 0.
+// largestUnexplainedCrowd finds the files with a crowd of locks on which a process may be a
+// detached heir. It returns the largest lock count among those files, or 0. A file qualifies if the
+// process has more descriptors for it than the locks of the process and its ancestors account for.
 func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
 	unexplained := make(map[process.File]int)
 	for i, file := range by.files {
@@ -84,16 +88,17 @@ func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (la
 	return largest
 }
 
-// isCrowdFor reports whether one of the requester's open files is crowded. It checks the device
-// too, because a file on another file system may have the same inode number.
+// isCrowdFor reports whether the given file, which the requester has open, has at least
+// by.crowdSize locks. Locks are counted by inode number, which a file on another file system may
+// share, so isCrowdFor also checks the device.
 func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
-// reserveComparisons is for a waiting request whose search for inherited locks in a crowd was
-// denied by its user's rate limit. It reports whether the limit would now allow that search. If so,
-// it adds the search's cost to the promised map, which records how much of each user's allowance is
-// already reserved for other requests.
+// reserveComparisons reports whether a waiting request can retry its search for inherited locks,
+// which its user's rate limit refused earlier. If so, it reserves the cost of that search in the
+// given map. The map records, by UID, how much of each user's allowance is already reserved for
+// other requests.
 func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
 	rp.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {

@@ -170,8 +170,9 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	})
 }
 
-// littleMemory is a configuration with a low memory limit per user. The limit is just enough for
-// one request to record 200 conflicting locks as belonging to its process.
+// littleMemory is a configuration with a low memory limit per user. A request remembers which
+// conflicting locks belong to its own process, and that counts as client memory. The limit is just
+// enough for one request to remember 200 such locks.
 var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
 
 func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {

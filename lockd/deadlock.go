@@ -75,8 +75,9 @@ func (d *deadlockDetector) concernsHost(l state.CycleLink) bool {
 	return d.session.id() != 0 && (l.Wait.Session == d.session.id() || l.Blocker.Session == d.session.id())
 }
 
-// confirmSuspicion periodically checks the local part of a suspected cycle until the suspicion is
-// resolved. It replies each time that the state starts a new round of confirmations.
+// confirmSuspicion periodically checks this host's part of a suspected cycle until the suspicion is
+// resolved. It confirms or denies the cycle through the log, and does so again whenever the state
+// asks the hosts for fresh replies.
 func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
@@ -127,10 +128,11 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// evaluateCycle inspects the local processes in a suspected cycle, and returns the reply to send,
-// or nil if the host should not reply yet. The begin argument is when this host first saw the
-// cycle. If a process can still make progress, the reply normally denies that the cycle is a
-// deadlock. If mayDeny is false, evaluateCycle returns nil in that case.
+// evaluateCycle inspects the local processes in a suspected cycle. It returns the reply to send, or
+// nil if the host should not reply yet. begin is the time at which this host first saw the cycle.
+//
+// If a process can still make progress, the cycle is not a deadlock. evaluateCycle normally returns
+// a reply that says so, but returns nil instead if mayDeny is false.
 func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
@@ -155,11 +157,16 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 }
 
 // breakCycleByOvertaking reports whether this host will break a cycle without a victim, by letting
-// one of its requests jump the queue. The request must be blocked only by other waiters, like a
-// reader behind a waiting writer. In addition, either the caller must expect the semantics of a
-// local file system, which would grant such a request, or the writer must be waiting for a lock
-// that the caller holds on the same file. The request jumps the queue once all other hosts have
-// confirmed the cycle.
+// one of its requests jump the queue. The request does so once all other hosts have confirmed the
+// cycle.
+//
+// The request must be blocked only by other waiters, like a reader behind a waiting writer. In
+// addition, one of these conditions must hold:
+//
+//   - The requesting process expects the semantics of a local file system, which would grant the
+//     request.
+//   - The waiter ahead of the request is blocked by a lock that the requesting process holds on the
+//     same file.
 func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	d.mu.AssertHeld()
 	v := d.View()
@@ -200,8 +207,9 @@ func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	return true
 }
 
-// replyToSuspicion proposes this host's reply for the current round of a suspicion: whether its
-// part of the cycle is stuck, can still make progress, or no longer exists.
+// replyToSuspicion proposes this host's reply to a suspicion: its part of the cycle is stuck, can
+// still make progress, or no longer exists. The reply carries x.Round, a counter that the state
+// increments whenever earlier replies may be outdated.
 func (d *deadlockDetector) replyToSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
 	d.mu.AssertHeld()
 	answer.Suspicion, answer.Round = x.ID, x.Round
@@ -215,16 +223,17 @@ type localCyclePart struct {
 	links       []int           // index of each descriptor's link in the cycle
 	reports     []*state.Report // reports of the local locks in the cycle
 	uid         uint32          // user of one of the local waits
-	// ancestorDescriptors is the subset of descriptors held by an ancestor of a waiting process
-	// rather than by the process itself. Even after Config.DeadlockWait has passed, the cycle is
-	// confirmed only if the holders of these descriptors are stuck.
+	// ancestorDescriptors holds the elements of the descriptors field that belong to an ancestor of
+	// a waiting process, rather than to the process itself. Even after Config.DeadlockWait has
+	// passed, the host confirms the deadlock only if no process can release these descriptors.
 	ancestorDescriptors []process.Descriptor
 	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
 	hasTimeLimit        bool // a local wait has a timeout, or a local lock has a TTL
 	isSelfDeadlock      bool // see waiter.selfDeadlockSince
-	// isSearching is set while a request is still looking for its process's own locks, which may
-	// let it overtake others. The reply is delayed until then, because a denial would make every
-	// host search for other cycles.
+	// isSearching is set while the host is still determining which locks belong to the process
+	// behind a waiting request. If the process has such locks, the request may get to jump the
+	// queue, which can break the cycle. The host does not reply to the suspicion until the search
+	// is over, because replying "not a deadlock" would make every host search for other cycles.
 	isSearching bool
 }
 
@@ -372,8 +381,8 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 	d.notifier.publish(n)
 }
 
-// failVictimWait fails the local wait with the given report key with ErrDeadlock, if it is still
-// waiting.
+// failVictimWait makes the local request that k identifies fail with ErrDeadlock, if that request
+// is still waiting.
 func (d *deadlockDetector) failVictimWait(k state.ReportKey) {
 	_, waits := d.reporter.find(k)
 	switch {

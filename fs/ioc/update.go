@@ -8,8 +8,9 @@ const (
 	MaxUpdateSize  = 4 << 20 // size of the encoded Update, in bytes
 )
 
-// UpdateTTL is the maximum TTL with which a user can take EX on another user's sticky directory.
-// Without such a TTL, the strongest mode available there is PR.
+// UpdateTTL limits how long a user may hold EX on another user's sticky directory. The strongest
+// mode allowed there is normally PR, but an [Update] needs EX. A request for EX is therefore
+// accepted if it sets a TTL of at most UpdateTTL.
 const UpdateTTL = 10 * time.Second
 
 // Update atomically stores the values of several files in one directory. The descriptor must hold
@@ -19,15 +20,20 @@ const UpdateTTL = 10 * time.Second
 // with the last piece. On error, the reply's Offset is the 1-based position of the offending file,
 // or 0 if no single file is at fault. The errors are:
 //
-//	ESTALE            a file's generation is not the expected one
-//	EACCES            the lock is not EX, or the caller may not write or create a file
-//	ENOTDIR, EISDIR   the descriptor is not a directory's; a name refers to a directory
-//	EINVAL, EPERM     a name appears twice, or is not allowed for a file
-//	EMLINK            two names refer to the same file
-//	EFBIG, E2BIG      a value is too large; the whole Update is too large
-//	EBUSY             a file is in its lock delay
-//	EOPNOTSUPP        the cluster's format level is below 3
-//	EIO               the lock is lost, or the commit timed out and may still succeed as a whole
+//	ESTALE       a file's generation is not the expected one
+//	EACCES       the lock is not EX, or the caller lacks permission to write or create a file
+//	ENOTDIR      the descriptor does not refer to a directory
+//	EISDIR       a name refers to a directory
+//	EINVAL       a name appears twice, or is invalid for a file (an alias, for example)
+//	EPERM        a name is reserved, such as .lock, or the mount has the dlmfs view
+//	EMLINK       two names refer to the same file
+//	EFBIG        a value is too large
+//	E2BIG        the whole Update is too large
+//	EBUSY        a file is in its lock delay
+//	EOPNOTSUPP   the cluster's format level is below 3
+//	EIO          the lock is lost, or the commit timed out
+//
+// An Update whose commit timed out may still be applied later, but never partially.
 type Update struct {
 	// Perm is the permission bits for newly created files, at most 0777. The umask is not applied.
 	Perm  uint32

@@ -10,10 +10,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Time limits and intervals, as divisors of the session TTL.
+// Each of these constants defines a time limit or an interval: the session TTL divided by the
+// constant.
 const (
-	// GraceDivisor limits a grace period to a fifth of the session TTL. The rest of the TTL is
-	// needed for renewals and for electing a new leader.
+	// GraceDivisor limits the grace period to a fifth of the session TTL. The grace period is the
+	// time before the deadline in which a holder stops its work. The rest of the TTL must be long
+	// enough to elect a new leader and renew the session, or holders would stop needlessly.
 	GraceDivisor    = 5
 	marginDivisor   = 40  // the deadline is TTL/40 before the lease expires
 	pollDivisor     = 10  // the daemon is polled every TTL/10
@@ -67,9 +69,9 @@ func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 // PollInterval returns how often to query the lease to keep the deadline up to date.
 func (r Reading) PollInterval() time.Duration { return r.SessionTTL / pollDivisor }
 
-// AllowsGrace reports whether a grace period is short enough for the session TTL. A longer grace
-// period would start so far ahead of the deadline that an ordinary leader failover could trigger
-// it.
+// AllowsGrace reports whether a grace period is short enough for the session TTL. A holder starts
+// to stop its work one grace period before its deadline. If that period were longer, an ordinary
+// leader failover could make the holder stop.
 func (r Reading) AllowsGrace(grace time.Duration) bool { return grace <= r.SessionTTL/GraceDivisor }
 
 // DefaultGrace returns the constant DefaultGrace, or the longest allowed grace period if that is

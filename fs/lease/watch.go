@@ -16,17 +16,17 @@ type Watch struct {
 	// Read queries the daemon. It may block forever, and is never called concurrently. An error
 	// leaves the deadline unchanged.
 	Read func() (Reading, error)
-	// Lead returns how long before the deadline Await should return.
+	// Lead determines how early Await gives up. Its result is subtracted from the deadline.
 	Lead func(Reading) time.Duration
 }
 
 // Await polls the lease, starting from the given reading, until the deadline is near (see
 // Watch.Lead) or ctx is done. It returns the reading with the latest deadline, along with either
-// ErrNotRenewed or the context's cause. A call to Read may still be running when it returns.
+// ErrNotRenewed or the context's cause. A call to Read may still be running when Await returns.
 //
-// A process that was stopped or delayed may simply have missed the news of a renewal. Before giving
-// up, it therefore waits for one more reply. The wait is as long as the process was delayed, up to
-// a tenth of the session TTL.
+// If this process was stopped or delayed, the lease may have been renewed since the last poll.
+// Await therefore waits for one more reply before giving up. It waits for as long as the process
+// was delayed, up to a tenth of the session TTL.
 func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 	timer, err := boottime.NewTimer()
 	if err != nil {
@@ -75,24 +75,25 @@ type countdown struct {
 	extensions    int           // number of extensions since the deadline last moved
 }
 
-// maxExtensions limits how many times a process may wait past its deadline for the daemon's reply
-// because the process itself was stopped or delayed.
+// maxExtensions limits how many times Await postpones giving up. Await does so when this process
+// has been stopped or delayed, to give the daemon time to reply.
 const maxExtensions = 3
 
 func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
 	return &countdown{lead: lead, last: first, nextPollAt: first.PolledAt + first.SessionTTL/pollDivisor}
 }
 
-// update records a new reading. A slow reply underestimates the deadline, so the later of two
-// deadlines wins.
+// update records the result of a lease query, if its deadline is later than the current one. An
+// earlier deadline is ignored: deadlines are counted from when the query was sent, so a slow reply
+// yields one that is too early.
 func (c *countdown) update(r Reading) {
 	if r.Deadline > c.last.Deadline || c.last.Deadline == boottime.Never {
 		c.last, c.extensions = r, 0
 	}
 }
 
-// advance moves the countdown to the current time. It returns when to call advance next, whether it
-// is time to poll the lease, and whether it is time to give up.
+// advance decides what Await must do at the given time. It returns when to call advance next,
+// whether it is time to poll the lease, and whether it is time to stop waiting for a renewal.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
 	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
@@ -111,9 +112,9 @@ func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isO
 	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// extraWait returns how much longer to wait for the daemon's reply, given how late this process is
-// running. If there is still time to stop the work before the lease expires, the wait is shortened
-// so that it does not use up that time.
+// extraWait returns how long to keep waiting for the daemon's reply when this process has been
+// delayed. The wait normally equals the delay, up to a tenth of the session TTL. It is shorter if
+// the lease has not expired yet, so that the holder still has time to stop its work.
 func (c *countdown) extraWait(now, late time.Duration) time.Duration {
 	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {

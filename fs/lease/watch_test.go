@@ -18,8 +18,8 @@ type span [2]time.Duration
 
 func (s span) has(t time.Duration) bool { return s[0] <= t && t < s[1] }
 
-// A history is a simulated scenario of outages and pauses. In each, the holder gives up 2 s before
-// its deadline, and the host renews its session every 2 s.
+// A history is a simulated scenario of outages and pauses. In every history, the holder stops
+// waiting for a renewal 2 s before its deadline, and the host renews its session every 2 s.
 type history struct {
 	outage        span // no renewal is applied
 	daemonStopped span
@@ -40,8 +40,9 @@ func (h history) reading(asked, now time.Duration) Reading {
 	return Reading{PolledAt: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
 }
 
-// play runs the scenario, in which a reply takes 3 ms. It returns the time at which the holder
-// gives up, or 0 if the holder is still running after 100 s.
+// play simulates a holder that polls the lease during the outages and pauses in h. The daemon takes
+// 3 ms to reply to each poll. play returns the time at which the holder stops waiting for a
+// renewal, or 0 if it is still running after 100 s.
 func (h history) play() time.Duration {
 	c := newCountdown(h.reading(0, 0), Reading.DefaultGrace)
 	var wakeAt, asked time.Duration

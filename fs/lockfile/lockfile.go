@@ -19,8 +19,9 @@ import (
 // dirLock is the name of a directory's own lock file.
 const dirLock = ".lock"
 
-// Abs is like filepath.Abs, but resolves ".." as the kernel does: after a symbolic link, it refers
-// to the parent of the link's target. This also holds for links in the working directory's path.
+// Abs is like filepath.Abs, but resolves ".." as the kernel does. If ".." follows a symbolic link,
+// it means the parent of the link's target. This also holds for links in the working directory's
+// path.
 func Abs(path string) (string, error) {
 	last := strings.LastIndex("/"+path+"/", "/../")
 	if last < 0 {

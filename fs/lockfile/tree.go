@@ -50,8 +50,8 @@ func WholeMount(m mountinfo.Mount, mounts []mountinfo.Mount) (whole mountinfo.Mo
 	return mountinfo.Mount{}, false
 }
 
-// A Tree gives the location of a directory within a mount that shows the whole lock tree, including
-// .lockfs.
+// A Tree locates a directory by a mount point and a path. The mount shows the whole lock tree,
+// including .lockfs.
 type Tree struct {
 	Point string // the mount point
 	Path  string // the directory's path from the root of the tree, starting with "/"

@@ -20,9 +20,8 @@ type Place struct {
 // IsMountPoint reports whether the directory is the root of the mount.
 func (p Place) IsMountPoint() bool { return p.Path == p.Mount.Point }
 
-// Find returns the mount that contains a directory. It opens the directory with O_PATH, which sends
-// no request to the daemon for the root of a FUSE mount, so it works even if the daemon is dead or
-// hung.
+// Find returns the mount that contains a directory. It works on the root of a FUSE mount even if
+// the daemon is dead or hung, because opening that directory with O_PATH sends no FUSE request.
 func Find(path string) (Place, error) {
 	fd, err := unix.Open(path, unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
 	if err != nil {
