@@ -24,13 +24,14 @@ type ticker struct {
 	probes      probes
 	lastAliveAt atomic.Int64 // when all probes last succeeded
 
-	// Guarded by core.mu.
+	// The fields below are guarded by core.mu. Until the time in fastUntil, the ticker runs at its
+	// short interval, fastTick.
 	fastUntil int64 // tick every fastTick until this time
 	isSlow    bool  // the next tick may be more than fastTick away
 	wakeDue   bool  // wake runTicker as soon as the mutex is released
 }
 
-// tickFast makes the ticker fire every fastTick for the next fastTickFor.
+// tickFast switches the ticker to its short interval (fastTick) for a limited time (fastTickFor).
 func (t *ticker) tickFast() {
 	now := t.cfg.Now()
 	t.wakeDue = t.wakeDue || now >= t.fastUntil
@@ -133,8 +134,9 @@ func (p *probes) allAlive() bool {
 	return alive
 }
 
-// StalledFor returns the time since the ticker last ran and found all probes passing, or 0 before
-// Start. It takes no mutex, so it works even if the host is hung.
+// StalledFor returns how long ago the host was last known to be responsive, or 0 before Start. The
+// host counts as responsive at each tick on which all liveness checks pass (see [Host.AddProbe]).
+// StalledFor takes no mutex, so it works even if the host is hung.
 func (h *Host) StalledFor() time.Duration {
 	answered := h.ticker.lastAliveAt.Load()
 	if answered == 0 {

@@ -35,9 +35,10 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 	return res.Generation, err
 }
 
-// Update atomically stores the values of several files. l must be an EX lock on their directory. It
-// returns the same errors as Commit. After ErrNoQuorum the values may still be stored later, but
-// not after someone else has locked the files.
+// Update atomically stores the values of several files. l must be an EX lock on their directory.
+//
+// Update returns the same errors as Commit. If it returns ErrNoQuorum, the update may still take
+// effect later. It cannot take effect once someone else has locked the files.
 func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	if !h.View().HasUpdates() {
 		return ErrFormatLevel
@@ -50,9 +51,9 @@ func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 	return err
 }
 
-// CommitInSession commits a value on behalf of a caller that holds byte ranges, rather than a Lock,
-// in the given session. It returns ErrLost if that session is lost. A session of 0 allows any
-// session.
+// CommitInSession commits a value for a caller that holds byte ranges rather than a Lock. The
+// session argument identifies the session under which those ranges were granted. If that session is
+// lost, CommitInSession returns ErrLost. Pass 0 to skip this check.
 func (h *Host) CommitInSession(c *Call, session uint64, commit *statepb.Commit) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	_, err := h.proposer.execute(c, cmd, &pendingCommand{Session: session}, waitLimits{timeout: h.cfg.OpTimeout})

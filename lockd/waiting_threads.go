@@ -16,8 +16,9 @@ type threadRegistry struct {
 	waits map[uint32]threadWaits // guarded by core.mu
 
 	soleReleasersMu sync.Mutex
-	// soleReleasers maps each thread that is currently a sole releaser to its start time, which
-	// reveals whether the thread ID has been reused.
+	// soleReleasers holds the threads that have declared that no other thread of their process will
+	// release a lock while they wait. It maps each thread ID to the thread's start time, which
+	// reveals whether the ID has been reused.
 	soleReleasers map[uint32]time.Duration
 	// pruneThreshold is the size of soleReleasers above which exited threads are removed.
 	pruneThreshold int
@@ -65,15 +66,16 @@ func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 	return err == nil && info.Started == began
 }
 
-// minSoleReleaserLimit is the size that threadRegistry.soleReleasers must exceed before exited
-// threads are removed from it.
+// minSoleReleaserLimit is the lowest threshold for pruning the threadRegistry.soleReleasers map.
+// Exited threads are left in the map as long as it has at most this many elements.
 const minSoleReleaserLimit = 64
 
 // SetSoleReleaser declares that, while the calling thread waits, no other thread of its process
-// will release a lock. A deadlock is then detected immediately rather than after
-// Config.DeadlockWait, even if the process has idle threads. The declaration lasts until the thread
-// exits or calls SetSoleReleaser with false. It returns an error if the thread is not visible in
-// the daemon's PID namespace.
+// will release a lock. Normally, if a process in a wait cycle has idle threads, the host gives them
+// Config.DeadlockWait to release a lock. With this declaration, the deadlock is detected
+// immediately. The declaration lasts until the thread exits or calls SetSoleReleaser with false.
+//
+// SetSoleReleaser returns an error if the thread is not visible in the daemon's PID namespace.
 func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
 	info, err := h.processes().ReadInfo(c.PID)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 // reportIndex indexes the reports for deadlock detection. It is derived from the reports and is not
 // saved in snapshots.
 type reportIndex struct {
-	// waits holds the lock waits, ordered by the resource where they are queued, session, and queue
-	// position.
+	// waits holds the lock waits. They are ordered first by the resource whose queue they are in,
+	// then by session, and then by position in that queue.
 	waits *btree.BTreeG[*Report]
 	// byProcess holds the reports whose process is known, ordered by session and process, with
 	// locks before waits.
@@ -22,12 +22,13 @@ type reportIndex struct {
 	delayedReleases *btree.BTreeG[delayedRelease] // by lock, then wait
 	allWaits        *btree.BTreeG[*Report]        // by key; includes byte-range waits
 
-	// rangeWaits holds the reports for each byte-range wait, ordered by key. A correct host sends
-	// only one.
+	// rangeWaits maps each byte-range wait to its reports, sorted by ReportKey. A wait has more
+	// than one report only if its host misbehaves.
 	rangeWaits map[rangeWaitAt][]*Report
 
-	// The next two trees index streaks. A streak is a run of consecutive waits from one process in
-	// a host's queue, not counting waits with NoDlckBlk.
+	// A streak is a run of consecutive waits from one process in a host's queue. The two trees
+	// below keep track of streaks. They omit waits with the NoDlckBlk flag, which deadlock
+	// detection treats as blocking nothing.
 	blockingWaits *btree.BTreeG[*Report] // the waits without NoDlckBlk, in queue order
 	streakHeads   *btree.BTreeG[*Report] // the first wait of each streak, in queue order
 
@@ -35,7 +36,7 @@ type reportIndex struct {
 	searchDetails ReportDetails
 }
 
-// rangeWaitAt identifies a wait for a byte range of a file.
+// rangeWaitAt is a map key that identifies a byte-range wait by its file, session and ID.
 type rangeWaitAt struct {
 	ino uint64
 	rangeWaitKey
@@ -170,9 +171,10 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 // that its waits may be part of a cycle.
 const maxDeadEndLocks = 16
 
-// isDeadEnd reports whether the waits on a file can be ruled out as part of a cycle, because none
-// of the file's lock holders is waiting for anything. The file's waits depend only on those holders
-// and on earlier waits in the same queue. Locks that can still be released are ignored.
+// isDeadEnd reports whether the waits on a file can be ruled out as part of a cycle. Those waits
+// depend only on the file's lock holders and on earlier waits in the same queue. They can therefore
+// be ruled out if no holder is waiting for anything. Locks in the releasable set are ignored,
+// because their holders could still release them.
 func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
@@ -183,7 +185,7 @@ func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bo
 	return ends
 }
 
-// minReport sorts before all reports in a comparison of keys.
+// minReport has the lowest possible ReportKey. It is used as a lower bound in B-tree searches.
 var minReport Report
 
 // delayedKeys returns the keys of the locks whose release this wait delays, except for the locks
@@ -200,9 +202,10 @@ func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	}
 }
 
-// waitsOfHolders yields the waits that delay the release of the lock h. They belong to the lock's
-// owner, to processes that inherited the lock, and to processes that a holder is waiting for in
-// wait(2).
+// waitsOfHolders yields the waits that delay the release of the lock h. These are the waits of:
+//   - the process that acquired the lock;
+//   - processes that inherited the lock;
+//   - processes that any of the above is waiting for in wait(2).
 func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		for w := range g.waitsOfProcess(h.Session, h.Tgid) {
@@ -224,15 +227,16 @@ func isEmpty(waits iter.Seq[*Report]) bool {
 }
 
 // processKey returns a search key that sorts before a process's locks (ReportHeld) or waits
-// (ReportWait). The key is valid only until the next call. Its memory is reused because every
-// reported lock needs such a key.
+// (ReportWait). To avoid an allocation for every reported lock, it always returns the same memory.
+// The key is therefore valid only until the next call.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
 	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
 	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}
 	return &g.searchKey
 }
 
-// lastLockDetails returns the details of the last reported lock of a process, or nil.
+// lastLockDetails returns the ReportDetails of the process's lock with the highest report ID. It
+// returns nil if the process has no reported locks.
 func (g *reportIndex) lastLockDetails(session uint64, tgid uint32) (details *ReportDetails) {
 	if tgid == 0 {
 		return nil
@@ -246,7 +250,8 @@ func (g *reportIndex) lastLockDetails(session uint64, tgid uint32) (details *Rep
 	return details
 }
 
-// waitsOfProcess yields the waits of a process. The loop body must not call processKey.
+// waitsOfProcess yields the waits of a process. The loop body must not call processKey, which would
+// overwrite the search key that the iteration is using.
 func (g *reportIndex) waitsOfProcess(session uint64, tgid uint32) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		if tgid != 0 && g.allWaits.Len() > 0 {
@@ -266,8 +271,8 @@ func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) 
 	}
 }
 
-// eachAcquiredLock calls f with each lock that w's process acquired itself. It stops and returns
-// false if f does.
+// eachAcquiredLock calls f with each lock that w's process acquired, as opposed to inherited. If f
+// returns false, eachAcquiredLock stops and returns false.
 func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bool) {
 	if more = true; w.Tgid == 0 {
 		return more
@@ -284,8 +289,9 @@ func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bo
 	return more
 }
 
-// eachListedLock calls f with each lock in w's HeldLocks and HeldByParents that another process
-// acquired, until f returns false.
+// eachListedLock calls f with each lock listed in w.HeldLocks and w.HeldByParents, until f returns
+// false. These lists include locks that w's process inherited, and locks of processes that are
+// waiting for it to exit. Locks that w's own process acquired are skipped.
 func eachListedLock(v *View, w *Report, f func(*Report) bool) {
 	for k := range w.delayedKeys() {
 		if h := v.Report(k); h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) && !f(h) {

@@ -13,7 +13,8 @@ func firstWaitKey(at uint64) *Report {
 	return &Report{ReportDetails: &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: at, AmongConversions: true, Rank: -1 << 63}}}
 }
 
-// firstWait returns the first wait of a session at a resource, or nil.
+// firstWait returns the wait at the head of a session's queue for a resource, or nil if that queue
+// is empty.
 func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
 	g.eachWaitOfSession(at, session, func(r *Report) bool {
 		head = r
@@ -22,8 +23,8 @@ func (g *reportIndex) firstWait(at, session uint64) (head *Report) {
 	return head
 }
 
-// eachWaitOfSession calls f with each wait of a session at a resource, in their order, until f
-// returns false.
+// eachWaitOfSession calls f with each wait in a session's queue for a resource. It starts at the
+// head of the queue, and stops if f returns false.
 func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool) {
 	first := firstWaitKey(at)
 	first.Session = session
@@ -48,7 +49,7 @@ func (g *reportIndex) hasWaits(at uint64) bool {
 	return found
 }
 
-// hasWaitsOfOthers reports whether another session has waits at a resource.
+// hasWaitsOfOthers reports whether any session other than the given one is waiting for a resource.
 func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 	found := false
 	isOther := func(r *Report) bool {
@@ -120,8 +121,8 @@ func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 	return behind
 }
 
-// findNeighbor returns a B-tree callback that stops at the first wait other than w, and stores it
-// if it is in the same queue as w.
+// findNeighbor returns a B-tree callback that stops at the first wait other than w. If that wait is
+// in the same queue as w, the callback stores it in *neighbour.
 func findNeighbor(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
 	return func(r *Report) bool {
 		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {

@@ -39,9 +39,9 @@ func (a waitByMode) less(b waitByMode) bool {
 	return cmp.Or(cmp.Compare(a.ino, b.ino), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
 }
 
-// WaitsBlockedBy yields reported waits on a resource that are blocked by a session's lock or intent
-// in the given mode. For each conflicting mode, it yields that mode and one wait from another
-// session.
+// WaitsBlockedBy yields examples of the reported waits that a session blocks on a resource. The
+// held argument is the mode of that session's lock or intent. For each conflicting mode that other
+// sessions are waiting for, it yields the mode and one such wait.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
 		for from := (waitByMode{ino: ino}); v.reports.waits.Len() > 0; {
@@ -89,7 +89,7 @@ func (t *reportTree) Set(r *Report) {
 	}
 }
 
-// Delete removes the report with a key and returns it, or nil if there is none.
+// Delete removes and returns the report with key k. It returns nil if there is no such report.
 func (t *reportTree) Delete(k ReportKey) *Report {
 	t.unlistWait(k)
 	old, other := t.keyedTree.Delete(k)

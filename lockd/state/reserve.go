@@ -10,8 +10,9 @@ import (
 // owns. The user's host prevents this with a check before it proposes a command. Only the few
 // commands that are already in flight can slip past that check.
 
-// CheckReserve returns NoSpace if a user other than root is about to grow a root-owned node by so
-// much that it would use capacity that is reserved for root. Otherwise it returns OK. n may be nil.
+// CheckReserve keeps other users from consuming root's reserved capacity by growing a root-owned
+// node. It returns NoSpace if root owns n, uid is not root, and the growth would reach into the
+// reserve. Otherwise it returns OK. n may be nil.
 func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	if n == nil || n.UID != quota.Root || uid == quota.Root {
 		return OK
@@ -23,9 +24,10 @@ func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	return v.checkLimit(quota.Limit{Total: v.limits.Bytes}, uid, bytes, 0, more.Bytes)
 }
 
-// GrowthBy returns the existing node that a command would grow, and the amount of growth, which are
-// the inputs to [View.CheckReserve]. For an Update, it returns one of the root-owned files and the
-// combined growth of all of them. n is nil if no existing node can grow.
+// GrowthBy returns the existing node that a command would grow, and by how much. The node is nil if
+// no existing node can grow. The results are meant for [View.CheckReserve], which checks only
+// root-owned nodes. If an Update writes several root-owned files, GrowthBy therefore returns one of
+// them and their combined growth.
 func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Make:

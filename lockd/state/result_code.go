@@ -22,8 +22,9 @@ const (
 	NoSpace // the cluster's node or byte limit has been reached
 	TooBig  // the value or attribute exceeds its limit
 	// Stale means that the command was based on outdated information. For example, the value's
-	// generation has changed, the name refers to a different node, or the command uses the posix
-	// flag to remove or rename a node for which View.LocksProtectName is true.
+	// generation has changed, or the name refers to a different node. A Remove or Rename also gets
+	// Stale if it asks for POSIX semantics on a node that does not allow them; see
+	// [View.LocksProtectName].
 	Stale
 	NotHolder   // the session does not hold the lock that the command needs
 	NoSession   // the session does not exist or has ended
@@ -38,8 +39,9 @@ const (
 	// TooMany means that the limit on sessions, or on one session's locks and waits, has been
 	// reached.
 	TooMany
-	// Deadlock means that the request would complete a cycle of byte-range waits, or that two
-	// persistent locks would conflict.
+	// Deadlock means that the request would complete a cycle of byte-range waits. It is also
+	// returned if a lock cannot be made persistent because it conflicts with another persistent
+	// lock of the same session. As orphan locks, the two would block each other.
 	Deadlock
 	OverQuota      // the file's owner has reached their node or byte limit
 	NotOwnedByRoot // a node with a fence must belong to root
@@ -68,7 +70,7 @@ func (c Code) String() string {
 // Error describes the code. OK and Waiting are not errors; [Code.Err] returns nil for them.
 func (c Code) Error() string { return c.String() }
 
-// Err returns nil for OK and Waiting, otherwise the code.
+// Err returns nil if c is OK or Waiting. Otherwise it returns c as an error.
 func (c Code) Err() error {
 	if c <= Waiting {
 		return nil

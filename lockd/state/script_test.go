@@ -14,11 +14,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts in testdata/scripts. Hosts are referred to by name, and each
-// line is one command:
+// TestScripts runs the golden scripts in testdata/scripts. The `apply` and `entry` directives take
+// one command per line, and the commands refer to hosts by name:
 //
-//	apply [t=SECONDS]       one entry for each line
-//	entry [t=SECONDS]       one entry with all lines
+//	apply [t=SECONDS]       puts each command in its own log entry
+//	entry [t=SECONDS]       puts all commands in a single log entry
 //	HOST open [ttl=MS]      HOST leave|expire|restart|renew [clock=]    - tick [clock=]
 //	HOST mkdir|make PATH [perm=] [uid=] [lock]
 //	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
@@ -45,11 +45,11 @@ import (
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
-// `held` after mv, xattr or rmxattr says that the host holds the lock that a fence requires.
-// `seq=N` overrides the sequence number. PATH may be #INO. The directives `reports`, `suspicions`,
-// `deadlocks`, `tree`, `locks`, `ranges`, `sessions`, `level`, `hosts`, `usage` and `counts` print
-// the state, and `getlk` looks for a conflicting byte range. `limit steps=N` sets the step budget
-// per entry.
+// To change or move a fence, a host must first take a lock. Adding `held` to mv, xattr or rmxattr
+// declares that it has done so. `seq=N` overrides the sequence number. PATH may be #INO. The
+// directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`, `ranges`, `sessions`, `level`,
+// `hosts`, `usage` and `counts` print the state, and `getlk` looks for a conflicting byte range.
+// `limit steps=N` sets the step budget per entry.
 //
 // After every step, the invariants must hold, a replica restored from the previous step's snapshot
 // must have produced the same changes and digest, and earlier views must be unchanged.
@@ -326,7 +326,9 @@ func (r *script) applyEntry(out *strings.Builder, cmds []*statepb.Command) {
 	r.verify()
 }
 
-// verify checks the invariants, the replica and the earlier views.
+// verify checks that the state's invariants hold, and that the views taken earlier are unchanged.
+// It also checks that the state matches r.replica, a copy that was restored from the previous
+// snapshot and has applied the same entries since.
 func (r *script) verify() {
 	r.t.Helper()
 	if err := r.state.Check(); err != nil {

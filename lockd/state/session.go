@@ -72,8 +72,8 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 	return OK
 }
 
-// renewSessions records session renewals, and expires lock delays using the leader's clock reading
-// in the command.
+// renewSessions records session renewals. The command also carries a reading of the leader's clock,
+// which determines the lock delays that have expired.
 func (s *State) renewSessions(op *statepb.Renew) {
 	for _, r := range op.Renewals {
 		x := s.liveSession(r.Session)
@@ -91,7 +91,7 @@ func (s *State) renewSessions(op *statepb.Renew) {
 	s.expireLockDelays(op.Clock, op.Now)
 }
 
-// renewBatch renews a batch of sessions. It emits a single change, however many there are.
+// renewBatch renews a batch of sessions. It emits a single change for the whole batch.
 func (s *State) renewBatch(op *statepb.Renew) {
 	for _, x := range s.cur.sessions.Scan {
 		if x.ID > op.AllUpTo {

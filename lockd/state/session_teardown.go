@@ -36,17 +36,18 @@ type sessionTeardown struct {
 	nextNode uint64 // the stage is complete for all lower inode numbers
 }
 
-// endReasons maps the reasons in the log to Reason values. checkCommand rejects any others.
+// endReasons translates the log's reasons for a session's end into Reason values. checkCommand
+// rejects any reason that is not listed here.
 var endReasons = [...]Reason{
 	statepb.EndReason_EXPIRED: ReasonExpired,
 	statepb.EndReason_LEAVE:   ReasonLeft,
 	statepb.EndReason_RESTART: ReasonRestarted,
 }
 
-// endSession closes or expires a session, and releases its locks and waits, over several entries if
-// necessary. Unless the host closed the session itself, the values that it held in PW or EX become
-// invalid and lock delays start. An expiry is ignored if the session was renewed after
-// op.RenewedIndex.
+// endSession closes or expires a session. Releasing the session's locks and waits may take several
+// entries. Unless the host closed the session itself, endSession also invalidates the values that
+// were held in PW or EX, and starts any lock delays. An expiry is ignored if the session was
+// renewed after op.RenewedIndex.
 func (s *State) endSession(op *statepb.EndSession) {
 	x := s.liveSession(op.Session)
 	reason := endReasons[op.Reason]
@@ -132,9 +133,10 @@ func (s *State) continueTeardowns() {
 	}
 }
 
-// continueStage does one unit of the current teardown stage on one node, and reports whether the
-// stage is complete for that node. A node can need many calls, because it may have any number of
-// persistent locks and reports.
+// continueStage does a small part of the cleanup that an ended session needs on one node. The
+// cleanup proceeds in stages (see teardownStage), and the result reports whether the current stage
+// is complete for this node. A node can need many calls, because each call handles at most one
+// persistent lock or report.
 func (s *State) continueStage(x *sessionState, ino uint64) (isComplete bool) {
 	switch x.teardown.stage {
 	case stageProtect:

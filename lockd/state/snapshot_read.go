@@ -216,10 +216,13 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	return fmt.Errorf("%w: empty", ErrCorrupt)
 }
 
-// loadInOrder checks that a record is in the right position, and then calls load. Records must be
-// ordered by kind (stage), and strictly by number within a kind, except that a file may have
-// several byte-range records and reports. loadHost checks the order of hosts, whose IDs are not
-// numbers.
+// loadInOrder checks that a record is in the right position in the snapshot, and then calls load.
+// The stage argument is the rank of the record's kind, and number is its sort key within that kind,
+// such as an inode number or a session ID.
+//
+// Records must be sorted by stage and then by number. Only byte-range records and reports may
+// repeat a number, because a file can have several of them. Host IDs are not numbers, so loadHost
+// checks their order.
 func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, load func() error) error {
 	if err := checkFields(m); err != nil {
 		return err

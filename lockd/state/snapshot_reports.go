@@ -76,8 +76,9 @@ func checkSavedFields(list ...*statepb.SavedReport) error {
 	return nil
 }
 
-// reportFromProto decodes a report that reportToProto wrote. It skips the validation that applies
-// to reports from hosts, because the reports in a deadlock record need not pass it.
+// reportFromProto decodes a report that reportToProto wrote. It does not validate the report as it
+// would one from a host, because some reports would fail. A deadlock record, for example, describes
+// the holder of a byte range with an incomplete report.
 func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	if p.GetReport() == nil {
 		return nil, fmt.Errorf("%w: an empty report", ErrCorrupt)
@@ -92,15 +93,15 @@ func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	return r, nil
 }
 
-// loadedReports is what loadReport remembers about the reports that it has already read from a
-// snapshot, so that later reports can share their details.
+// loadedReports is the state that loadReport keeps while a snapshot is being read. It is used to
+// check the order of the reports, and to deduplicate their ReportDetails.
 type loadedReports struct {
 	last    *Report // nil before the first one
 	details map[ReportDetails]*ReportDetails
 }
 
-// loadReport adds a report from a snapshot, sharing its details with an earlier report if they are
-// equal.
+// loadReport adds a report from a snapshot. To save memory, it reuses an earlier report's
+// ReportDetails if the contents are the same.
 func (v *View) loadReport(p *statepb.SavedReport, loaded *loadedReports) error {
 	if err := checkSavedFields(p); err != nil {
 		return err

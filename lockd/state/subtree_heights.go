@@ -8,12 +8,16 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// subtreeHeights counts each directory's entries by height (the number of levels below them), so
-// that a rename can check the depth limit without walking the subtree. The root is omitted, because
-// it never moves. The counts are derived from the tree and are not saved in snapshots.
+// subtreeHeights lets a rename check the depth limit without walking the subtree that it moves. A
+// node's height is the number of levels below it. For each directory, the index counts the children
+// of each height, so the directory's own height is one more than the greatest height listed.
+//
+// The root is omitted, because it never moves. The counts are derived from the tree and are not
+// saved in snapshots.
 type subtreeHeights struct{ counts *btree.BTreeG[heightCount] }
 
-// heightCount is the number of entries in a directory that have a given height.
+// A heightCount records how many children of a directory have a particular height. A node's height
+// is the number of levels below it.
 type heightCount struct {
 	dir             uint64
 	height, entries int32
@@ -44,7 +48,7 @@ func buildSubtreeHeights(v *View) subtreeHeights {
 	return x
 }
 
-// height returns the number of levels below a node other than the root.
+// height returns the number of levels below a node. The node must not be the root.
 func (x subtreeHeights) height(ino uint64) (height int32) {
 	x.counts.DescendLessOrEqual(heightCount{dir: ino, height: math.MaxInt32}, func(c heightCount) bool {
 		if c.dir == ino {
@@ -55,8 +59,9 @@ func (x subtreeHeights) height(ino uint64) (height int32) {
 	return height
 }
 
-// countEntry records that dir has gained (by = 1) or lost (by = -1) an entry of the given height,
-// and propagates any change in dir's own height to its ancestors.
+// countEntry records that dir has gained or lost a child with the given height, that is, number of
+// levels below it. The last argument is 1 for a gain and -1 for a loss. If dir's own height changes
+// as a result, its ancestors are updated too.
 func (s *State) countEntry(dir uint64, height, by int32) {
 	if dir == Root {
 		return

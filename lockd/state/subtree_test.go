@@ -86,8 +86,9 @@ func TestMoveRecallsInBatches(t *testing.T) {
 	}
 }
 
-// TestMarksOfInterleavedFilesAreSmall checks that subtreeMarks stays compact when locked files are
-// created round-robin in many directories, and after most of them are released.
+// TestMarksOfInterleavedFilesAreSmall checks that the index of busy nodes (subtreeMarks) stays
+// compact when locked files are created round-robin in many directories. The index must also shrink
+// when most of the locks are released.
 func TestMarksOfInterleavedFilesAreSmall(t *testing.T) {
 	const dirs, files, firstDir = 64, 2 * blockLen, Root + 1
 	s, q := newFilledState(t, 0, false)

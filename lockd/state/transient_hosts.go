@@ -14,7 +14,8 @@ func (v *View) HasTransientHosts() bool { return v.level >= 5 }
 // absent. Only the most recent maxDismissed such hosts are remembered.
 func (v *View) IsDismissed(id string) bool { return slices.Contains(v.dismissed, id) }
 
-// dismiss records a host for IsDismissed. It copies the list, because views share it.
+// dismiss records that a transient host was removed deliberately; see [View.IsDismissed]. It copies
+// v.dismissed instead of appending to it, because views share that slice.
 func (v *View) dismiss(id string) {
 	v.dismissed = slices.Concat(v.dismissed[max(len(v.dismissed)+1-maxDismissed, 0):], []string{id})
 }

@@ -9,7 +9,7 @@ import (
 
 // Special names that package fs provides.
 const (
-	// LockName is each directory's lock file, except in the posix mount view. See
+	// LockName is the name of each directory's lock file, except in the posix mount view. See
 	// [View.ReservesLockName].
 	LockName = ".lock"
 	// ControlName is the control directory in the root. No node in the root can have this name.
@@ -234,8 +234,8 @@ func (s *State) removeEntry(n *Node) {
 	s.deleteName(n, n.Name)
 }
 
-// destroyNode deletes an unlinked file, or an ephemeral file that has lost its last lock, along
-// with all its names.
+// destroyNode deletes a file and any hard links that it still has. It is called for an unlinked
+// file, or for an ephemeral file that has lost its last lock.
 func (s *State) destroyNode(n *Node) {
 	for len(n.Links) > 0 {
 		n = s.removeLink(n, n.Links[0], 0)

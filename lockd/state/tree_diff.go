@@ -40,9 +40,11 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 	d.removals = append(d.removals, Change{Kind: NodeRemoved, Parent: n.Parent, Name: n.Name, Ino: n.Ino, Dir: n.Dir, Symlink: n.Symlink, Unlinked: isUnlinked})
 }
 
-// addCreation adds the changes for a node that is missing from the old view. An unlinked file has
-// no name to announce. Its attributes and value are reported as changed instead, because a host may
-// still have them cached from before the file was deleted and recreated.
+// addCreation adds the changes for a node that is missing from the old view.
+//
+// The node may be an unlinked file that was deleted and later recreated for a host that still had
+// it open. Such a file has no name, so there is no NodeCreated change for it. A host may still have
+// its old attributes and value cached, so those are reported as changed.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})
@@ -94,8 +96,8 @@ func (d *treeDiff) addDifferences(a, b *Node) {
 	}
 }
 
-// addXattrChanges adds each extended attribute that was set, changed or removed. Both lists are
-// ordered by name.
+// addXattrChanges adds a change to the diff for each extended attribute that differs between a and
+// b. It relies on each node's attributes being sorted by name.
 func (d *treeDiff) addXattrChanges(a, b *Node) {
 	i, k := 0, 0
 	for i < len(a.Xattrs) || k < len(b.Xattrs) {

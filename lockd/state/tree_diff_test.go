@@ -9,8 +9,8 @@ import (
 	"pgregory.net/rapid"
 )
 
-// namedTree models the part of the tree that changes describe: all directory entries, and the
-// properties of each node that has a name.
+// namedTree is a model of the tree, limited to what a Change can describe. It holds all directory
+// entries, and the properties of each node that has a name.
 type namedTree struct {
 	names map[dirent]bool
 	nodes map[uint64]string
@@ -64,8 +64,8 @@ func (t namedTree) apply(changes []Change, v *View) {
 	}
 }
 
-// TestChangesSinceLeadToSameTree checks that applying ChangesSince to the older view's tree yields
-// the newer one's, even if the newer view was restored from a snapshot.
+// TestChangesSinceLeadToSameTree checks that the changes returned by ChangesSince turn the old tree
+// into the new tree. This must hold even if the new view was restored from a snapshot.
 func TestChangesSinceLeadToSameTree(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

@@ -9,7 +9,9 @@ import (
 )
 
 // TestRemovedFileKeepsItsCommits checks that an unlinked file never loses an acknowledged commit.
-// Three hosts write to the file, close it, and try to recreate it from any copy that they ever had.
+// Three hosts randomly write to the file and close it. Whenever the state deletes the file, the
+// test saves a copy. The hosts try to recreate the file by sending these copies, including outdated
+// ones, in Keep commands.
 func TestRemovedFileKeepsItsCommits(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s := New()

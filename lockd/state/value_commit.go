@@ -95,7 +95,8 @@ func (s *State) newValue(op *statepb.Commit, n *Node) ([]byte, Code) {
 }
 
 // newSize returns the length of the value after a commit, and whether the limit allows that length.
-// A value that is already too long, because the limit has been lowered, may keep its length.
+// An existing value can exceed the limit if the limit was lowered. Such a value may keep its length
+// or shrink, but not grow.
 func newSize(op *statepb.Commit, old, limit uint64) (uint64, bool) {
 	size := old
 	switch c := op.Change.(type) {

@@ -29,7 +29,8 @@ type XattrRule struct {
 }
 
 // xattrRules lists every supported attribute whose name starts with XattrPrefix. A new attribute
-// must be assigned the newest format level, because hosts that run an older version reject it.
+// must be assigned the newest format level, because older versions reject attributes that they do
+// not know.
 var xattrRules = map[string]XattrRule{
 	XattrEphemeral: {level: FirstLevel, isValid: func(n *Node, value []byte) bool {
 		return n.Dir && isZeroOrOne(value)
@@ -68,7 +69,9 @@ func FindXattrRule(name string) (rule XattrRule, ok bool) {
 // way. All hosts therefore get the same result, and levelOf need not check attribute names.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
-// checkXattr reports whether the node may have the attribute with this value.
+// checkXattr reports whether an extended attribute is valid for the node. An attribute whose name
+// starts with XattrPrefix must be listed in xattrRules and satisfy its rule. Any other attribute is
+// valid.
 func checkXattr(n *Node, name string, value []byte) bool {
 	if rule, ok := xattrRules[name]; ok {
 		return rule.isValid(n, value)

@@ -114,7 +114,8 @@ func (a *Actor) MustResult(want string) {
 	}
 }
 
-// Call makes a call and returns its result.
+// Call has the actor make a system call, given as a line such as "lock f w 0 10". It waits for the
+// result and returns it.
 func (a *Actor) Call(call string) string {
 	a.t.Helper()
 	a.StartCall(call)

@@ -54,8 +54,8 @@ func closeFD(p *interpreter, a []string) (string, error) {
 	return "", err
 }
 
-// quote formats data that a call has read as a quoted string. A run of more than eight identical
-// bytes is abbreviated as {CHARACTER*COUNT}, and a NUL byte appears as 0.
+// quote formats the data from a read as a quoted string. A run of more than eight identical bytes
+// is abbreviated as {CHARACTER*COUNT}, and a NUL byte appears as 0.
 func quote(b []byte) string {
 	var s strings.Builder
 	s.WriteByte('"')

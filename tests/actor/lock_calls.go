@@ -67,7 +67,8 @@ func ofdSetlkw(p *interpreter, a []string) (string, error) {
 func getlk(p *interpreter, a []string) (string, error)    { return p.testLock(unix.F_GETLK, a) }
 func ofdGetlk(p *interpreter, a []string) (string, error) { return p.testLock(unix.F_OFD_GETLK, a) }
 
-// testLock describes the lock that conflicts with the given one, or returns "free" if none does.
+// testLock runs F_GETLK or F_OFD_GETLK for the byte range in the call's arguments. It returns a
+// description of the conflicting lock, or "free" if there is none.
 func (p *interpreter) testLock(cmd int, a []string) (string, error) {
 	lk, err := p.fcntl(cmd, a)
 	if err != nil {

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// playLine matches one line of an actor script. It captures the actor, the suffix (&, =, ! or
-// none), the call and the expected result.
+// playLine matches one line of an actor script. It captures the actor's name, an optional suffix of
+// that name, the call and the expected result. The suffix & starts a call that should block, =
+// collects that call's result, and ! kills the actor.
 var playLine = regexp.MustCompile(`^(\w+)([&=!]?)\s*(.*?)\s*=>\s*(.*)$`)
 
 // Play runs the actor script in file (see the package comment for the format). The first actor

@@ -101,8 +101,8 @@ func areIncreasingPairs(tokens []string) bool {
 }
 
 // TestTwoHostsTakeTurns checks that clients on two hosts exclude each other while they contend for
-// the same keys. A request often arrives just as the other host's release deletes the key's file,
-// and must then start over.
+// the same named locks. Each lock is an ephemeral file, which is deleted on release. A request
+// often arrives just as the other host deletes the file. Such a request must start over.
 func TestTwoHostsTakeTurns(t *testing.T) {
 	t.Parallel()
 	const rounds = 15

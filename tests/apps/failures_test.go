@@ -108,9 +108,10 @@ func TestPartition(t *testing.T) {
 	patient.expect("ready", "held", "released")
 }
 
-// TestStoppedDaemonLosesItsLocks checks that clients notice the loss of their locks while their
-// daemon is stopped. Other hosts will take over those locks. A stopped daemon cannot report the
-// loss, so the clients must detect it themselves.
+// TestStoppedDaemonLosesItsLocks pauses a daemon with SIGSTOP, and checks that its clients notice
+// the loss of their locks. They must notice, because other hosts can take the locks once the
+// session expires. A paused daemon cannot report the loss, so the clients have to detect it
+// themselves.
 func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})
@@ -123,9 +124,9 @@ func TestStoppedDaemonLosesItsLocks(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed", "leader")
 }
 
-// TestPausedHolderKeepsItsLock checks that a client still holds its lock after being paused for ten
-// seconds. Like the client of a stopped daemon, it has not heard from the daemon for a while, but
-// it must not conclude that the lock is lost.
+// TestPausedHolderKeepsItsLock pauses a client for ten seconds, and checks that it still holds its
+// lock afterward. When the client resumes, it has not heard from the daemon for a while. It must
+// not take that to mean that the daemon is hung and the lock is lost.
 func TestPausedHolderKeepsItsLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -169,8 +170,8 @@ func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 }
 
 // TestDaemonInAnotherPIDNamespace checks that all clients can take locks when the daemon cannot see
-// their processes. Only the Node.js client fails to get the fencing token, because it reads the
-// token from an alias, which works only if the daemon can see the process.
+// their processes. All but the Node.js client must also get the fencing token. That client reads
+// the token through an alias, and the daemon can serve such a read only if it can see the process.
 func TestDaemonInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	prefix := strings.Fields("setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child")

@@ -27,9 +27,9 @@ func TestMain(m *testing.M) {
 }
 
 // A language is one of the client APIs under test. Each has a client program that accepts the
-// commands below. The program prints "ready" once it has opened DIR, and prefixes any error with
-// the name of its class. If DIR is named kept, it is opened with the option to keep values. SECONDS
-// is the timeout, and may be inf.
+// commands below. The program prints "ready" once it has opened DIR, and prefixes each error
+// message with the error's class name. If DIR ends in "/kept", the program opens it with the option
+// to keep values. SECONDS is the timeout, and may be "inf". VECTORS is a JSON file that lists keys.
 //
 //	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
 //	                                  once END exists, releases it and prints "released"
@@ -70,7 +70,9 @@ type clients struct {
 	pids string            // separated by spaces
 }
 
-// startClients starts a command in each language. $L in the command is the language's name.
+// startClients starts the test client of every language API (Python, asyncio, Node.js and Go) in
+// the background. It passes each client the same command, in which $L expands to the language's
+// name.
 func startClients(t *testing.T, d *harness.Daemon, command string) clients {
 	t.Helper()
 	c, dir, shell := clients{t: t, logs: map[string]string{}}, t.TempDir(), d.Shell(t)

@@ -26,8 +26,8 @@ func examples(t *testing.T, d *harness.Daemon, page, language string, count int)
 const manualPage = "cmd/manual/applications.md"
 
 // These templates wrap the manual's examples into complete programs. Each defines a function named
-// charge for the examples to call. It prints the key, whether it received a fencing token, and the
-// number of the key's holders.
+// charge for the examples to call. That function prints three things: the key, whether the fencing
+// token is nonzero, and the number of processes that hold the key's lock.
 const (
 	pythonProgram = `import os, sys, unittest
 order_id, self = "1234", unittest.TestCase()
@@ -113,7 +113,9 @@ func TestRecipeForOtherLanguages(t *testing.T) {
 func TestDirectoryOfAnOrdinaryUser(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
-	// The capability lets the user read the checkout and the interpreters, wherever they are.
+	// asUser is a command prefix that runs a command as an ordinary user. It grants
+	// CAP_DAC_READ_SEARCH, so that the user can read the checkout and the interpreters wherever
+	// they are.
 	const asUser = "setpriv --reuid 1000 --regid 1000 --clear-groups --inh-caps +dac_read_search --ambient-caps +dac_read_search "
 	if out, err := exec.Command("sh", "-c", asUser+"true").CombinedOutput(); err != nil {
 		t.Skipf("cannot change the user: %s", out)

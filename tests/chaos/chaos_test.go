@@ -31,8 +31,9 @@ func TestMain(m *testing.M) {
 }
 
 const (
-	// The brief faults must not cause the loss of any lock. sessionTTL and opTimeout are therefore
-	// much longer than such a fault lasts, even on a busy machine.
+	// sessionTTL and opTimeout are the daemons' timeouts. The short pauses and partitions that the
+	// test injects must not cause the loss of any lock. Both timeouts are therefore much longer
+	// than those faults last, even on a busy machine.
 	sessionTTL = 30 * time.Second
 	opTimeout  = 2 * sessionTTL
 

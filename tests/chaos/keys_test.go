@@ -25,9 +25,12 @@ func countUnderKey(p *process) error {
 	})
 }
 
-// addOneUnderKey increments the counter, and checks that nobody else changed it while this worker
-// held the key's lock. It also locks the counter file, but only around the write. That second lock
-// keeps a worker that has lost the key's lock from writing after the key's next holder.
+// addOneUnderKey increments the number in a counter file, while the caller holds a lock on a
+// separate file, the key. It checks that nobody else changes the number in the meantime.
+//
+// A worker that has lost the key's lock must not write after the next holder. The function
+// therefore also locks the counter file around the write, and confirms under that lock that it
+// still holds the key.
 func addOneUnderKey(key, count int) error {
 	var before, after [9]byte
 	if _, err := unix.Pread(count, before[:], 0); err != nil {

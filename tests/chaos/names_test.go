@@ -83,8 +83,9 @@ func countByLink(p *process) error {
 	return os.NewSyscallError("unlink", unix.Unlink(lock))
 }
 
-// awaitInotify creates a file through the posix mount and waits for the inotify event on the lock
-// mount. The daemon emits that event, just as it does for a change made on another host.
+// awaitInotify creates a file through the `posix` view, and waits for the inotify event in the
+// `lock` view. The kernel does not generate events across mounts, so the daemon must emit this one,
+// as it does for a change made on another host.
 func awaitInotify(p *process) (err error) {
 	if p.fd == 0 {
 		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
@@ -100,8 +101,8 @@ func awaitInotify(p *process) (err error) {
 	return p.makeNameAndAwait("\x00")
 }
 
-// awaitNotice creates a file through the posix mount, and waits for its notice on the directory's
-// @events stream in the lock mount.
+// awaitNotice creates a file through the `posix` view, and waits for the notice about its creation.
+// It reads the notice from the directory's @events stream in the `lock` view.
 func awaitNotice(p *process) (err error) {
 	if p.fd == 0 {
 		if err := unix.Mkdir(filepath.Join(p.lockDir, p.name), 0o755); err != nil {
@@ -114,8 +115,9 @@ func awaitNotice(p *process) (err error) {
 	return p.makeNameAndAwait("\n")
 }
 
-// makeNameAndAwait creates a file, waits for an event about it on the worker's descriptor, and then
-// removes the file. It recognizes the event by the file's name followed by the given terminator.
+// makeNameAndAwait creates a file, waits for an event about it, and then removes the file. It reads
+// events from p.fd, which is an inotify descriptor or a notice stream. The argument is the text
+// that follows the file's name in an event.
 func (p *process) makeNameAndAwait(end string) error {
 	name := "step-" + strconv.Itoa(p.steps)
 	path := filepath.Join(p.posixDir, p.name, name)

@@ -39,16 +39,17 @@ func writeThroughOutages(p *process) error {
 	return err
 }
 
-// cutJustShorter partitions a host for a time that its `lockfs run --max-outage` command can just
-// survive. That time is slightly less than longestOutage minus a quarter of a session TTL, because
-// the last known renewal may already be that old when the partition starts.
+// cutJustShorter partitions a host for almost as long as its `lockfs run --max-outage` command can
+// tolerate. That limit, longestOutage, is measured from the last known renewal, which may precede
+// the partition by a quarter of a session TTL. The partition is therefore shortened by that much,
+// and by a small random amount.
 func cutJustShorter(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4-rand.N(4*time.Second))
 }
 
-// cutJustLonger partitions a host for a random time that its `lockfs run --max-outage` command may
-// not survive. The partition ends after the earliest moment at which the command could be
-// terminated, but before its lock expires.
+// cutJustLonger partitions a host for long enough that its `lockfs run --max-outage` command might
+// be terminated. The partition ends at a random time after the earliest possible termination, but
+// before the command's lock expires.
 func cutJustLonger(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4+rand.N(sessionTTL*3/2))
 }

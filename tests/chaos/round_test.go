@@ -152,8 +152,8 @@ func (r *round) checkWorkers() (restarted bool) {
 	return restarted
 }
 
-// awaitProgress waits until every worker has started and completed a new step, without any worker
-// failing in the meantime.
+// awaitProgress waits until every worker has run one more full iteration of its workload. If a
+// worker fails in the meantime, the wait starts over.
 func (r *round) awaitProgress() {
 	r.t.Helper()
 	var before []int
@@ -211,8 +211,9 @@ func (r *round) finish() {
 	r.t.Logf("steps: %s; %d workers were started again", strings.Join(steps, ", "), r.restarts)
 }
 
-// checkCounts checks that each counter value was stored exactly once. If locks were lost, values
-// may be missing, because a commit can be applied even though its caller gets an error.
+// checkCounts checks that the workers reported each counter value exactly once. In a round in which
+// locks are lost, gaps are allowed but duplicates are not. A commit can then be applied even though
+// it returns an error, so no worker reports its value.
 func (r *round) checkCounts(w *work, lines []string) {
 	counts := map[string][]int{}
 	for _, line := range lines {

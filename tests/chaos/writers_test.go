@@ -21,17 +21,18 @@ import (
 // appends a line to the workload's journal file, with the host name and a unique name for the
 // holder.
 
-// writerScript takes the arguments LINE JOURNAL FLAG. It appends LINE to JOURNAL shortWrites times,
-// and continues for as long as the file FLAG or FLAG-<journal name> exists. It ignores SIGTERM.
+// writerScript is a shell script that repeatedly appends a line to a file. Its arguments are LINE
+// JOURNAL FLAG. It exits once it has written at least shortWrites lines and neither the file FLAG
+// nor FLAG-<journal name> exists. It ignores SIGTERM.
 const (
 	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ] || [ -e "$2-${1##*/}" ]; do sleep 0.04; done`
 	shortWrites  = 3
 )
 
-// writeUnderRun runs writerScript under `lockfs run`. That command inherits a descriptor of the
-// workload's directory, which makes it give up when the daemon dies. Otherwise it would wait
-// forever for a new daemon, because checkWorkers restarts the daemon only after this worker has
-// exited.
+// writeUnderRun runs writerScript under `lockfs run`, and lets `lockfs run` inherit a descriptor of
+// the workload's directory. `lockfs run` does not wait for a new daemon if one of its descriptors
+// is on a dead mount. Without the descriptor, neither side could proceed, because checkWorkers
+// restarts the daemon only after this worker has exited.
 func writeUnderRun(p *process) error {
 	if _, err := unix.FcntlInt(uintptr(p.dirFD), unix.F_SETFD, 0); err != nil {
 		return err
@@ -41,9 +42,11 @@ func writeUnderRun(p *process) error {
 
 func writeUnderFlock(p *process) error { return p.write("flock", "-o", p.posixPath()) }
 
-// write runs writerScript in a new session (see setsid(1)). The arguments are a wrapper command
-// that takes the lock and then runs the script. The script must not inherit the lock's descriptor,
-// because each sleep(1) that it starts would then block on exit while the daemon is paused.
+// write runs writerScript in a new session (see setsid(1)). The locker argument is the command line
+// of a wrapper that takes the lock and then runs the script.
+//
+// The script must not inherit the lock's descriptor. Otherwise each sleep(1) that it starts would
+// close a copy on exit, and that close blocks while the daemon is paused.
 func (p *process) write(locker ...string) error {
 	line := fmt.Sprintf("%s %s-%d", p.host, p.name, p.steps)
 	args := append(locker[1:], "setsid", "--wait", "sh", "-c", writerScript, line, p.journal, flagPath(filepath.Dir(p.journal), p.host))
@@ -89,9 +92,9 @@ func (r *round) readJournals() map[string][]string {
 	return journals
 }
 
-// whileWritersStay injects a fault while the given host's writerScript processes hold their locks.
-// The cause callback must make that host's session expire. Those processes do not exit on their own
-// until writers on other hosts have taken over.
+// whileWritersStay injects a fault while a host's writer processes hold their locks. The function
+// argument injects the fault, and must make that host's session expire. The host's writers are told
+// to keep writing until writers on other hosts have taken over.
 func (r *round) whileWritersStay(host int, cause func()) {
 	name := harness.HostName(host)
 	flag := flagPath(r.journals, name)

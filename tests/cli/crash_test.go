@@ -15,8 +15,10 @@ import (
 
 // crashScript runs four writers, each of which increments a counter in its own file. After each
 // fsync returns, a writer records the value in $NOTES. It then takes a lock and records the fencing
-// token too. The writers exit when the daemon dies. (A plain `echo > file` would not work: the
-// shell closes the file with dup2(2), which does not report a failed close.)
+// token too. The writers exit when the daemon dies.
+//
+// The writers use dd(1) because `echo > file` would hide a failed commit. That commit happens on
+// close, and the shell closes the file with dup2(2), which discards the error.
 const crashScript = `
 cd "$M" || exit 1
 for w in 1 2 3 4; do

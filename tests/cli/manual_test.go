@@ -37,7 +37,7 @@ func TestManual(t *testing.T) {
 	}
 }
 
-// stepLimit is the timeout for one command of a page.
+// stepLimit is the timeout for each example command in a manual page.
 const stepLimit = time.Minute
 
 // step is one command of a page, with its expected output.
@@ -186,7 +186,8 @@ func runPage(t *testing.T, p page) {
 	}
 }
 
-// types reports whether any step's command starts with the given text.
+// The types function reports whether any of a manual page's example commands starts with the given
+// text.
 func types(steps []step, command string) bool {
 	for _, s := range steps {
 		if strings.HasPrefix(s.command, command) {

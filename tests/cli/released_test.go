@@ -47,8 +47,9 @@ func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {
 	}
 }
 
-// correctedCheckout extracts the release's files that match pattern, applies the corrections, and
-// returns the directory.
+// correctedCheckout extracts the files of a release that match the pattern into a directory, and
+// returns that directory. It applies the text replacements in the corrections table, which adapt
+// the old manual to the current version.
 func correctedCheckout(t *testing.T, v released.Version, pattern string) string {
 	dir := v.Checkout(t, pattern)
 	err := filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {

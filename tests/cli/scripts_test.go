@@ -28,8 +28,8 @@ func TestMain(m *testing.M) {
 // scriptTimeout limits the duration of one script.
 const scriptTimeout = 5 * time.Minute
 
-// TestScripts runs testdata/*.txtar. In a script, `daemon start` mounts the lock, posix and dlmfs
-// views at $M, $P and $D. $DATA is the data directory.
+// TestScripts runs testdata/*.txtar. In a script, `daemon start` mounts three views: `lock` at $M,
+// `posix` at $P and `dlmfs` at $D. $DATA is the data directory.
 func TestScripts(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)

@@ -92,9 +92,9 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 }
 
 // TestNewDaemonIsNotAChildOfTheOldOne checks that the daemon started by a reload is not a
-// descendant of the old daemon. If it were, systemd could not wait for it when the service stops.
-// The test also checks that the new daemon feeds the watchdog, and that a failed reload reports its
-// exit code.
+// descendant of the old daemon. When a service stops, systemd waits for the main process only if
+// that process is systemd's own child. The test also checks that the new daemon feeds the watchdog,
+// and that `lockfs reload` exits with the right code when a reload fails.
 func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	d, config, await := startService(t)
 	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))
@@ -108,8 +108,9 @@ func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
-// TestOldDaemonFailsIfNewDaemonDies kills the new daemon during a reload. The old daemon must exit
-// with an error, so that systemd restarts the service even if it has not switched its main PID yet.
+// TestOldDaemonFailsIfNewDaemonDies kills the new daemon during a reload. systemd may still regard
+// the old daemon as the service's main process. The old daemon must therefore exit with an error,
+// so that systemd restarts the service.
 func TestOldDaemonFailsIfNewDaemonDies(t *testing.T) {
 	d, _, await := startService(t)
 	next, _ := beginReload(t, d, await)

@@ -154,7 +154,8 @@ const lineReader = ` bash -c 'echo now he""re; while read -r l; do echo got $l; 
 
 // suspend types Ctrl-Z and waits until every process of the job has stopped. Waiting for the prompt
 // is not enough, because the shell prints it as soon as its direct child stops. Another process of
-// the job could still be running and consume the next keystrokes, even under flock(1).
+// the job could still be running and consume the next keystrokes. This race is not specific to
+// `lockfs run`; flock(1) has it too.
 func (w *terminal) suspend() {
 	w.t.Helper()
 	group, err := unix.IoctlGetUint32(int(w.master.Fd()), unix.TIOCGPGRP)
@@ -186,10 +187,12 @@ func (w *terminal) awaitNoProcess(args ...string) {
 	})
 }
 
-// continueLineReader brings a stopped lineReader to the foreground. It waits until the shell has
-// printed the job's command line, after which the shell no longer reads input. The reader cannot
-// use a SIGCONT trap to announce that it is ready: if the signal arrives just before read(2), bash
-// runs the trap only after the next line of input.
+// continueLineReader brings the stopped job that runs the lineReader script to the foreground. It
+// waits until the shell has printed the job's command line, after which the shell does not read
+// input.
+//
+// Having the script announce itself from a SIGCONT trap would not work. If the signal arrives just
+// before read(2), bash runs the trap only after the next line of input.
 func (w *terminal) continueLineReader() {
 	w.t.Helper()
 	w.typeText("fg\r")

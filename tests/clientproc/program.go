@@ -10,9 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Run calls the step callback repeatedly until it returns an error or the test calls Stop. Run then
-// prints the reason as the last line: "stopped", "done" for io.EOF, an errno name, or the text of
-// any other error. It returns the client's exit code.
+// Run calls the given function repeatedly, and returns the client's exit code. Its last line of
+// output says why the loop ended:
+//   - "stopped" if the test called Stop;
+//   - "done" if the function returned io.EOF;
+//   - the errno name or error text if the function returned any other error.
 func Run(step func() error) int {
 	var stopped atomic.Bool
 	go func() {

@@ -204,8 +204,9 @@ func (c *cluster) measure(name string, f func()) {
 	}
 }
 
-// settle waits until the cluster is idle: the log grows by at most one entry (a renewal) in half a
-// second, and the worker has no pending proposals. It fails if a host has lost its session.
+// settle waits until the cluster is idle. That means that the log grows by at most one entry (a
+// renewal) in half a second, and that the nonvoting host ("worker") has no pending proposals.
+// settle fails if a host has lost its session.
 func (c *cluster) settle() {
 	last := -2
 	c.await("a quiet log", func() (bool, error) {
@@ -221,7 +222,7 @@ func (c *cluster) settle() {
 	})
 }
 
-// awaitStatus waits until the numeric field key in the worker's status file equals want.
+// awaitStatus waits until a numeric field in the worker host's status file has the given value.
 func (c *cluster) awaitStatus(key string, want int) {
 	c.await(fmt.Sprint(key, "=", want), func() (bool, error) { return c.status(worker, key) == want, nil })
 }

@@ -18,8 +18,8 @@ const (
 	// holdCommand is the subcommand that runs this program as a holder: a process that opens files
 	// and keeps them open.
 	holdCommand = "hold"
-	// filesPerHolder is the most files that one holder opens. It is below the open file limit of
-	// most machines.
+	// filesPerHolder is the maximum number of files that one lock-holding helper process opens. It
+	// is below the open file limit of most machines.
 	filesPerHolder = 16384
 	// filesPerDir is the number of files in each directory of a generated tree.
 	filesPerDir = 1000
@@ -43,10 +43,13 @@ func treeFile(top string, i int) string {
 	return filepath.Join(top, fmt.Sprint("d", i/filesPerDir), fmt.Sprint("f", i%filesPerDir))
 }
 
-// hold starts holder processes that together take count locks at path, and waits until they have
-// all of them. The holders run concurrently and each takes an equal share of the locks. suffix is
-// an alias suffix, such as "@pr", to append to each file name. The returned function maps a file's
-// index to the PID of its holder.
+// hold takes the given number of locks in helper processes, and waits until all the locks are held.
+// The processes run concurrently, and each takes an equal share.
+//
+// The way argument says what to lock: the file at path (sameFile), each file in the tree at path
+// (treeFiles), or single bytes of those files (byteRanges). The suffix, such as "@pr", is appended
+// to each file name to form an alias. The returned function maps a file's index to the PID of its
+// holder.
 func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
 	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {

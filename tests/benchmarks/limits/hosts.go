@@ -7,8 +7,9 @@ import (
 )
 
 // hosts is the workload that tests the limit on the number of hosts. It adds the given number of
-// hosts to the cluster, and each takes a shared lock on the same file. Only the CPU time of the
-// leader and the worker is counted, because in production each host has its own CPUs.
+// hosts to the cluster, and each takes a shared lock on the same file. Only the CPU time of the two
+// original hosts is counted. The added hosts share this machine, but in production each would run
+// on its own CPUs.
 func hosts(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }

@@ -18,8 +18,9 @@ type load struct {
 	run   func(c *cluster, size int)
 }
 
-// One machine cannot run 16,384 daemons, so the "hosts" workload stops at 60 hosts. Larger clusters
-// are simulated in package steps.
+// loads lists the workloads and their full sizes. A cluster may have up to 16,384 hosts, but one
+// machine cannot run that many daemons, so the "hosts" workload stops at 60. Larger clusters are
+// simulated in lockd/internal/steps.
 var loads = []load{
 	{"waiters", 1 << 16, waitersForFile},
 	{"waiters-below", 1 << 16, waitersBelowDirectory},
@@ -34,8 +35,8 @@ var loads = []load{
 	{"hosts", 60, hosts},
 }
 
-// waitersForFile is the workload in which many requests on the worker host wait for one file that
-// the leader has locked. size is the number of requests.
+// waitersForFile is the workload in which the given number of requests wait for one file. The
+// leader holds the lock, and the requests come from the other host.
 func waitersForFile(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := func(host int) string { return treeFile(c.path(host, "tree"), 0) }
@@ -104,7 +105,8 @@ func waitersForCrowd(c *cluster, size int) {
 }
 
 // waitersAboveCrowd is the workload in which many requests wait for a directory that contains many
-// files locked on the same host. size is both the number of requests and the number of locks.
+// locked files. The requests and the locks are all on one host. The size argument gives the number
+// of each.
 func waitersAboveCrowd(c *cluster, size int) {
 	c.makeTree("tree", size)
 	c.hold(treeFiles, c.path(worker, "tree"), "@pr", size)
@@ -135,7 +137,7 @@ func (c *cluster) exitWaiters() {
 	c.killHolders()
 }
 
-// locksOfTree is the workload that locks every file of a tree in the given mode, EX or PR.
+// locksOfTree is the workload that locks every file of a tree. The mode argument is "EX" or "PR".
 func locksOfTree(c *cluster, top, mode string, size int) {
 	c.makeTree(top, size)
 	var pidOf func(int) int
@@ -156,8 +158,8 @@ func ranges(c *cluster, size int) {
 }
 
 // holdAndTearDown measures the cost of taking and listing the given number of locks. It then
-// measures the three ways to lose them: the holders exit, the locks are revoked, or the session
-// expires.
+// measures the cost of losing them through process exit, through revocation, and through session
+// expiry.
 func holdAndTearDown(c *cluster, size int, build, revoke func()) {
 	c.measure("build", build)
 	c.measure("ls", func() { c.run(size, "ls", c.path(worker)) })
@@ -234,7 +236,8 @@ func watchers(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// makeTree creates a tree with the given number of files, through the worker's mount.
+// makeTree creates a tree with the given number of files, through the mount of the nonvoting host
+// ("worker").
 func (c *cluster) makeTree(name string, size int) {
 	top := c.path(worker, name)
 	for i := 0; i < size; i += filesPerDir {

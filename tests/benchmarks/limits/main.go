@@ -13,8 +13,8 @@ import (
 const (
 	maxGrowth = 15
 	// noise is roughly the CPU time that the daemons spend on renewals and garbage collection even
-	// when idle. If a phase takes less than this at a tenth of the full size, its growth is
-	// computed as if it had taken this long.
+	// when idle. The benchmark divides the CPU time of each measurement by that of a run one tenth
+	// the size. A divisor smaller than noise is rounded up to it.
 	noise = 30 * time.Millisecond
 	// If a run uses less CPU time in total than longRun, it is repeated, because a single garbage
 	// collection can distort a short phase. shortRuns is the total number of runs in that case.
@@ -83,7 +83,11 @@ func compare(program string, l load, size int) error {
 }
 
 // measure runs a workload several times and returns the median CPU time of each phase. If the first
-// run is long, it returns that run's times instead. On error, it returns the phases that completed.
+// run uses more CPU time than longRun, it is not repeated. On error, measure returns the phases
+// that completed.
+//
+// The size argument is passed to the workload, and crowd is the number of processes or goroutines
+// that share the work.
 func measure(program string, l load, size, crowd int) ([]phase, error) {
 	var runs [][]phase
 	for len(runs) < shortRuns {
@@ -106,7 +110,7 @@ func measure(program string, l load, size, crowd int) ([]phase, error) {
 	return medians, nil
 }
 
-// runOnce runs a load on a new cluster.
+// runOnce runs a workload on a new cluster, and returns the CPU time of each phase.
 func runOnce(program string, l load, size, crowd int) ([]phase, error) {
 	c := &cluster{program: program, crowd: crowd}
 	defer c.close()

@@ -94,8 +94,8 @@ func awaitConsul(s *service, i int) error {
 // consulHTTP keeps one connection open for each client.
 var consulHTTP = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 200}, Timeout: 6 * time.Minute}
 
-// consulCall sends an HTTP request to Consul and decodes the JSON response into the last argument,
-// unless that is nil.
+// consulCall sends an HTTP request to Consul. If answer is not nil, the JSON response is decoded
+// into it.
 func consulCall(method, address, path string, body []byte, answer any) error {
 	_, err := consulCallIndex(method, address, path, body, answer)
 	return err

@@ -89,8 +89,8 @@ type missingPackage struct{ name string }
 
 func (m *missingPackage) Error() string { return m.name + " is not installed" }
 
-// findProgram looks up a program in PATH. If the program is missing, the error names the Debian
-// package that provides it, which is passed as the second argument.
+// findProgram looks up a program in PATH. The second argument is the Debian package that provides
+// the program. If the program is missing, the error names that package.
 func findProgram(program, of string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {
@@ -107,7 +107,8 @@ const (
 )
 
 // measureParts runs the parts of the benchmark that -parts selects. The "network" part must run
-// last, because delaySyncs cannot be undone.
+// last, because it delays the fsync calls of all servers started afterward, and that cannot be
+// undone.
 func (o options) measureParts(ctx context.Context) (err error) {
 	parts := strings.Split(o.parts, ",")
 	for _, part := range parts {

@@ -56,7 +56,8 @@ type dot struct {
 }
 
 // dots returns the plot's dots for one row of the results table. Each dot shows how many times
-// better lockfs is than one other service. The local baselines get no dot.
+// better lockfs is than one other service. Baselines that run within a single kernel, without a
+// network, get no dot.
 func (r *results) dots(w row) (dots []dot) {
 	us, ok := 0.0, false
 	for _, s := range r.Services {

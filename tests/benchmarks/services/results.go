@@ -142,7 +142,8 @@ func (m measurement) String() string {
 	return text
 }
 
-// formatDuration formats a duration in nanoseconds with three digits and a unit.
+// formatDuration formats a duration with three digits and a suitable unit. Its argument is in
+// nanoseconds.
 func formatDuration(ns float64) string {
 	for _, u := range []struct {
 		size float64

@@ -20,8 +20,8 @@ import (
 // follows a relay.
 type tripCounts [][]float64
 
-// measureRoundTrips counts the round trips with three and with five voters, and writes
-// round-trips.md.
+// measureRoundTrips counts the network round trips that each operation takes in each replicated
+// service. It measures clusters of three and five voters, and writes the results to round-trips.md.
 func (o options) measureRoundTrips(ctx context.Context) error {
 	text := fmt.Sprintf("Round trips of %v on the leader / a follower / a relayed host; the other host is a follower.\n", o.roundTrip)
 	for _, voters := range []int{3, 5} {
@@ -50,8 +50,9 @@ func (o options) measureRoundTrips(ctx context.Context) error {
 	return os.WriteFile(filepath.Join(o.out, "round-trips.md"), []byte(text), 0o644)
 }
 
-// chooseHosts returns the addresses of the hosts to measure, in the column order of tripCounts. It
-// also returns the address of a second follower, for the operations that involve two hosts.
+// chooseHosts returns the addresses of the hosts to measure: the leader, a follower, and a host
+// behind a relay if there is one. It also returns the address of another follower, for the
+// operations that involve two hosts.
 func (s *service) chooseHosts(t topology) (here []string, other string, err error) {
 	_, others, err := s.findLeader(s)
 	if err != nil {
@@ -118,10 +119,11 @@ func formatTrips(voters int, all []*service, counts []tripCounts) string {
 	return b.String()
 }
 
-// mountClient is a trips.Client that uses the files in a directory of a lockfs mount. The clients
-// of package load cannot be used in this process, because they make raw system calls. A garbage
-// collection would wait for such a call and meanwhile stop this process's proxies, which the call
-// needs in order to finish.
+// mountClient is a trips.Client that uses the files in a directory of a lockfs mount.
+//
+// The clients of package load would deadlock here, because they make raw system calls. This process
+// also runs the network proxies that such a call needs in order to finish. A garbage collection
+// would stop those proxies and then wait for the call.
 type mountClient string
 
 func (dir mountClient) Lock(name string) (trips.Lock, error) {
@@ -143,8 +145,8 @@ func (f openFile) Write(value []byte) error {
 	return err
 }
 
-// peerClient is a trips.Client for a service other than lockfs, where a lock and its value are
-// separate objects.
+// peerClient is a trips.Client for a service other than lockfs. In these services, a lock and its
+// value are separate objects.
 type peerClient struct{ client load.Client }
 
 func (c peerClient) Lock(name string) (trips.Lock, error) {

@@ -15,12 +15,13 @@ type service struct {
 	// start starts the servers, with their data in dir, and waits until they respond. It must be
 	// called on the main goroutine.
 	start func(s *service, dir string) error
-	// dial creates a client. If it is nil, the clients are processes that use a file system.
+	// dial connects a client to the service. It is nil for services that are accessed through
+	// files, whose clients run as separate processes.
 	dial load.Dial
 	// unsupported maps each workload that the service cannot run to the reason.
 	unsupported map[string]string
-	// findLeader returns a function that kills the current leader, and the addresses of the other
-	// servers. It is nil if the service has no leader.
+	// findLeader identifies the current leader. It returns a function that kills that server, along
+	// with the other servers' addresses. The field is nil if the service has no leader.
 	findLeader func(s *service) (outage func() error, others []string, err error)
 	// restartLeader restarts the killed leader and waits until it responds.
 	restartLeader func(s *service) error
@@ -83,7 +84,8 @@ func replicatedServices(bin string, t topology) []*service {
 // and ZooKeeper's lock recipe can end up waiting for itself.
 const impatient = "#impatient"
 
-// markImpatient appends the impatient suffix to each address, in place.
+// markImpatient appends "#impatient" to each address, in place. A client with such an address times
+// out slow calls, so that they can be retried.
 func markImpatient(addresses []string) []string {
 	for i := range addresses {
 		addresses[i] += impatient

@@ -16,8 +16,9 @@ type row struct {
 	goals         []goal
 }
 
-// goal is a performance target relative to other services, which the includes field selects. To
-// meet it, lockfs must outperform the best of those services by the given factor.
+// A goal is a performance target relative to a group of other services. To meet it, lockfs must
+// outperform the best service in the group by goal.factor. The goal.includes function selects the
+// group.
 type goal struct {
 	reference string // how the table describes the best of those services
 	includes  func(*service) bool
@@ -84,8 +85,9 @@ var rows = []row{
 	{"flock", 1, "pairs/s", perSecond, formatNumber, false, []goal{{"the loopback", isLoopback, 1 / 0.7, false}}},
 }
 
-// ownGoal is a target that compares two workloads on lockfs itself. One workload must reach the
-// given share of the reference workload's throughput, with the same number of clients.
+// An ownGoal is a target for one lockfs workload relative to another lockfs workload, the
+// reference. With the same number of clients, the ratio of their throughputs must be at least
+// ownGoal.share.
 type ownGoal struct {
 	workload, reference string
 	clients             int

@@ -207,7 +207,7 @@ func (z *zkClient) Fresh(name string) (load.Lock, error) {
 	return l, nil
 }
 
-// Value returns a value whose znode is created by the first write.
+// Value returns a handle for the named znode. The znode is not created until the first write.
 func (z *zkClient) Value(name string) (load.Value, error) { return zkValue{z.c, "/" + name}, nil }
 
 func (z *zkClient) Close() error { z.c.Close(); return nil }
@@ -240,11 +240,13 @@ func (l *zkLock) Release() error {
 // zkTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
 const zkTimeout = time.Second
 
-// callWithTimeout runs a call and returns the call's error as its first result. The timeout applies
-// only if the client's address has the suffix "#impatient". Such a client starts a new session if
-// the call fails or times out, and the second result is the error from reconnecting. The new
-// session is needed because the library's lock recipe can leave a znode in the queue when a leader
-// dies. It would then wait behind that znode for as long as the session lasts.
+// callWithTimeout runs a lock operation. Its first result is the operation's error, and its second
+// is any error from reconnecting.
+//
+// The timeout applies only if the client's address has the suffix "#impatient". Such a client
+// reconnects with a new session if the operation fails or times out. It needs a new session because
+// the library's lock recipe can leave a znode in the queue when a leader dies. The client would
+// otherwise wait behind its own znode for as long as the session lasts.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil

@@ -13,7 +13,7 @@ import (
 type Client interface {
 	// Lock acquires an exclusive lock, creating it if necessary. It blocks until the lock is free.
 	Lock(name string) (Lock, error)
-	// Set writes a value, creating it if necessary.
+	// Set writes a value to the named key or file, which is created if it does not exist.
 	Set(name string, value []byte) error
 }
 
@@ -33,8 +33,8 @@ type Setting struct {
 // An Operation is a scenario whose round trips are counted. Each is one row of the results table.
 type Operation struct {
 	Name string
-	// Goal is the maximum number of round trips that lockfs may need on a follower in a cluster of
-	// three voters.
+	// Goal is the maximum number of round trips that lockfs is allowed for this operation. It
+	// applies to a follower in a cluster of three voters.
 	Goal float64
 
 	before func(Client, string) error // setup that uses the name first; nil for a new name

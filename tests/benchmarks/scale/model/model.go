@@ -91,7 +91,8 @@ type costs struct {
 // renewals and per ordinary log entry.
 type sessionCosts struct{ renewal, entry float64 }
 
-// fitRelayCosts derives the costs of a cluster with relays from the mean of two samples.
+// fitRelayCosts estimates the leader's costs in a cluster that has relays. It averages a and b,
+// which are measurements of two real clusters.
 func fitRelayCosts(a, b sample, session sessionCosts) costs {
 	mean := func(of func(sample) float64) float64 { return max(0, (of(a)+of(b))/2) }
 	c := costs{hasRelays: true, renewalCPU: session.renewal}
@@ -198,8 +199,9 @@ func (l *leaderModel) addRequest(r request) {
 	l.startBatch()
 }
 
-// startBatch replicates the next batch of requests, unless one is already in progress. A batch
-// counts as committed when half of the hosts have received it.
+// startBatch replicates the next batch of requests, unless the previous batch is still in progress.
+// The model approximates a quorum as half of the hosts, so a batch counts as committed halfway
+// through sending it.
 func (l *leaderModel) startBatch() {
 	if l.working || len(l.queue) == 0 {
 		return
@@ -260,8 +262,10 @@ func (c *costs) keepAlive(hosts, ttl float64) cost {
 	return cost{cpu: c.idleCPU.forHosts(hosts) + r.cpu*renewals/ttl, bytes: c.idleBytes.forHosts(hosts) + r.bytes*renewals/ttl}
 }
 
-// simulate forecasts the behavior of a cluster from two simulations: one in which 93% of requests
-// are keep-alives, and one that is saturated with requests for new locks.
+// simulate forecasts the behavior of a cluster by running two simulations. The first gives the
+// utilization and latency under a typical load, in which 93% of requests are session renewals (the
+// share reported for Chubby). The second saturates the leader with requests for new locks, and
+// gives the maximum lock rate.
 func simulate(c costs, hosts, ttl float64) (o forecast) {
 	start := func() *leaderModel {
 		l := &leaderModel{costs: c, hosts: hosts}

@@ -37,8 +37,9 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
-// TestRelayCostsGrowWithSessionsOnly checks that the model of a cluster with relays does not
-// mistake noise between two samples for a cost that grows with the number of hosts.
+// TestRelayCostsGrowWithSessionsOnly checks that, with relays, only the given per-session costs
+// grow with the size of the cluster. The two samples differ in CPU time. The model must treat that
+// difference as measurement noise, and not extrapolate it.
 func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	c := fitRelayCosts(
 		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
