@@ -82,8 +82,10 @@ func countRecords(log []byte) (n int, err error) {
 	return n, nil
 }
 
-// appendProgram VIEW DIR HOST N appends N records to DIR/log, each under the lock. Before each
+// appendProgram appends N records to the file DIR/log, taking the lock for each one. Before each
 // append, it checks that all ways of reading the file return the same contents.
+//
+// Arguments: VIEW DIR HOST N
 func appendProgram(args []string) int {
 	view, path, host, left := args[0], filepath.Join(args[1], "log"), args[2], int(parseNumber(args[3]))
 	copies, err := openCopyTargets(args[1], host)
@@ -245,8 +247,9 @@ func spliceFile(from, to, length int) (n int, err error) {
 	return n, nil
 }
 
-// appendRecord appends a record to a log in one of three ways, and checks the offset of the
-// descriptor afterwards.
+// appendRecord appends a record to a file, and then checks the descriptor's offset. The way
+// argument selects the method: lseek and write, O_APPEND, or copy_file_range. The log argument is
+// the file's current contents.
 func (c copyTargets) appendRecord(fd, way int, log, record []byte) (err error) {
 	end := int64(len(log) + len(record))
 	switch way % 3 {

@@ -112,7 +112,9 @@ func cachedValueProgram(args []string) int {
 	})
 }
 
-// incrementProgram DIR N adds one to the number in DIR/number, N times.
+// incrementProgram increments the number in the file DIR/number N times.
+//
+// Arguments: DIR N
 func incrementProgram(args []string) int {
 	n := int(parseNumber(args[1]))
 	return clientproc.Run(func() error {

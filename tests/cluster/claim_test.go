@@ -31,9 +31,11 @@ func TestOnlyOneHostClaimsAJob(t *testing.T) {
 	}
 }
 
-// claimProgram KIND FROM TO N MOUNT… creates numbered jobs and races to rename each one through all
-// the mounts. KIND is "file" or "directory", FROM and TO are the prefixes of the old and new paths,
-// and the jobs are numbered from N-1 down to 1.
+// claimProgram checks that exactly one host wins when several race to rename the same job. It
+// creates jobs numbered from N-1 down to 1, and renames each through all the mounts concurrently.
+// KIND is "file" or "directory". FROM and TO are the prefixes of the old and new paths.
+//
+// Arguments: KIND FROM TO N MOUNT…
 func claimProgram(args []string) int {
 	n, mounts := parseNumber(args[3]), args[4:]
 	return clientproc.Run(func() (err error) {

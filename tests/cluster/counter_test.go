@@ -15,8 +15,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// countProgram DIR NAME repeatedly increments the number in the file NAME, each time under an EX
-// lock. It prints "> N" before it commits N, and "< N TOKEN" afterwards.
+// countProgram repeatedly increments the number in the file DIR/NAME, each time under an EX lock.
+// It prints "> N" before it commits N, and "< N TOKEN" afterwards.
+//
+// Arguments: DIR NAME
 func countProgram(args []string) int {
 	path := filepath.Join(args[0], args[1])
 	return clientproc.Run(func() error {

@@ -41,8 +41,8 @@ const (
 	// parent holds the lock and waits for the child.
 	closedBeforeCommand = `%[3]s -o $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// rangeHolder starts a single-threaded process that locks a byte range. Running
-	// letPythonRequest then makes the process request the lock on the file "a".
+	// rangeHolder starts a single-threaded process that locks a byte range of the file "r". Running
+	// letPythonRequest then makes the process request a flock on the file "a".
 	rangeHolder = `python3 $W/holder.py r a & until [ -e $W/has ]; do sleep 0.02; done`
 
 	// threadedHolder starts a process that locks the file "a". Running letPythonRequest then makes
@@ -55,9 +55,10 @@ const (
 	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
 		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
 
-		// replaceChildByHeir makes the child process started by lockByLastingChild exit. It then
-		// waits until listings attribute the lock to another process that shares the descriptor. It
-		// must run on a different host than the child.
+		// replaceChildByHeir is a script that makes the child process started by lockByLastingChild
+		// exit. The script then waits until listings attribute the lock to another process that
+		// shares the descriptor. It must not run on the child's host; it signals the child through
+		// a file in the shared directory $W.
 	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
 		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
 
@@ -66,9 +67,10 @@ const (
 	killWaiterLater = ` & until ls ${K/$M/$M/.lockfs/waiting}/b 2>/dev/null | grep -q @; do sleep 0.02; done; sleep 4; kill $!; wait $!`
 )
 
-// pythonHolder is the source of holder.py FIRST [SECOND [SECONDS]]. It locks FIRST, which is a file
-// name, or r for a byte range. Once $W/go exists, it locks SECOND. If SECONDS is given, a second
-// thread releases FIRST after that many seconds.
+// pythonHolder is the source of holder.py, whose arguments are FIRST [SECOND [SECONDS]]. FIRST and
+// SECOND each name a file to lock, except that "r" selects a byte range. The program locks FIRST,
+// waits for a file named "go" to appear in the test's work directory, and then locks SECOND. If
+// SECONDS is given, a second thread releases FIRST after that many seconds.
 const pythonHolder = `
 import errno, fcntl, os, sys, threading, time
 K, Q, W = (os.environ[x] for x in "KQW")

@@ -14,8 +14,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestDeadlocks creates real and apparent deadlocks between processes on three hosts. Only the real
-// ones must be broken, each with a single EDEADLK, and every host must list them.
+// TestDeadlocks creates real and apparent deadlocks between processes on three hosts. Each real
+// deadlock must be broken with a single EDEADLK, and be listed on every host. An apparent deadlock
+// must not be broken.
 func TestDeadlocks(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("python3"); err != nil {
@@ -91,8 +92,9 @@ func mustRefuseOne(t *testing.T, participants []participant) {
 // minWait is how long a request must stay pending for the test to consider it blocked.
 const minWait = 200 * time.Millisecond
 
-// startDeadlock has each participant take its first lock, and then starts the requests. If ordered
-// is set, each request is listed as waiting before the next one starts.
+// startDeadlock has each participant take its first lock, and then make the request that is meant
+// to block. If the ordered argument is true, it waits for each request to be listed as waiting
+// before it starts the next.
 func startDeadlock(t *testing.T, c *harness.Cluster, dir string, participants []participant, ordered bool) {
 	t.Helper()
 	work := t.TempDir()
@@ -132,8 +134,9 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 	return harness.WaitFirst(waits...)
 }
 
-// mustAllSucceed waits for all requests, and checks that each is either granted or killed by
-// killWaiterLater. Each participant releases its locks once its request has finished.
+// mustAllSucceed waits for every participant's request to finish, and checks that each was granted.
+// The exception is a request whose command includes killWaiterLater, which may die of SIGTERM
+// instead. Each participant releases its locks once its request has finished.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()
 	for len(participants) > 0 {

@@ -12,8 +12,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestExclusion checks that a lock on one host excludes conflicting requests on another, through
-// each locking interface: descriptors, values, byte ranges, dlmfs and slots.
+// TestExclusion checks that a lock on one host excludes conflicting requests on another. It covers
+// locks taken by opening a file, byte ranges, the `dlmfs` view and semaphore slots. It also checks
+// that each holder sees the previous holder's value.
 func TestExclusion(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix", "dlmfs"}})
@@ -102,7 +103,8 @@ func TestExclusion(t *testing.T) {
 // semaphore's files whenever lockfs allows it. Two commands must never run in the same slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
-	// Descriptor 8 makes a waiting run give up when its daemon dies, instead of waiting for the next.
+	// The script passes each `lockfs run` an open descriptor of the mount (8<$M). If the daemon
+	// dies, that descriptor makes `lockfs run` give up instead of waiting for a new daemon.
 	const script = `
 		inside='flock -n $WORK/$LOCKFS_SLOT sh -c "echo $LOCKFS_SLOT >>$WORK/runs; sleep 0.01" || echo two in $LOCKFS_SLOT >>$WORK/wrong'
 		over() { [ -e $WORK/stop ] || [ -e $T/killed ]; }

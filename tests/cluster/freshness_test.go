@@ -110,7 +110,7 @@ var freshnessCases = map[string]func(there, here, beside string) error{
 	},
 }
 
-// checkMoved checks that dir contains the name new but not the name old.
+// checkMoved checks that dir/new exists and dir/old does not.
 func checkMoved(dir string) error {
 	var st unix.Stat_t
 	if newErr, oldErr := unix.Stat(dir+"/new", &st), unix.Stat(dir+"/old", &st); newErr != nil || oldErr != unix.ENOENT {
@@ -119,8 +119,10 @@ func checkMoved(dir string) error {
 	return nil
 }
 
-// namesAfterProgram CASE THERE HERE N BESIDE runs one of freshnessCases N times on the given
-// mounts.
+// namesAfterProgram runs the named scenario from freshnessCases N times. THERE is a mount on the
+// host that makes the change. HERE and BESIDE are two mounts on the host that must see it.
+//
+// Arguments: CASE THERE HERE N BESIDE
 func namesAfterProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return clientproc.Run(func() error {

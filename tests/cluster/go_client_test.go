@@ -16,8 +16,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// goClientProgram exercises package fs/client and prints a line for each step. Its arguments are
-// one of: campaign PATH ADDRESS, observe PATH, wait PATH TIMEOUT, or both PATH PATH.
+// goClientProgram exercises package fs/client and prints a line for each step. Its arguments take
+// one of these forms:
+//
+//	campaign PATH ADDRESS
+//	observe PATH
+//	wait PATH TIMEOUT
+//	both PATH PATH
 func goClientProgram(args []string) int {
 	ctx := context.Background()
 	var err error
@@ -71,8 +76,9 @@ func lockBoth(ctx context.Context, first, second string) error {
 }
 
 // TestGoClientsElectLeader runs a leader election among programs on three hosts. The next candidate
-// takes over when the leader is killed, and when its lock is revoked after all daemons have been
-// reloaded. Every host observes each leader. A candidate that times out leaves no request behind.
+// must take over when the leader is killed. The test then reloads all daemons and revokes the new
+// leader's lock, and again a candidate must take over. Every host must observe each leader. A
+// candidate that times out must leave no request behind.
 func TestGoClientsElectLeader(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})

@@ -92,7 +92,7 @@ func waitReadable(milliseconds int, fds ...int) {
 	_, _ = unix.Poll(poll, milliseconds)
 }
 
-// inotifyProgram DIR prints the events of DIR, as "FLAG NAME".
+// inotifyProgram watches the directory given as its argument, and prints each event as "FLAG NAME".
 func inotifyProgram(args []string) int {
 	fd, err := newInotify(args[0], unix.IN_DONT_FOLLOW|unix.IN_ALL_EVENTS&^(unix.IN_ACCESS|unix.IN_OPEN|unix.IN_CLOSE_NOWRITE))
 	if err != nil {
@@ -125,9 +125,11 @@ func inotifyProgram(args []string) int {
 	})
 }
 
-// inotifyDelayProgram DIR OTHER-DIR N commits N values to DIR/f. For each one, it prints the delay
-// in nanoseconds until inotify reports the commit in OTHER-DIR, which is the same directory on
-// another host.
+// inotifyDelayProgram commits N values to the file DIR/f. For each one, it prints the delay in
+// nanoseconds until inotify reports the commit in OTHER-DIR, which is the same directory on another
+// host.
+//
+// Arguments: DIR OTHER-DIR N
 func inotifyDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
 	file, err := clientproc.Open(filepath.Join(args[0], "f"), unix.O_RDWR)
@@ -172,8 +174,8 @@ func inotifyDelayProgram(args []string) int {
 	})
 }
 
-// followFileProgram FILE follows a file the way programs follow their configuration: it adds a
-// watch, reads and prints the file, waits for an event, and repeats.
+// followFileProgram follows the file given as its argument, the way programs follow their
+// configuration. It adds a watch, reads and prints the file, waits for an event, and repeats.
 func followFileProgram(args []string) int {
 	watch, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {
@@ -209,9 +211,9 @@ func followFileProgram(args []string) int {
 	})
 }
 
-// watchReplacedProgram THERE HERE checks that a watch on a replaced file reports IN_DELETE_SELF.
-// Its arguments are the paths of the same file on two hosts. It looks up the file at HERE, replaces
-// it at THERE, and only then adds the watch to the old file.
+// watchReplacedProgram checks that a watch on a replaced file reports IN_DELETE_SELF. Its two
+// arguments are paths of the same file on different hosts. It looks up the file through the second
+// path, replaces it through the first, and only then adds a watch to the old file.
 func watchReplacedProgram(args []string) int {
 	there, here := args[0], args[1]
 	return clientproc.Run(func() error {
@@ -276,8 +278,11 @@ func inputClosed() bool {
 	return err == nil && poll[0].Revents&unix.POLLHUP != 0
 }
 
-// changeFilesProgram DIR PREFIX N makes N changes in DIR, one every 30 ms. It creates, writes,
-// renames and removes its own files, and finally creates PREFIX-end, which it leaves in place.
+// changeFilesProgram makes N changes in DIR, one every 30 ms. It creates, writes, renames and
+// removes files whose names start with PREFIX. Finally it creates a file named PREFIX-end, and
+// leaves that file in place.
+//
+// Arguments: DIR PREFIX N
 func changeFilesProgram(args []string) int {
 	dir, prefix, n := args[0], args[1], int(parseNumber(args[2]))
 	next := time.Now()

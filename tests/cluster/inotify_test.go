@@ -207,9 +207,10 @@ func testWatchedDirectoryAndLink(t *testing.T, c *harness.Cluster) {
 	link.waitForEvents(t, "DELETE_SELF ")
 }
 
-// testOvertakenEvents checks that watched files and directories still report being renamed, even if
-// they are removed or looked up before the daemon emits the event. A burst of changes in another
-// directory keeps the daemon busy for that long.
+// testOvertakenEvents checks that a watch reports a remote rename even if other operations overtake
+// the event. Before the daemon emits the event, the renamed file or directory is removed, or is
+// looked up under its new name. To create that window, the test first gives the daemon a backlog of
+// events in another directory.
 func testOvertakenEvents(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0], c.Hosts[1]
 	makeDirOnAllHosts(t, c, "overtaken")
@@ -297,9 +298,10 @@ func testEventsArriveOnce(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testUnwatchedDirectoryIsFree changes a directory on one host. No process on a second host has
-// looked that directory up, so the second host's daemon must not emit events for the changes until
-// a process watches it. The test detects emitted events by counting FUSE mknod requests.
+// testUnwatchedDirectoryIsFree checks that a daemon emits no inotify events for remote changes in a
+// directory that no local process has looked up. Such a directory cannot have a watch. The events
+// must start once a process watches it. The daemon emits a creation event by calling mknod on its
+// own mount, so the test counts FUSE mknod requests.
 func testUnwatchedDirectoryIsFree(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "unseen")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -353,8 +355,8 @@ func testLockNoticesAsAttrib(t *testing.T, c *harness.Cluster) {
 	})
 }
 
-// testEventDelay measures how long after a commit inotify reports it on another host. Every commit
-// must be reported.
+// testEventDelay measures the delay between a commit on one host and its inotify event on another.
+// Every commit must be reported.
 func testEventDelay(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "latency")
 	c.Hosts[0].MustRunScript(t, `echo 0 > $M/latency/f`)
@@ -379,9 +381,9 @@ func logDelays(t *testing.T, name string, p *clientproc.Process) {
 	t.Logf("%s: p50 %v p99 %v", name, delays[len(delays)/2], delays[len(delays)*99/100])
 }
 
-// testFollowReplacedFile has a program follow a file that another host replaces, sometimes several
-// times in a row. The program must always end up with the latest contents, although only inotify
-// can wake it.
+// testFollowReplacedFile runs a program that rereads a file whenever inotify reports a change, and
+// at no other time. Another host replaces the file, sometimes several times in a row. The program
+// must always end up with the latest contents.
 func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "replaced")
 	a := c.Hosts[0].Shell(t)
@@ -480,8 +482,8 @@ func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// checkEventSum replays a watcher's events. It checks that they are consistent, and that exactly
-// three files remain: the PREFIX-end file that each client creates last.
+// checkEventSum replays a watcher's events and checks that they are consistent. Exactly three files
+// must remain at the end, because each of the three clients leaves one behind.
 func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	t.Helper()
 	files, lines := map[string]bool{}, w.Lines()
@@ -508,8 +510,9 @@ func checkEventSum(t *testing.T, w *inotifyWatcher) {
 	}
 }
 
-// testDaemonKilledUnderWatch kills a daemon while it emits events for another host's changes and a
-// local client changes the same directory. The daemon must exit, and its client must not hang.
+// testDaemonKilledUnderWatch kills a daemon that is busy emitting inotify events for a directory.
+// Both a remote client and a local client are modifying that directory at the time. The daemon must
+// exit, and the local client must not hang.
 func testDaemonKilledUnderWatch(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "killed")
 	a, b := c.Hosts[0], c.Hosts[1]

@@ -9,8 +9,8 @@ import (
 )
 
 // TestDaemonKilled kills the daemon of a host on which a process holds a lock. The process may keep
-// working until the lease expires, so another host must not get the lock before then. It gets the
-// lock once the session has expired.
+// working until the lease expires, so a waiter on another host must not get the lock before then.
+// The waiter must get the lock once the session has expired.
 func TestDaemonKilled(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})

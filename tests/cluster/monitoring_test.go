@@ -37,9 +37,10 @@ func httpGet(address, path string) (code int, text string) {
 	return answer.StatusCode, string(body)
 }
 
-// TestMonitoring checks that a host shows the locks, waiters and deadlock of two other hosts, as
-// well as the host list, through .lockfs, `lockfs ls` and HTTP. When the other two are killed, it
-// must report that it is alive but not ready.
+// TestMonitoring checks what one host shows about two others through .lockfs, `lockfs ls` and HTTP.
+// The host must show their locks, their waiters and a deadlock between them, as well as the host
+// list. When the other two are killed, the surviving host must report that it is alive but not
+// ready.
 func TestMonitoring(t *testing.T) {
 	t.Parallel()
 	c, addresses := startClusterWithHTTP(t, "lock", "posix")

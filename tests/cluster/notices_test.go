@@ -19,8 +19,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// noticesProgram WAIT PATH prints the lines of a notice stream until it ends. WAIT selects how to
-// wait for them: block (a blocking read), poll, or epoll (edge-triggered).
+// noticesProgram prints each line of the notice stream at PATH until the stream ends. WAIT selects
+// how it waits for the next line: "block" (a blocking read), "poll" or "epoll" (edge-triggered).
+//
+// Arguments: WAIT PATH
 func noticesProgram(args []string) int {
 	flags := map[string]int{"block": 0, "poll": unix.O_NONBLOCK, "epoll": unix.O_NONBLOCK}[args[0]]
 	fd, err := clientproc.Open(args[1], flags)
@@ -202,8 +204,9 @@ func testNoticeKinds(t *testing.T, c *harness.Cluster, a, b *actor.Actor) {
 	b.MustReturn("ok", "close p", "close q")
 }
 
-// testCrowdNotices has 200 processes on three hosts wait for one lock. Each gets the lock once, in
-// request order within its host, and every host delivers a notice for every step.
+// testCrowdNotices has 200 processes on three hosts wait for one lock. Each must get the lock once,
+// in request order within its host. Every host must deliver a notice whenever one of the processes
+// blocks, gets the lock or releases it.
 func testCrowdNotices(t *testing.T, c *harness.Cluster) {
 	const crowd = 200
 	holder := actor.Start(t, c.Hosts[0].LockMount)
@@ -379,9 +382,9 @@ func testNoticePermissions(t *testing.T, c *harness.Cluster) {
 	w.Kill()
 }
 
-// testHolderKilledNotices kills the leader's daemon while one of its processes holds a lock that
-// another host is waiting for. The surviving hosts deliver notices for the departed host, the lost
-// lock and the next grant.
+// testHolderKilledNotices kills the leader's daemon while a process on that host holds a lock.
+// Another host is waiting for the lock. The surviving hosts must deliver notices for the departed
+// host, the lost lock and the next grant.
 func testHolderKilledNotices(t *testing.T, c *harness.Cluster) {
 	leader := c.Leader()
 	dead, name := c.Hosts[leader], harness.HostName(leader)

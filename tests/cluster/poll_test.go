@@ -164,9 +164,12 @@ func TestPoll(t *testing.T) {
 	})
 }
 
-// pollDelayProgram DIR OTHER-DIR NAME N measures how quickly a holder learns of a waiter, N times.
-// It locks NAME in DIR and opens it in OTHER-DIR, which is the same directory on another host. It
-// prints the nanoseconds from the start of that open until poll(2) reports POLLPRI to the holder.
+// pollDelayProgram measures how quickly a holder learns of a waiter on another host. It plays both
+// roles, through DIR and OTHER-DIR, which are the same directory on two hosts. In each of N rounds,
+// it locks DIR/NAME and then requests OTHER-DIR/NAME. It prints the nanoseconds from the start of
+// that request until poll(2) reports POLLPRI on the holder's descriptor.
+//
+// Arguments: DIR OTHER-DIR NAME N
 func pollDelayProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return clientproc.Run(func() error {

@@ -19,7 +19,7 @@ const (
 	checkUnknown = 74
 )
 
-// mustAnswerCheck runs `lockfs check` for a sequencer on host d, and checks its exit code.
+// mustAnswerCheck has host d run `lockfs check` with the given sequencer, and checks the exit code.
 func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int) {
 	t.Helper()
 	if r := d.RunScript(t, fmt.Sprintf("$BIN check --mount $M '%s'", sequencer), limit); r.Code != want {
@@ -27,9 +27,9 @@ func mustAnswerCheck(t *testing.T, d *harness.Daemon, sequencer string, want int
 	}
 }
 
-// TestSequencerOfReleasedLockIsRefused checks that every host confirms a sequencer while its lock
-// is held, even right after the grant. Once the descriptor is closed, no host confirms it, whether
-// the lock is free or held by someone else.
+// TestSequencerOfReleasedLockIsRefused asks every host whether the lock that a sequencer identifies
+// is held. All must say yes while it is held, even right after the grant. Once the descriptor is
+// closed, none may say yes, whether the file is unlocked or has a new holder.
 func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
@@ -39,8 +39,10 @@ func TestSequencerOfReleasedLockIsRefused(t *testing.T) {
 	}
 }
 
-// sequencersProgram ROUNDS MOUNT… takes a lock on each host in turn, and checks its sequencer on
-// all hosts, both while the lock is held and after it is released.
+// sequencersProgram takes a lock on each host in turn. It checks the lock's sequencer on all hosts,
+// both while the lock is held and after it is released.
+//
+// Arguments: ROUNDS MOUNT…
 func sequencersProgram(args []string) int {
 	var hosts []int // a descriptor in each mount, for the checks
 	for _, mount := range args[1:] {
@@ -99,9 +101,10 @@ func sequencersProgram(args []string) int {
 	return 0
 }
 
-// TestPausedHolderIsNotConfirmed pauses the daemon of a host on which a process holds a lock. While
-// the session lasts, other hosts cannot know whether the process still holds the lock, so the check
-// is inconclusive. Once the session expires, the check reports that the lock is no longer held.
+// TestPausedHolderIsNotConfirmed runs `lockfs check` for a lock whose holder's daemon is paused.
+// While that daemon's session lasts, other hosts cannot know whether the lock is still held, so the
+// result must be inconclusive. Once the session expires, the command must report that the lock is
+// not held.
 func TestPausedHolderIsNotConfirmed(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Args: func(int, string) []string { return []string{"--op-timeout", "1s"} }})

@@ -36,10 +36,11 @@ func (w workers) prepare(t *testing.T, number int) *harness.Daemon {
 }
 
 // TestWorkersComeAndGo checks that a series of transient hosts can join under the same name, each
-// replacing the previous one in the host list. In the long version (make test-workers),
-// LOCKFS_TEST_WORKER_NAMES sets the number of names, and ten hosts use each name. That version also
-// checks that each host gets its first lock soon after startup, and that the last hosts are
-// eventually removed from the cluster.
+// replacing the previous one in the host list. It runs several such series concurrently.
+//
+// In the long version (make test-workers), LOCKFS_TEST_WORKER_NAMES sets the number of series, and
+// each has ten hosts. That version also checks that each host gets its first lock soon after
+// startup. The final host of each series has no replacement, but must still be removed eventually.
 func TestWorkersComeAndGo(t *testing.T) {
 	names, _ := strconv.Atoi(os.Getenv("LOCKFS_TEST_WORKER_NAMES")) // 0: the short run
 	isLong, generations := names > 0, 10

@@ -86,9 +86,11 @@ func testVisibilityDelay(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// visibilityDelayProgram DIR OTHER-DIR N creates N files in DIR. For each one, it prints the
-// nanoseconds from the return of mknod(2) until the file is visible in OTHER-DIR, which is the same
-// directory on another host.
+// visibilityDelayProgram creates N files in DIR, and measures how soon each is visible in
+// OTHER-DIR, the same directory on another host. It prints each delay in nanoseconds, counted from
+// the return of mknod(2).
+//
+// Arguments: DIR OTHER-DIR N
 func visibilityDelayProgram(args []string) int {
 	n := int(parseNumber(args[2]))
 	return clientproc.Run(func() error {
@@ -132,8 +134,8 @@ func runOnAllHosts(t *testing.T, c *harness.Cluster, script string) []string {
 	return outputs
 }
 
-// testConcurrentCreate opens the same new names on three hosts concurrently. The hosts get each
-// lock in turn, and no open fails.
+// testConcurrentCreate has three hosts race to create and lock the same series of files. Every open
+// must succeed, even if it has to wait for another host's lock.
 func testConcurrentCreate(t *testing.T, c *harness.Cluster, names int) {
 	c.Hosts[0].MustRunScript(t, `mkdir $M/create`)
 	runOnAllHosts(t, c, fmt.Sprintf(`(for i in $(seq %d); do
@@ -206,8 +208,9 @@ func testRandomNameChanges(t *testing.T, c *harness.Cluster, seed uint64, steps 
 	}
 }
 
-// changeNamesProgram DIR SEED N makes about N random calls to mkdir, mknod, unlink, rmdir and
-// rename in DIR.
+// changeNamesProgram makes about N random calls to mkdir, mknod, unlink, rmdir and rename in DIR.
+//
+// Arguments: DIR SEED N
 func changeNamesProgram(args []string) int {
 	seed, n := parseNumber(args[1]), parseNumber(args[2])
 	rnd := rand.New(rand.NewPCG(seed, 0))

@@ -51,8 +51,8 @@ func buildProgram(t *testing.T, source string) (program, preload string) {
 	return program, preload
 }
 
-// TestProgram runs a program that was written for the kernel's dlmfs. A preloaded library fakes the
-// results of its two checks for the kernel module.
+// TestProgram runs a program that was written for the kernel's dlmfs. The program makes two checks
+// for the kernel module, so the test preloads a library that fakes their results.
 func TestProgram(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "o2dlm.c")

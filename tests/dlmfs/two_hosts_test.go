@@ -21,8 +21,8 @@ func startHosts(t *testing.T) (a, b *harness.Daemon) {
 	return c.Hosts[0], c.Hosts[1]
 }
 
-// TestLeaveDomain removes locks and a domain on one host while another host is still using them.
-// They disappear only on the host that removed them.
+// TestLeaveDomain removes lock files and their dlmfs domain (a top-level directory) on one host,
+// while another host is still using them. They must disappear only on the host that removed them.
 func TestLeaveDomain(t *testing.T) {
 	t.Parallel()
 	one, two := startHosts(t)

@@ -20,8 +20,8 @@ const (
 	survivedLine = "the watchdog would have reset this machine"
 )
 
-// awaitVerdict waits until the guard has logged whether a holder died (diedLine) or survived
-// (survivedLine). It then checks that the log contains the expected text.
+// awaitVerdict waits until the guard has logged that a holder either died or survived. It then
+// checks that the daemon's log contains the string want.
 func awaitVerdict(t *testing.T, d *harness.Daemon, want string) {
 	t.Helper()
 	harness.WaitUntil(t, time.Minute, "the guard has logged", func() (string, bool) {

@@ -58,9 +58,9 @@ os.execlp("bash", "bash", "-c", "detach heir-$0; stay holder-$0", sys.argv[2])'`
 	sh.MustRun(`await eval 'test $(fact fence-holders) = 0'; alive $(<$T/sibling) && alive $(<$T/parent) && kill $(<$T/sibling) $(<$T/parent)`)
 }
 
-// TestProcessThatLeavesWhileItsHolderIsBeingKilled checks that the guard also kills a child that
-// inherits a lock after the lock was revoked. The test stops the guard, so that the holder has time
-// to fork that child and exit.
+// TestProcessThatLeavesWhileItsHolderIsBeingKilled revokes a fenced lock, and then has the holder
+// fork a child and exit. The child inherits the descriptor, so the guard must kill the child too.
+// The test pauses the guard with SIGSTOP to give the holder time to fork.
 func TestProcessThatLeavesWhileItsHolderIsBeingKilled(t *testing.T) {
 	t.Parallel()
 	_, sh := startHost(t, withArgs())

@@ -18,8 +18,8 @@ func (d *Daemon) ChangeAddress(t testing.TB) string {
 	return ip
 }
 
-// TakeAddress gives a daemon of a Cluster the address of another daemon, which takes effect at its
-// next start. Both daemons must have exited.
+// TakeAddress makes d use another daemon's address the next time d starts. d must belong to a
+// Cluster, and both daemons must have exited.
 func (d *Daemon) TakeAddress(t testing.TB, other *Daemon) {
 	t.Helper()
 	ip, _, err := net.SplitHostPort(other.options.Bind)

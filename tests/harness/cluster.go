@@ -27,7 +27,8 @@ type ClusterOptions struct {
 	TTL     time.Duration // session TTL; default: LongTTL
 	Network bool          // give each host its own network namespace, so that it can be partitioned
 	Views   []string      // mount views; default: lock
-	// AwaitInit passes --join to host a too, so that no cluster exists until `lockfs init` runs.
+	// AwaitInit passes --join to every host, including the first, so that no cluster exists until
+	// `lockfs init` runs.
 	AwaitInit bool
 
 	// Args returns extra command-line flags for a host. If it is nil, the only extra flag is

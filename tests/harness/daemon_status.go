@@ -26,8 +26,8 @@ func (d *Daemon) HostStatus(name string) map[string]string {
 	return d.readFields(".lockfs/hosts/" + name)
 }
 
-// readFields parses the KEY=VALUE lines of a file in the lock view's mount. It returns an empty map
-// if the file cannot be read.
+// readFields parses a file of KEY=VALUE lines. The path is relative to d.LockMount. It returns an
+// empty map if the file cannot be read.
 func (d *Daemon) readFields(path string) map[string]string {
 	d.t.Helper()
 	facts := map[string]string{}

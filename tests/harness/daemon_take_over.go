@@ -85,6 +85,6 @@ func (r Process) IsRunning() bool {
 	}
 }
 
-// SwitchTo selects which of the daemon's processes its methods act on, such as the old or the new
-// process of a reload. The process must belong to this daemon.
+// SwitchTo makes d's methods act on the given process, such as the old or the new process of a
+// reload. The process must belong to this daemon.
 func (d *Daemon) SwitchTo(r Process) { d.cmd, d.exited = r.cmd, r.Exited }

@@ -26,8 +26,10 @@ type Program func(args []string) int
 // set, and runs the tests.
 //
 // If the test binary was re-executed as a child process, Main instead acts as a daemon (see
-// [StartHosts]) or runs one of programs as a client. A shell starts a client with "$C NAME
-// ARGUMENT…".
+// [StartHosts]) or runs a client from the programs map. In the harness's shells, the variable $C
+// holds the command that re-executes the binary as a client:
+//
+//	$C NAME ARGUMENT…
 func Main(m *testing.M, programs map[string]Program) {
 	if mounts := os.Getenv(mountsEnv); mounts != "" {
 		os.Exit(runDaemon(strings.Split(mounts, ";")))
@@ -80,7 +82,7 @@ func buildAndRunTests(m *testing.M, dir string) int {
 	return runTests(m)
 }
 
-// isClient reports whether this process is a client that a shell started with $C.
+// isClient reports whether the test binary was re-executed to run a client program; see [Main].
 func isClient() bool { return len(os.Args) > 2 && os.Args[1] == "client" }
 
 // parallelTests is the default for -parallel. It exceeds the CPU count of a small machine because

@@ -29,8 +29,8 @@ const (
 	// with commas between the mounts of a host and semicolons between hosts.
 	mountsEnv = "LOCKFS_TEST_MOUNTS"
 
-	// ttlEnv sets the session TTL of the daemon's hosts. A nonzero TTL passed to StartHosts
-	// overrides it.
+	// ttlEnv names the environment variable that sets the session TTL of all hosts that this test
+	// daemon simulates. A nonzero TTL passed to StartHosts overrides it.
 	ttlEnv = "LOCKFS_TEST_TTL"
 
 	// takeOverEnv sets an interval at which the daemon repeatedly reloads its hosts and mounts.

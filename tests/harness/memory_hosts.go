@@ -82,7 +82,8 @@ func (d *Daemon) TakeOver() {
 	d.sendCommand(takeOver)
 }
 
-// sendCommand sends the in-memory daemon a command for this host and waits for it to complete.
+// sendCommand sends a command for this host to the daemon process that StartHosts started. It waits
+// until the command has completed.
 func (d *Daemon) sendCommand(command string) {
 	d.t.Helper()
 	if _, err := fmt.Fprintln(d.stdin, command, d.hostNumber); err != nil {

@@ -21,12 +21,14 @@ const (
 	namespaceIsSet = "1"   // its value in that process's children
 )
 
-// EnterMountNamespace re-executes the test binary in a new mount namespace and exits with its exit
-// code. In the re-executed process, it returns.
+// EnterMountNamespace re-executes the test binary in a new mount namespace. The original process
+// exits with the child's exit code, and the call returns only in the child.
 //
-// This keeps other processes from holding copies of the test's mounts, since every new mount
-// namespace copies all mounts of its parent. Without permission to create a namespace, the function
-// simply returns, because the tests cannot mount anything either.
+// A new mount namespace gets a copy of every mount in its parent. If the tests used the machine's
+// namespace, any unrelated process that created a namespace would keep their mounts alive.
+//
+// Without permission to create a namespace, the function simply returns. The tests then lack
+// permission to mount anything, so there is nothing to isolate.
 func EnterMountNamespace() {
 	switch own := os.Getenv(namespaceEnv); {
 	case own == namespaceIsNew:

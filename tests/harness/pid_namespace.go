@@ -9,11 +9,13 @@ import (
 // pidNamespaceEnv is set in a PID namespace that EnterPIDNamespace created.
 const pidNamespaceEnv = "LOCKFS_TEST_OWN_PIDS"
 
-// EnterPIDNamespace re-executes the test binary in new PID and mount namespaces. In the re-executed
-// process, it returns. This ensures that a bug in code that kills processes cannot affect the rest
-// of the machine, and that no process outlives the tests. A shell runs as PID 1 and reaps orphans.
+// EnterPIDNamespace re-executes the test binary in new PID and mount namespaces. The call returns
+// only in the new process. The PID namespace keeps a bug in code that kills processes from
+// affecting the rest of the machine, and ensures that no process outlives the tests. A shell runs
+// as PID 1 and reaps orphans.
 //
-// Without root, the function simply returns, because the tests cannot mount anything either.
+// Without root, the function simply returns. Isolation is then unnecessary, because the tests
+// cannot mount anything.
 func EnterPIDNamespace() {
 	if os.Getenv(pidNamespaceEnv) != "" || os.Geteuid() != 0 {
 		EnterMountNamespace()

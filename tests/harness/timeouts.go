@@ -13,7 +13,7 @@ var (
 	startTimeout   = 3 * time.Minute * timeScale  // for a daemon to become ready
 	commandTimeout = 3 * time.Minute * timeScale  // for a shell command to finish
 	stopTimeout    = 60 * time.Second * timeScale // for a daemon to exit
-	// for a cluster to form, elect a leader or readmit a host
+	// clusterTimeout limits the wait for a cluster to form, elect a leader or readmit a host.
 	clusterTimeout = 3 * time.Minute * timeScale
 )
 
@@ -38,9 +38,9 @@ var timeScale = func() time.Duration {
 	return time.Duration(max(n, 1))
 }()
 
-// Rounds returns the number of iterations for a randomized test whose default is n. The number is
-// multiplied by LOCKFS_CHAOS (make chaos), halved by -short, and reduced further on emulated
-// machines, but is never less than min(n, 10).
+// Rounds scales n, the default number of iterations of a randomized test. The number is multiplied
+// by LOCKFS_CHAOS, which `make chaos` sets. It is halved by -short and reduced further on emulated
+// machines, but the result is never less than min(n, 10).
 func Rounds(n int) int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
 	divisor := int(timeScale)

@@ -67,7 +67,8 @@ func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (
 // latency summarizes lock acquisition times, in nanoseconds.
 type latency struct{ median, longest float64 }
 
-// measureLatencies measures userB's lock latency, for "cached" and for "cold" locks.
+// measureLatencies measures the lock latency of a user who is not flooding the mount. The result
+// has two keys: "cached" for a cached lock, and "cold" for a lock that must go through the log.
 func measureLatencies(b *testing.B, d *harness.Daemon) map[string]latency {
 	latencies := make(map[string]latency)
 	for _, kind := range []string{"cached", "cold"} {

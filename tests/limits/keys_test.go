@@ -11,12 +11,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestKeysLeaveNothingBehind locks many new keys in one ephemeral directory, with a reload halfway
-// through. Set LOCKFS_KEYS, for example to 1000000, to change the number of keys. The daemon then
-// runs with its default limits instead of a low client memory limit.
+// TestKeysLeaveNothingBehind locks many new files (keys) in one ephemeral directory, with a reload
+// halfway through. Each key is opened through an alias, which the kernel caches until the daemon
+// invalidates it. The test sets a low client memory limit, so that leaked aliases make an open fail
+// with ENOMEM.
 //
-// The kernel caches each key's alias until the daemon invalidates it. If the daemon fails to do so,
-// the low client memory limit makes an open fail with ENOMEM.
+// Set LOCKFS_KEYS, for example to 1000000, to change the number of keys. The daemon then runs with
+// its default limits.
 func TestKeysLeaveNothingBehind(t *testing.T) {
 	t.Parallel()
 	const steps, processes = 10, 16

@@ -21,7 +21,7 @@ func TestMain(m *testing.M) {
 // Two ordinary users.
 const userA, userB = 61001, 61002
 
-// startDaemon starts a daemon in whose root directory every user can create files.
+// startDaemon starts a daemon, and makes the root of its mount writable by every user.
 func startDaemon(t testing.TB, args ...string) *harness.Daemon {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: args})
 	d.Start()
@@ -45,8 +45,9 @@ func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
 	return takeFrom(t, d, uid, thing, 0)
 }
 
-// takeFrom is like take, but starts at the given unit number instead of at 0. A unit is, for
-// example, one file, so several processes can use this to consume different files.
+// takeFrom is like take, but lets the caller choose the number of the first item. The process
+// numbers the items that it consumes, such as files, consecutively. Processes that start at
+// different numbers can therefore work on different files.
 func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
 	t.Helper()
 	x := taker{shell: d.Shell(t)}

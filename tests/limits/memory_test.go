@@ -95,21 +95,24 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	})
 }
 
-// The memory requirements that the manual states. ownMemory is what the daemon itself needs, and
-// limitsMemory is the additional memory that it needs when all the test's limits are reached.
+// The memory requirements that the manual states. ownMemory is what the daemon itself needs.
+// limitsMemory is what it needs on top of that with the default limits and 1 GiB of client memory,
+// when all of those are reached.
 //
-// In addition, a daemon needs 384 bytes per open file with an unread notice, 32 MiB for a user who
-// has run out of client memory, and up to 1.5 KiB per lock of a file whose locks are being listed.
-// A reload during hundreds of large writes can take another 400 MiB per mount.
+// In addition, a daemon needs:
+//   - 384 bytes per open file with an unread notice;
+//   - 32 MiB for a user who has run out of client memory;
+//   - up to 1.5 KiB per lock while it lists a file's locks;
+//   - up to 400 MiB per mount for a reload during hundreds of large writes.
 const (
 	ownMemory    = 192 << 20
 	limitsMemory = 4608 << 20
 )
 
-// TestFullLimitsFitIntoTheMemoryOfTheManual drives the daemon to all of its limits, saves a
-// snapshot, and checks that its peak memory is within what the manual states. It uses the default
-// limits and 1 GiB of client memory, each divided by LOCKFS_LIMITS_DIVISOR. `make memory` sets that
-// divisor to 1.
+// TestFullLimitsFitIntoTheMemoryOfTheManual checks that the daemon's peak memory stays within what
+// the manual states. The test drives the daemon to all of its limits and then saves a snapshot. It
+// uses the default limits and 1 GiB of client memory, each divided by LOCKFS_LIMITS_DIVISOR. `make
+// memory` sets that divisor to 1.
 func TestFullLimitsFitIntoTheMemoryOfTheManual(t *testing.T) {
 	divisor, err := strconv.Atoi(cmp.Or(os.Getenv("LOCKFS_LIMITS_DIVISOR"), "128"))
 	if err != nil {

@@ -116,13 +116,16 @@ var records = sync.OnceValue(func() int {
 	return fd
 })
 
-// threadCounts maps a limited resource to the number of threads that consume it concurrently. It
-// omits resources that need only one thread. The resource named "threads" needs many, because every
-// request that the daemon accepts blocks forever.
+// threadCounts says how many threads takeProgram uses to exhaust each kind of limit. The default is
+// one. The "threads" kind needs many, because each request that the daemon accepts blocks its
+// thread forever, so a thread can make only one.
 var threadCounts = map[string]int{"threads": 200, "files": dirs, "file-locks": 64, "bytes": 8}
 
-// takeProgram consumes the resource KIND until it is refused. It then prints the count and the
-// errno, and keeps what it has. The fourth argument is the index of the first unit.
+// takeProgram consumes items of one KIND, such as files, until the daemon refuses a request. It
+// then prints the number of items and the errno, and keeps holding the items. The items are
+// numbered from FIRST.
+//
+// Arguments: UID KIND MOUNTPOINT FIRST
 func takeProgram(args []string) int {
 	becomeUser(args)
 	var next, taken atomic.Int64
@@ -168,9 +171,10 @@ var floods = map[string]func(thread int) error{
 	},
 }
 
-// crowdFloods lists more kinds of flood, whose requests target the files that holdCrowd has locked.
-// The flooding process holds some of those locks itself. In the floods whose names start with
-// "heir-", it has inherited them.
+// crowdFloods lists, by name, requests with which a user can flood the mount. Unlike those in the
+// floods map, these requests target files on which holdCrowd has taken thousands of locks. The
+// flooding process holds some of those locks itself. If the name starts with "heir-", the process
+// has inherited them.
 var crowdFloods = map[string]func(thread int) error{
 	"shared-locks":    openAndClose("crowd/shared@pr"),
 	"tries":           openAndClose("crowd/shared@ex,wait=0"),
@@ -264,8 +268,10 @@ func runHeir() int {
 }
 
 // latencyProgram prints the median and maximum time to lock a file, in nanoseconds. It always opens
-// the same file, so that lock is cached. If KIND is "cold", it also locks a byte range, which
-// always goes through the log.
+// the same file, so the host has the lock cached. If KIND is "cold", it also locks a byte range,
+// which always goes through the log.
+//
+// Arguments: UID KIND MOUNTPOINT
 func latencyProgram(args []string) int {
 	becomeUser(args)
 	times := make([]time.Duration, 1001)

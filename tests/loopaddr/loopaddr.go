@@ -21,8 +21,8 @@ const (
 	GossipPort = 7421
 )
 
-// reservationPort marks a network as reserved: its owner listens on this port at address .254 until
-// the process exits.
+// reservationPort is the port used to reserve a network. A process reserves one by listening on
+// this port at the network's address .254, and keeps listening until it exits.
 const reservationPort = 7400
 
 var (

@@ -77,7 +77,8 @@ func readPage(t *testing.T) pageParts {
 	return pageParts{status: status, hosts: hosts, metrics: metrics}
 }
 
-// listedNames returns the names that start the list items in a section of the monitoring page.
+// listedNames returns the names that a section of the monitoring page documents. They appear in
+// backquotes at the start of each list item.
 func listedNames(part string) map[string]bool {
 	names := map[string]bool{}
 	for _, item := range regexp.MustCompile("(?m)^- `([^:\n]+)`: ").FindAllStringSubmatch(part, -1) {

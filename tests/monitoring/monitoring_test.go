@@ -216,8 +216,8 @@ func dashboardQueries(t *testing.T) []string {
 var selector = regexp.MustCompile(`\b(lockfs|process|go)_\w+(\{[^}]*\})?`)
 
 // TestQueriesHaveResults runs the dashboard's queries against a real daemon's metrics. Each query
-// must be valid and return a result, and so must every metric selector in the dashboard, the
-// alerting rules and their tests.
+// must be valid and return a result. The same goes for every metric selector that appears in the
+// dashboard, in the alerting rules, or in the tests for those rules.
 func TestQueriesHaveResults(t *testing.T) {
 	queries := dashboardQueries(t)
 	for _, text := range append(slices.Clone(queries), readExample(t, "alerts.yml"), readExample(t, "alerts_test.yml")) {

@@ -81,9 +81,9 @@ func mustReplace(t *testing.T, text, pattern, with string) string {
 	return re.ReplaceAllLiteralString(text, with)
 }
 
-// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. Each
-// scheduled check of the jobs must produce exactly one HTTP request, no matter how many hosts run
-// it.
+// TestNotifyRecipe runs the cron line of examples/notify on three hosts at the same time. That line
+// checks on the cluster's jobs and reports the outcome over HTTP. It must send exactly one request
+// per period, no matter how many hosts run the line.
 func TestNotifyRecipe(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"curl", "jq"} {

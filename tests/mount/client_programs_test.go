@@ -57,7 +57,7 @@ func retryInterrupted(f func() error) error {
 	}
 }
 
-// open opens a file, which may block on a lock, and retries on EINTR.
+// open calls open(2) and retries on EINTR. The call may block while it waits for a lock.
 func open(path string, flags int) (fd int, err error) {
 	err = retryInterrupted(func() error {
 		fd, err = unix.Open(path, flags, 0o666)
@@ -66,7 +66,8 @@ func open(path string, flags int) (fd int, err error) {
 	return fd, err
 }
 
-// writeTwiceProgram PATH writes twice under EX and then waits to be killed.
+// writeTwiceProgram opens the file given as its argument with an EX lock. It writes to the file
+// twice, and then waits to be killed.
 func writeTwiceProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -79,8 +80,9 @@ func writeTwiceProgram(args []string) int {
 	return 0
 }
 
-// writeAroundChildProgram PATH writes ONE under EX, runs a child that inherits the descriptor,
-// waits for the end of its standard input, writes TWO and closes the file.
+// writeAroundChildProgram opens the file given as its argument with an EX lock. It writes "ONE",
+// and runs a child that inherits the descriptor. At the end of its standard input, it writes "TWO"
+// and closes the file.
 func writeAroundChildProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR|unix.O_TRUNC)
 	exitOnError(err)
@@ -97,8 +99,9 @@ func writeAroundChildProgram(args []string) int {
 	return 0
 }
 
-// openProgram PATH FLAGS opens a file with the given flags and closes it. Its exit code is the
-// errno.
+// openProgram opens a file with the given flags and closes it. Its exit code is the errno.
+//
+// Arguments: PATH FLAGS
 func openProgram(args []string) int {
 	flags, err := strconv.ParseInt(args[1], 0, 32)
 	exitOnError(err)
@@ -112,7 +115,8 @@ func openProgram(args []string) int {
 	return 0
 }
 
-// changeNamesProgram DIR creates, lists and removes names for half a second.
+// changeNamesProgram creates, lists and removes files for half a second. Its argument is the
+// directory to work in.
 func changeNamesProgram(args []string) int {
 	step := func(f func() error) { exitOnError(retryInterrupted(f)) }
 	for n, end := 0, time.Now().Add(500*time.Millisecond); time.Now().Before(end); n++ {
@@ -135,7 +139,7 @@ func changeNamesProgram(args []string) int {
 	return 0
 }
 
-// waitPollpriProgram PATH opens a file and polls it for POLLPRI.
+// waitPollpriProgram opens the file given as its argument, and polls it for POLLPRI.
 func waitPollpriProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR|unix.O_CREAT)
 	exitOnError(err)
@@ -166,9 +170,11 @@ func closeThenTryProgram(args []string) int {
 	return 0
 }
 
-// fcntlProgram PATH KIND START LEN [hold] locks a byte range, and exits with the errno. KIND is r
-// or w for a try-lock, or R or W for a blocking request; the prefix o selects an OFD lock. With
-// hold, the program then prints "held" and waits to be killed.
+// fcntlProgram locks a byte range, and exits with the errno. KIND is "r" or "w" for a try-lock, or
+// "R" or "W" for a blocking request. The prefix "o" selects an OFD lock. If the last argument is
+// "hold", the program instead prints "held" once it has the lock, and waits to be killed.
+//
+// Arguments: PATH KIND START LEN [hold]
 func fcntlProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -226,9 +232,11 @@ func waitWhileClosingProgram(args []string) int {
 	}
 }
 
-// checkWholeReadsProgram PATH [keep] reads a value repeatedly until SIGINT, and fails on a torn
-// read. It opens a new descriptor for each read, unless keep is given. A valid value is empty or
-// one repeated letter: 100 times a, 200 times b, and so on.
+// checkWholeReadsProgram reads a value repeatedly until SIGINT, and fails on a torn read. It opens
+// a new descriptor for each read, unless the last argument is "keep". A valid value is empty or
+// consists of one repeated letter: 100 bytes of "a", 200 bytes of "b", and so on.
+//
+// Arguments: PATH [keep]
 func checkWholeReadsProgram(args []string) int {
 	stop := make(chan os.Signal, 1)
 	signal.Notify(stop, unix.SIGINT)
@@ -273,8 +281,9 @@ func checkWholeReadsProgram(args []string) int {
 	}
 }
 
-// truncateProgram PATH ERRNO truncates a file by its path, and checks that the call fails with
-// ERRNO.
+// truncateProgram calls truncate(2) on a path, and checks that the call fails with the given errno.
+//
+// Arguments: PATH ERRNO
 func truncateProgram(args []string) int {
 	err := unix.Truncate(args[0], 0)
 	want, parseErr := strconv.Atoi(args[1])
@@ -286,8 +295,10 @@ func truncateProgram(args []string) int {
 	return 0
 }
 
-// fsyncProgram PATH MARK writes under EX, creates the file MARK, waits until another process has
-// removed MARK, and syncs. The exit code is the errno.
+// fsyncProgram opens PATH with an EX lock and writes to it. It then creates the file MARK, waits
+// until another process has removed that file, and calls fsync(2). The exit code is the errno.
+//
+// Arguments: PATH MARK
 func fsyncProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -330,8 +341,10 @@ func asyncProgram(args []string) int {
 	return 0
 }
 
-// flockProgram FD HOW calls flock(2) on an inherited descriptor, and exits with the errno. HOW is
-// share, exclusive, try (exclusive and non-blocking) or unlock.
+// flockProgram calls flock(2) on an inherited descriptor, and exits with the errno. HOW is "share",
+// "exclusive", "try" (exclusive and non-blocking) or "unlock".
+//
+// Arguments: FD HOW
 func flockProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -345,8 +358,8 @@ func flockProgram(args []string) int {
 	return 0
 }
 
-// pollErrorProgram FD polls an inherited descriptor until it reports an error, and prints "lost" if
-// the error indicates a lost lock.
+// pollErrorProgram waits in poll(2) for an error on an inherited descriptor, whose number is its
+// argument. It prints "lost" if the error indicates a lost lock.
 func pollErrorProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -360,8 +373,10 @@ func pollErrorProgram(args []string) int {
 	return 1
 }
 
-// repeatProgram PATH N CALL makes a call N times: stat, read (through one descriptor), cat (open,
-// read, close) or list.
+// repeatProgram accesses PATH N times. CALL is "stat", "read" (through one descriptor), "cat"
+// (open, read and close) or "list".
+//
+// Arguments: PATH N CALL
 func repeatProgram(args []string) int {
 	n, err := strconv.Atoi(args[1])
 	exitOnError(err)
@@ -395,9 +410,9 @@ func repeatProgram(args []string) int {
 	return 0
 }
 
-// flockUnderSignalsProgram PATH gets a signal every 5 ms while it waits for a flock, and prints
-// "granted" at the end. The runtime installs its signal handlers with SA_RESTART, so the kernel
-// restarts the call each time.
+// flockUnderSignalsProgram waits for a flock on the file given as its argument, and then prints
+// "granted". While it waits, it sends itself a signal every 5 ms. The runtime installs its signal
+// handlers with SA_RESTART, so the kernel restarts the call each time.
 func flockUnderSignalsProgram(args []string) int {
 	runtime.LockOSThread()
 	signal.Notify(make(chan os.Signal, 1), unix.SIGUSR1)

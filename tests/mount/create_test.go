@@ -8,7 +8,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// makeKeys is a script that creates the ephemeral directory "e", in which the tests lock keys.
+// makeKeys is a script that creates the ephemeral directory "e". The tests use it for short-lived
+// lock files, which they call keys.
 const makeKeys = "mkdir $M/e; : <$M/e/.lock@nl,ephemeral=1"
 
 func init() {
@@ -71,9 +72,9 @@ func TestContendedKeyNeverFails(t *testing.T) {
 	s.WaitUntil("rmdir $M/e 2>/dev/null")
 }
 
-// TestKeysOfOneDirectoryAreCreatedInParallel checks that a host proposes several new keys in one
-// directory without waiting for each to be applied. With O_CREAT instead of the create option, it
-// would propose the second name only after applying the first.
+// TestKeysOfOneDirectoryAreCreatedInParallel opens several new lock files in one directory with the
+// alias option `create`. The host must propose all of the files without waiting for any to be
+// applied. With O_CREAT, it would propose the second file only after applying the first.
 func TestKeysOfOneDirectoryAreCreatedInParallel(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)
@@ -139,9 +140,9 @@ func TestModeOfANewKey(t *testing.T) {
 	}
 }
 
-// TestKeyOfRootBelongsToTheDirectorysOwner checks that a key file that root creates belongs to the
-// directory's owner, unless the directory is sticky. Otherwise the directory's users would get
-// EACCES instead of waiting for root's lock.
+// TestKeyOfRootBelongsToTheDirectorysOwner has root create a lock file with the alias option
+// `create`. The file must belong to the directory's owner, unless the directory is sticky. If root
+// owned it, the directory's users would get EACCES instead of waiting for root's lock.
 func TestKeyOfRootBelongsToTheDirectorysOwner(t *testing.T) {
 	t.Parallel()
 	_, s, _ := startKeyHosts(t)

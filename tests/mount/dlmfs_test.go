@@ -64,8 +64,10 @@ func TestDlmfsContract(t *testing.T) {
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
-// TestDlmfsKeepsNoNameOutsideDomains checks that the dlmfs view keeps no NL lock on a file that it
-// creates in a subdirectory of a domain. Only another view can create such a subdirectory.
+// TestDlmfsKeepsNoNameOutsideDomains creates a file through the `dlmfs` view, in a subdirectory of
+// a domain (a top-level directory). That view normally holds an NL lock on each file that it
+// creates, to keep other hosts from deleting the file. It must not do so in such a subdirectory,
+// which only another view can create.
 func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestUnchangedFilesAreCached accesses the same files and directories repeatedly, and counts the
-// requests that reach the daemon to check that the kernel serves them from its cache.
+// TestUnchangedFilesAreCached checks that the kernel caches unchanged files and directories. It
+// accesses them repeatedly, and counts the requests that reach the daemon.
 func TestUnchangedFilesAreCached(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock", "posix")
@@ -74,8 +74,8 @@ func TestLockedReadIsFresh(t *testing.T) {
 	}
 }
 
-// rereadProgram PATH opens a file once, and then rereads and prints its value for each line of
-// input. It reads under a shared flock, unless the line is "plain".
+// rereadProgram opens the file given as its argument once. For each line of input, it then rereads
+// and prints the value. It reads under a shared flock, unless the line is "plain".
 func rereadProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)

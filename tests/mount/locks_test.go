@@ -301,8 +301,8 @@ func TestRemoveLockedFile(t *testing.T) {
 	b.MustRun("rm -r $M/d; test ! -e $M/d")
 }
 
-// TestPermissions locks, reads and writes files as different users. Depending on its mode, a lock
-// requires read or write permission.
+// TestPermissions locks, reads and writes files as different users. The lock mode determines
+// whether a lock requires read or write permission.
 func TestPermissions(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")
@@ -420,9 +420,10 @@ func TestPollReportsBlockedRequest(t *testing.T) {
 	q.WaitSoon()
 }
 
-// TestInterruptedFlockKeepsItsPlace sends signals to a process that is blocked in flock(2), so the
-// kernel keeps restarting the call. The process must keep its place in the queue. The daemon
-// reserves that place only briefly, so a busy machine may need several attempts.
+// TestInterruptedFlockKeepsItsPlace checks that a process that is blocked in flock(2) keeps its
+// place in the queue when it receives signals. Each signal interrupts the call, and the kernel then
+// restarts it. The daemon reserves the place only briefly, and on a busy machine the restart can
+// come too late. The test therefore retries until it succeeds.
 func TestInterruptedFlockKeepsItsPlace(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "lock")

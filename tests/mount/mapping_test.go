@@ -57,9 +57,9 @@ if "@" not in sys.argv[2]:
     fcntl.lockf(a, fcntl.LOCK_SH, 10, 100); fcntl.lockf(b, fcntl.LOCK_UN, 10, 200); print(read(100), read(200), end="")
 `
 
-// TestUnlockCommitsStores checks that unlocking commits mapped writes, even with a reload between
-// the write and the unlock. It uses two mounts because, like two hosts, they have separate page
-// caches.
+// TestUnlockCommitsStores checks that data written through a memory mapping is committed on unlock.
+// This must work even with a reload between the write and the unlock. The test uses two mounts
+// because, like two hosts, they have separate page caches.
 func TestUnlockCommitsStores(t *testing.T) {
 	t.Parallel()
 	second := t.TempDir()
@@ -108,8 +108,10 @@ func TestMappingIsGoneAfterLease(t *testing.T) {
 	}
 }
 
-// readMappingProgram PATH MARK maps a value, creates the file MARK, and keeps reading the mapping
-// until that causes SIGBUS.
+// readMappingProgram maps the file at PATH into memory, and then creates the file MARK. It keeps
+// reading the mapping until a read causes SIGBUS.
+//
+// Arguments: PATH MARK
 func readMappingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)
@@ -153,8 +155,9 @@ func changeMappingProgram(args []string) int {
 	return 0
 }
 
-// storeInViewLock is a Python program that writes through a mapping in the lock view. It prints
-// what a reader sees after each of three unlocks, or the error.
+// storeInViewLock is a Python program that maps a file in the `lock` view and writes to the
+// mapping. After each of three unlocks, it prints what a reader sees. If the mmap or the third
+// round fails, it prints the error instead.
 const storeInViewLock = `
 import fcntl, mmap, os, sys
 fd = os.open(sys.argv[1], os.O_RDWR)

@@ -8,7 +8,7 @@ import (
 )
 
 // TestPosixGit checks that four processes can concurrently commit to one git repository in the
-// posix view.
+// `posix` view.
 func TestPosixGit(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")

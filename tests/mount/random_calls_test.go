@@ -37,8 +37,10 @@ func TestCounterLosesNoIncrement(t *testing.T) {
 	}
 }
 
-// countProgram HOW N increments the number in the file a, N times. HOW selects the locking method:
-// open, alias, convert or flock.
+// countProgram increments the number in the file "a" N times. HOW selects the locking method:
+// "open", "alias", "convert" or "flock".
+//
+// Arguments: HOW N
 func countProgram(args []string) int {
 	lock, posix := os.Getenv("M")+"/a", os.Getenv("P")+"/a"
 	n, err := strconv.Atoi(args[1])

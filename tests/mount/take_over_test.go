@@ -234,10 +234,10 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver has an open wait for a lock, and releases that lock while the waiter's
-// mounts are suspended for a reload. The new daemon must grant the open. The value has grown during
-// the wait, so the daemon must update the kernel's cached file size before it replies. It can do
-// that only by accessing its own mount.
+// TestGrantDuringATakeOver blocks an open(2) call on a lock, and releases that lock while the
+// waiter's mounts are suspended for a reload. The new daemon must grant the request. The value has
+// grown during the wait, so the daemon must update the kernel's cached file size before it replies.
+// It can do that only by accessing its own mount.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

@@ -57,7 +57,8 @@ func TestTwoHosts(t *testing.T) {
 	a.MustRun("exec 9<>$M/a && test $(cat <&9) = one")
 }
 
-// tokenProgram FD prints the fencing token of a descriptor; the exit code is the errno.
+// tokenProgram prints the fencing token of the descriptor whose number is its argument. Its exit
+// code is the errno.
 func tokenProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)
@@ -167,8 +168,9 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	}
 }
 
-// TestNamesFollowTheLog creates and removes files on one host. As soon as a second host has taken a
-// lock through the log, its lookups and listings must reflect those changes.
+// TestNamesFollowTheLog creates and removes files on one host. After each change, a second host
+// takes a lock that it does not have cached. The grant comes after the change in the log, so the
+// second host's lookups and listings must then reflect the change.
 func TestNamesFollowTheLog(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
@@ -240,8 +242,10 @@ func TestConcurrentCreate(t *testing.T) {
 	}
 }
 
-// openFreshNamesProgram PREFIX N EXCLUSIVE opens N names with O_CREAT, plus O_EXCL if EXCLUSIVE is
-// true, and prints the number of successful opens. Any error is fatal, except EEXIST with O_EXCL.
+// openFreshNamesProgram opens N files with O_CREAT, and prints the number of successful opens. It
+// adds O_EXCL if EXCLUSIVE is "true". Any error is fatal, except EEXIST with O_EXCL.
+//
+// Arguments: PREFIX N EXCLUSIVE
 func openFreshNamesProgram(args []string) int {
 	n, err := strconv.Atoi(args[1])
 	exitOnError(err)
@@ -263,9 +267,9 @@ func openFreshNamesProgram(args []string) int {
 	return 0
 }
 
-// TestNamesChangeWhileHostIsPartitioned changes names in a directory in which a disconnected host
-// has cached locks. Removing or renaming those files fails with EBUSY until its session expires;
-// everything else succeeds.
+// TestNamesChangeWhileHostIsPartitioned modifies a directory while a disconnected host still caches
+// locks on some of its files. Removing or renaming one of the locked files must fail with EBUSY
+// until that host's session expires. All other changes must succeed.
 func TestNamesChangeWhileHostIsPartitioned(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 3, 8*time.Second, "lock")

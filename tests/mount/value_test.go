@@ -176,8 +176,9 @@ func TestAsyncOpen(t *testing.T) {
 	}
 }
 
-// TestWaitForRangeLock has two processes wait for a byte range. One is killed, and the other gets
-// the range when its holder dies.
+// TestWaitForRangeLock has one process hold a byte range while two others wait for it. The test
+// kills one waiter and then the holder. The remaining waiter must get the range only after the
+// holder has died.
 func TestWaitForRangeLock(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")

@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"table": tableProgram})
 }
 
-// The test's user IDs. Each user's group has the same ID.
+// The test's user IDs. Each user's group ID equals their user ID.
 const (
 	root      = 0
 	user      = 61001 // the user that the daemon sees in every attempt
@@ -32,7 +32,7 @@ const (
 )
 
 // A role describes what access the test's user has to a directory and to the file "job" in it. It
-// consists of the owner and the permission bits of the two.
+// specifies who owns both, and the permission bits of each.
 type role struct {
 	name              string
 	owner             int
@@ -40,7 +40,8 @@ type role struct {
 	barsReaders       bool // the directory has user.lockfs.readerlocks=0
 }
 
-// roles lists the roles in the order of the letters in operation.allowed.
+// roles lists every role. The order matters: operation.allowed has one character per role, in this
+// order, that says whether the role may perform the operation.
 var roles = []role{
 	{name: "owner", owner: user, dirPerm: 0o755, filePerm: 0o644},
 	{name: "writer", owner: otherUser, dirPerm: 0o777, filePerm: 0o666},
@@ -51,8 +52,8 @@ var roles = []role{
 	{name: "outsider", owner: otherUser, dirPerm: 0o700, filePerm: 0o666},
 }
 
-// A mount is one of the daemon's mount points. Its name is the view, optionally followed by a
-// restriction flag.
+// A mount is one of the daemon's mount points. Its name starts with the view, and may end with the
+// option that restricts the mount, as in "lock-read-only".
 type mount struct {
 	name       string
 	caller     int // the real UID of the caller, which the mount maps to user
@@ -119,8 +120,9 @@ func TestPermissionsAreEnforcedOnEveryMount(t *testing.T) {
 	}
 }
 
-// tableProgram tries every operation through the mount named args[0], and prints each unexpected
-// result. It runs as root, and switches to the user ID in mount.caller for each operation.
+// tableProgram tries every operation on one mount, and prints each unexpected result. Its argument
+// is the mount's name. It runs as root, but performs each operation as the user that is configured
+// for that mount (mount.caller).
 func tableProgram(args []string) (code int) {
 	m := mounts[slices.IndexFunc(mounts, func(m mount) bool { return m.name == args[0] })]
 	runtime.LockOSThread() // see becomeUser
@@ -159,7 +161,8 @@ type attempt struct {
 	descriptors []int // closed after each operation
 }
 
-// newAttempt creates the directory and the file "job" with the owner and permissions of a role.
+// newAttempt creates a scratch directory in which to try an operation, with a file named "job"
+// inside. Both get the owner and permissions that r specifies.
 func newAttempt(m mount, r role, dirName string) *attempt {
 	a := &attempt{mount: m, role: r, dirName: dirName}
 	becomeUser(r.owner)
@@ -216,9 +219,9 @@ func (a *attempt) changeTimes() (times [2]unix.StatxTimestamp) {
 	return times
 }
 
-// path returns the path of name in the attempt's directory, on the mount under test. A name that
-// starts with a slash is instead relative to the mount point, with DIR standing for the attempt's
-// directory.
+// path resolves a file name on the mount under test. The name is relative to a's scratch directory,
+// unless it starts with a slash, in which case it is relative to the mount point. In the latter
+// form, the text "DIR" is replaced by the name of the scratch directory.
 func (a *attempt) path(name string) string { return a.pathIn(a.mount.name, name) }
 
 // setupPath is like path, but uses the unrestricted mount, through which root sets up and inspects
@@ -247,7 +250,6 @@ func becomeUser(id int) {
 	must(unix.Setfsuid(id))
 }
 
-// must panics if a setup step fails.
 func must(err error) {
 	if err != nil {
 		panic(err)

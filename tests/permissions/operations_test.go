@@ -19,8 +19,8 @@ import (
 // A step is the action whose permission checks are under test. It runs as the test's user.
 type step func(*attempt) error
 
-// errRefused represents a denial that has no errno: a command failed for lack of permission, or a
-// response omitted something.
+// errRefused represents a denial that has no errno. For example, a command failed for lack of
+// permission, or the daemon left a file out of a response to hide it from the user.
 var errRefused = errors.New("refused")
 
 // open returns a step that opens the named file and passes its descriptor to each of the given
@@ -164,8 +164,8 @@ func dropsSetID(change step) step {
 	}
 }
 
-// findsNoAlias returns a step that succeeds if opening the given name reaches the user's real file
-// of that name, instead of being treated as an alias.
+// findsNoAlias returns a check that the given name refers to the user's real file, and is not
+// treated as an alias. The check opens the name, and fails if the open takes a lock.
 func findsNoAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -176,8 +176,8 @@ func findsNoAlias(name string) step {
 	}
 }
 
-// findsAlias returns a step that succeeds if name is treated as an alias, so that opening it takes
-// a lock.
+// findsAlias returns a check that the given name is treated as an alias. The check opens the name,
+// and fails unless the open takes a lock.
 func findsAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -241,7 +241,8 @@ func seesEvent(stream string) step {
 	}
 }
 
-// askHistory queries the history file for the last hour's events in the attempt's directory.
+// askHistory returns the last hour's events in a's scratch directory. Its argument is the path of
+// .lockfs/history on the mount to query.
 func (a *attempt) askHistory(file string) (string, error) {
 	fd, err := a.open(file, readWrite)
 	if err == nil {
@@ -369,9 +370,9 @@ func makeHistoryOfFormerDir(a *attempt) {
 
 func removeJob(a *attempt) { must(unix.Unlink(a.setupPath("job"))) }
 
-// lookUpBeforeJobExists removes the file "job", opens an O_PATH descriptor of its alias with the
-// create option, and then recreates the file. The descriptor refers to a placeholder inode for the
-// missing file. When it is reopened, the kernel checks only the permissions of that placeholder,
+// lookUpBeforeJobExists obtains a descriptor that refers to a placeholder inode instead of the file
+// "job". It removes the file, opens the alias "job@ex,create" with O_PATH, and then recreates the
+// file. If the descriptor is reopened later, the kernel checks only the placeholder's permissions,
 // not those of the real file.
 func lookUpBeforeJobExists(a *attempt) {
 	must(unix.Chmod(a.setupPath(""), 0o777))
@@ -383,7 +384,7 @@ func lookUpBeforeJobExists(a *attempt) {
 	must(errors.Join(unix.Chown(a.setupPath("job"), a.owner, a.owner), unix.Chmod(a.setupPath(""), a.dirPerm)))
 }
 
-// reopenFirst reopens the attempt's first descriptor through /proc, which skips the path walk.
+// reopenFirst reopens a.descriptors[0] through /proc, which skips the path walk.
 func reopenFirst(a *attempt) error {
 	return errorOf(a.open(fmt.Sprint("/proc/self/fd/", a.descriptors[0]), read))
 }

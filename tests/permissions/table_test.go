@@ -40,7 +40,7 @@ const (
 	allButHidden = "yyyyyy-"
 )
 
-// Sets of views.
+// Common values of operation.views, which lists the mount views that support an operation.
 const (
 	all        = "lock posix dlmfs"
 	notDlmfs   = "lock posix"

@@ -17,8 +17,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// compareCallsProgram SEED STEPS DIR OTHER-DIR makes the same random calls in two directories. It
-// prints the first call whose results differ, along with the calls that led up to it.
+// compareCallsProgram makes the same random calls in two directories. It prints the first call
+// whose results differ, along with the calls that led up to it.
+//
+// Arguments: SEED STEPS DIR OTHER-DIR
 func compareCallsProgram(args []string) int {
 	seed, err := strconv.ParseUint(args[0], 10, 64)
 	if err != nil {
@@ -146,8 +148,9 @@ func formatOutcome(err error, what ...any) string {
 	return strings.TrimSpace(fmt.Sprintln(what...))
 }
 
-// path returns the path of name in the directory. Unlike filepath.Join, it preserves ".", so that
-// no call can remove the directory itself or create a name next to it.
+// path returns the path of a file in the directory. It avoids filepath.Join, which would turn the
+// name "." into the directory's own path. A random call could then remove the directory or create a
+// file next to it, whereas the kernel refuses to remove or rename a path that ends in ".".
 func (s *comparedDir) path(name string) string { return s.root + "/" + name }
 
 // do makes a call and returns, as text, the parts of its result that must be the same on every file

@@ -21,8 +21,8 @@ var concurrentTasks = map[string]func(m concurrentTask) error{
 	"directory": (concurrentTask).directory,
 }
 
-// concurrentTask holds the arguments with which one process runs a task from concurrentTasks. The
-// tasks are its methods.
+// concurrentTask holds the parameters of a task that one process runs. Each task is a method of
+// this type, and is listed in concurrentTasks.
 type concurrentTask struct {
 	rounds int
 	dir    string // the shared directory
@@ -30,7 +30,10 @@ type concurrentTask struct {
 	name   string // this process's name
 }
 
-// concurrentTaskProgram TASK ROUNDS DIR LOCAL-DIR NAME runs a task.
+// concurrentTaskProgram runs the named task from concurrentTasks. The other arguments become the
+// fields of [concurrentTask], in order.
+//
+// Arguments: TASK ROUNDS DIR LOCAL-DIR NAME
 func concurrentTaskProgram(args []string) int {
 	rounds, err := strconv.Atoi(args[1])
 	if err != nil {
@@ -62,8 +65,8 @@ func removeFile(path string) error {
 	return err
 }
 
-// create opens a file with O_CREAT while other processes remove it. The open may fail only because
-// the file is locked.
+// create opens a file with O_CREAT while other processes remove it. The only acceptable error from
+// the open is EAGAIN, which means that the file is locked.
 func (m concurrentTask) create() error {
 	path := filepath.Join(m.dir, "made")
 	for range m.rounds {
@@ -138,8 +141,8 @@ func (m concurrentTask) replace() error {
 	return nil
 }
 
-// directory uses a directory as a lock: it creates a non-empty directory under a private name and
-// renames it to the shared name. Only one process at a time may succeed.
+// The directory task implements a lock with rename(2). It creates a non-empty directory under a
+// private name and renames it to the shared name. Only one process at a time may succeed.
 func (m concurrentTask) directory() error {
 	lock, own, guard := filepath.Join(m.dir, "busy"), filepath.Join(m.dir, "busy."+m.name), filepath.Join(m.local, "guard")
 	for range m.rounds {

@@ -5,9 +5,9 @@ import (
 	"testing"
 )
 
-// TestFilesNamedDotLock creates files and directories named .lock in the posix view, where that is
-// an ordinary name. In the lock view, DIR/.lock remains the directory's lock file; the real entry
-// is listed there, but can only be removed.
+// TestFilesNamedDotLock creates files and directories named .lock in the `posix` view, where that
+// is an ordinary name. In the `lock` view, DIR/.lock still refers to the directory's lock file. The
+// real entry appears in listings there, but removal is the only operation that reaches it.
 func TestFilesNamedDotLock(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)
@@ -58,8 +58,9 @@ sub"`)
 	nobody.MustExit(66, `$BIN run $P/secret -- true`)
 }
 
-// TestLocksBelowDirectoryNamedDotLock locks files below a directory named .lock, which the lock
-// view hides. Those locks must still be listed, and be revocable, through both views.
+// TestLocksBelowDirectoryNamedDotLock locks files below a directory named .lock. That directory is
+// accessible in the `posix` view but hidden in the `lock` view. It must still be possible to list
+// and revoke the locks through either view.
 func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 	t.Parallel()
 	d := startHosts(t)[0]

@@ -69,8 +69,8 @@ func TestLinks(t *testing.T) {
 }
 
 // TestWritesSurviveLink creates a hard link to a file that has uncommitted writes. The link's name
-// previously belonged to a file with a higher generation, so linking raises this file's generation.
-// The commit must still succeed.
+// previously belonged to a file with a higher generation. A generation must never repeat at a path,
+// so linking raises this file's generation. The commit must still succeed.
 func TestWritesSurviveLink(t *testing.T) {
 	t.Parallel()
 	out := harness.Start(t, "lock", "posix").Shell(t).MustRun(`cd $M; for i in 1 2 3; do echo $i >b; done; rm b; echo old >a

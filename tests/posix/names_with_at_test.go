@@ -41,8 +41,8 @@ done; cd /`)
 	a.MustRun(`flock $P/orders true; test ! -e $P/site@nl && test ! -e $P/d@pr`)
 }
 
-// TestCommandsInViewPosix checks that lockfs commands work on files in the posix view just as in
-// the lock view, although the posix view has no aliases.
+// TestCommandsInViewPosix checks that lockfs commands work on files in the `posix` view. That view
+// has no aliases, but the commands must behave as they do in the `lock` view.
 func TestCommandsInViewPosix(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)

@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/actor"
 )
 
-// TestPlaysOnHosts runs each actor script on a native file system, and then across three hosts,
-// with one actor on each.
+// TestPlaysOnHosts runs each play, which is a script of system calls for several processes (see
+// package actor). It runs the play first on a native file system, and then across three hosts, with
+// one process on each.
 func TestPlaysOnHosts(t *testing.T) {
 	t.Parallel()
 	plays, err := filepath.Glob("testdata/hosts/*.play")

@@ -56,8 +56,8 @@ func TestSqlite(t *testing.T) {
 }
 
 // TestSqliteWAL uses SQLite's write-ahead log, which needs shared memory and therefore works only
-// within one host. The log must fit within the maximum value size; otherwise the writer gets an
-// error, but no row is lost.
+// within one host. Writes must succeed as long as the write-ahead log fits within the maximum value
+// size. If it outgrows that size, the writer must get an error, and no committed row may be lost.
 func TestSqliteWAL(t *testing.T) {
 	t.Parallel()
 	d := startWithPrograms(t, "python3")

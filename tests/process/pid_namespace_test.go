@@ -43,9 +43,10 @@ func onlyChild[ID int | string](t *testing.T, pid ID) string {
 	return strings.TrimSpace(string(children))
 }
 
-// TestWriterInAnotherPIDNamespace checks that values written from outside the daemon's PID
-// namespace are committed, but are valid only after an explicit commit. The daemon cannot tell
-// whether such a process closed the file or died.
+// TestWriterInAnotherPIDNamespace writes values from a process outside the daemon's PID namespace.
+// The daemon cannot tell whether that process closed the file or died in the middle of writing. A
+// value that is committed by a close must therefore be marked invalid. A value that is committed
+// explicitly, for example by fsync(2), must be valid.
 func TestWriterInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	d, shell := startInNamespaces(t, []string{"lock", "dlmfs"})
@@ -161,8 +162,9 @@ try: fcntl.lockf(f, fcntl.LOCK_EX, 1, other); print("granted")
 except OSError as e: print(e.strerror)
 ' `
 
-// TestRangeDeadlockInAnotherPIDNamespace deadlocks two processes that the daemon cannot see, using
-// fcntl(2) locks. Each such request identifies its lock owner, so one of them fails with EDEADLK
+// TestRangeDeadlockInAnotherPIDNamespace creates a deadlock over fcntl(2) locks between two
+// processes that the daemon cannot see. An fcntl request identifies its lock owner, so the cycle
+// can be detected without inspecting the processes. One request must therefore fail with EDEADLK,
 // even without --deadlock-wait.
 func TestRangeDeadlockInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()

@@ -18,7 +18,8 @@ import (
 // The kinds of change that a client makes. It prints "> KIND FILE N" before each change, and "<
 // KIND FILE N TOKEN" once the call has returned.
 const (
-	// FILE's value is "FILE N", committed by close(2) if N is odd and by fsync(2) if it is even.
+	// valueChange sets a file's value to the file's name and the change's number N. The value is
+	// committed by close(2) if N is odd, and by fsync(2) if N is even.
 	valueChange = "value"
 	countChange = "count" // the counter that all clients share is incremented to N
 	posixChange = "posix" // FILE's value is "FILE N", written through the posix view
@@ -26,8 +27,11 @@ const (
 	fileRemoved = "gone"  // the file FILE.N does not exist
 )
 
-// changesProgram ID FROM LOCK-MOUNT POSIX-MOUNT makes random changes until one fails. It numbers
-// them from FROM+1.
+// changesProgram makes random changes through a `lock` mount and a `posix` mount until one fails.
+// ID distinguishes this client's file names from those of other clients. The changes are numbered
+// consecutively from FROM+1.
+//
+// Arguments: ID FROM LOCK-MOUNT POSIX-MOUNT
 func changesProgram(args []string) int {
 	id := args[0]
 	n, err := strconv.Atoi(args[1])
@@ -54,7 +58,8 @@ func changesProgram(args []string) int {
 	})
 }
 
-// changer makes the changes of one client.
+// A changer writes values, increments the shared counter, and creates and removes files on behalf
+// of one client.
 type changer struct {
 	lockMount, posixMount string
 	created               map[string]int // the newest N of each name

@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// containerArgs returns the flags for a daemon in a container. The instance name stays the same
-// when the container is restarted.
+// containerArgs returns the flags for a daemon in a container. Its argument becomes the --instance
+// flag, which identifies the container. To simulate a restart of the same container, pass the same
+// name again.
 func containerArgs(instance string) []string {
 	return []string{"--take-over=if-running", "--instance", instance}
 }
@@ -27,8 +28,9 @@ func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Process) {
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
-// mustEnd sends SIGTERM to an idle daemon process, and checks that it exits with code 0. A process
-// that has only just become idle is also allowed to die from the signal.
+// mustEnd sends SIGTERM to a former daemon that has handed over to a newer container, and checks
+// that it exits with code 0. Such a process re-executes itself after the handover, and briefly has
+// no signal handler. It is therefore also allowed to die from the signal.
 func mustEnd(t *testing.T, r harness.Process) {
 	t.Helper()
 	r.Terminate()
@@ -111,8 +113,9 @@ func TestContainersStartConcurrently(t *testing.T) {
 	d.Shell(t).MustRun(`until $BIN ready --data-dir $T/data; do sleep 0.02; done; flock -n $M/x true`)
 }
 
-// TestContainerStartsWhileAnotherEnds terminates a daemon just before its successor starts. The
-// successor must wait until the first daemon has drained its locks.
+// TestContainerStartsWhileAnotherEnds starts a new container's daemon while the old container's
+// daemon is shutting down. The old daemon is waiting for a holder to release its lock. The new
+// daemon must not become ready until that drain is over.
 func TestContainerStartsWhileAnotherEnds(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(append(containerArgs("first"), "--drain", hour)...)

@@ -11,8 +11,10 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// changeNamesProgram ID DIR creates, renames and removes names in a directory until a call fails.
-// It prints a line every eight iterations.
+// changeNamesProgram creates, renames and removes files in DIR until a call fails. The files' names
+// start with ID. It prints a line every eight iterations.
+//
+// Arguments: ID DIR
 func changeNamesProgram(args []string) int {
 	id, dir, n := args[0], args[1], 0
 	return clientproc.Run(func() error {

@@ -13,7 +13,8 @@ import (
 // container. The directory that contains its mount points is shared with those namespaces.
 //
 // The calling test must not be parallel. A new namespace gets copies of the mounts of all running
-// tests, so a daemon that another test restarts would find its old mounts still in use.
+// tests, and those copies keep the mounts alive. If another test restarted its daemon, the new
+// daemon would conclude that its predecessor's mounts were still in use.
 func prepareApart(t *testing.T) *harness.Daemon {
 	t.Helper()
 	t.Setenv("LOCKFS_TEST_SERIAL", "1") // panics in a parallel test

@@ -10,10 +10,13 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestRolledBackRecordEndsNoNewerSession rolls the data directory back to before the daemon's last
-// restart, without a reboot. The restored directory lists only an old mount that nobody uses. A
-// process still holds a lock under the newer session, however, so the daemon must not close that
-// session.
+// TestRolledBackRecordEndsNoNewerSession checks that an outdated data directory does not make a
+// daemon close a session that is in use. A restarted daemon closes its earlier session if nobody
+// uses the mounts that the data directory lists.
+//
+// The test saves the directory, restarts the daemon, and takes a lock in the new session. It then
+// kills the daemon and restores the saved directory, which lists only an older, unused mount. The
+// lock's holder is still running, so the next daemon must not close its session.
 func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: time.Hour})

@@ -98,8 +98,8 @@ func BuildFaulty(t testing.TB) string {
 
 // buildOnce builds a binary with the given function and returns its path. If LOCKFS_TEST_PROGRAMS
 // names a directory for sharing binaries, it reuses one that another test has already built there.
-// This saves time because the go command caches compiled packages, but would relink the binary for
-// every test.
+// Without this, every test would link the binary again, because the go command caches only the
+// compiled packages.
 func buildOnce(name string, build func() string) string {
 	dir := os.Getenv("LOCKFS_TEST_PROGRAMS")
 	if dir == "" {
@@ -136,10 +136,14 @@ func (v Version) sources(t testing.TB) string {
 	return dir
 }
 
-// build builds the main package in dir and returns the path of the binary. -trimpath keeps the
-// temporary directory out of the cache key, so later runs reuse the compiled packages. Optimization
-// is off because it would take longer than the tests do. GOFLAGS still applies, so the dependencies
-// compiled for the tests are reused.
+// build builds the main package in dir and returns the path of the binary. Its flags are chosen to
+// keep the build fast:
+//   - With -trimpath, the temporary directory is not part of the cache key, so later runs reuse
+//     the compiled packages.
+//   - The release's own packages are not optimized, because optimizing them would take longer than
+//     running the tests.
+//   - GOFLAGS is left unchanged, so the dependencies have the same cache keys as in the tests' own
+//     build and are not compiled again.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	defer takeTurn(t).Close()

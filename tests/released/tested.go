@@ -1,6 +1,7 @@
 package released
 
 // Tested lists the releases whose programs, manuals and examples the tests run, oldest first. By
-// default it is only the last one, because compiling and running the others takes minutes.
-// The build tag oldreleases adds the others. Stored data is always tested for [All].
+// default it contains only the latest release, because compiling and running older ones takes
+// minutes. The oldreleases build tag adds them. Tests of stored data always cover every release in
+// [All].
 var Tested = []Version{Last}

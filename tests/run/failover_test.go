@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// BenchmarkFailOver measures the time from a host's failure until a command that is waiting for its
-// lock starts on another host. It simulates the failure with a partition, which looks the same to
-// the other hosts. The third host runs a command under an unrelated lock; the "ended" metric counts
+// BenchmarkFailOver measures how long a lock takes to pass from a failed host to a waiting command
+// on a second host. It simulates the failure with a partition, which looks the same to the other
+// hosts. Meanwhile, a third host runs a command under an unrelated lock. The "ended" metric counts
 // how often that command was terminated too.
 func BenchmarkFailOver(b *testing.B) {
 	for _, ttl := range []time.Duration{10 * time.Second, 6 * time.Second, 5 * time.Second, 4 * time.Second, 3 * time.Second} {
@@ -40,8 +40,9 @@ func BenchmarkFailOver(b *testing.B) {
 	}
 }
 
-// failOver partitions a host while it holds a lock, and then reconnects it. It returns the time
-// until the next holder ran, and whether the command on the third host was terminated.
+// failOver takes a lock on the given host, partitions that host, and later reconnects it. It
+// returns the time until a waiting command ran on a second host. It also reports whether a
+// bystander was terminated: a command that holds an unrelated lock on a third host.
 func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (took time.Duration, isEnded bool) {
 	others := c.OtherHosts(host)
 	old, next, third := c.Hosts[host].Shell(b), c.Hosts[others[0]].Shell(b), c.Hosts[others[1]].Shell(b)

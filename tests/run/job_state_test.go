@@ -67,7 +67,7 @@ func drawAttempt(r *rand.Rand, name string) jobAttempt {
 	}
 }
 
-// A listedRun is an element of `lockfs jobs --json`, with or without --history.
+// A listedRun is one record in the output of `lockfs jobs --json`, with or without --history.
 type listedRun struct {
 	Path, State string
 	Exit        int
@@ -194,9 +194,10 @@ func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) strin
 	return ""
 }
 
-// TestWaitingRetryFailsIfItsPeriodNeverSucceeded checks that a waiting --retry-failed invocation
-// fails, without running the job, if its period has ended with no successful run. The test pauses
-// the invocation until a host whose clock is ahead has started the next period's run.
+// TestWaitingRetryFailsIfItsPeriodNeverSucceeded has a --retry-failed invocation wait for another
+// run of a --once-per job, and that run fails. While the waiter is paused, the test records the
+// start of the next day's run, as a host whose clock is ahead would. The waiter's day has then
+// ended without a successful run, so the waiter must fail without running the job.
 func TestWaitingRetryFailsIfItsPeriodNeverSucceeded(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(startSingleHost(t, "lock"))

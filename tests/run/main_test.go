@@ -46,8 +46,9 @@ func (s site) shell(d *harness.Daemon) *harness.Shell {
 	return sh
 }
 
-// mustNotOverlap checks that the next holder has written to the named file, and that the old holder
-// did not write after it.
+// mustNotOverlap checks that two successive holders of a lock did not overlap in their writes to
+// the named file. The first holder writes "old" lines and the second writes "new". The file must
+// contain a "new" line, with no "old" line after it.
 func (s site) mustNotOverlap(name string) {
 	s.t.Helper()
 	text, err := os.ReadFile(filepath.Join(s.dir, name))
@@ -57,8 +58,9 @@ func (s site) mustNotOverlap(name string) {
 	}
 }
 
-// nextHolder returns a command that takes the named lock and appends "new" to the file of that
-// name. It holds the lock for longer than the interval between $WRITER's writes.
+// nextHolder returns a command that locks $M/NAME and appends "new" to the file NAME in the working
+// directory. The command then keeps the lock for a while. A previous holder that is still running
+// therefore has time to write again and be detected.
 func nextHolder(name string) string {
 	return fmt.Sprintf(`$BIN run -q $M/%s -c 'echo new >>%[1]s; sleep 0.2'`, name)
 }
@@ -72,9 +74,11 @@ func mustContain(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// holderProgram lost|context LOCK FILE takes a lock with the Go client and appends to FILE until it
-// loses the lock, and then prints the cause. The first argument selects whether it learns of the
-// loss from the lock's Lost channel or from its context.
+// holderProgram takes a lock with the Go client, and appends to FILE until the lock is lost. It
+// then prints the cause. The first argument selects whether it learns of the loss from the lock's
+// Lost channel or from the lock's context.
+//
+// Arguments: lost|context LOCK FILE
 func holderProgram(args []string) int {
 	l, err := client.Lock(context.Background(), args[1], client.EX)
 	if err != nil {

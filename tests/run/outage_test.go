@@ -122,9 +122,9 @@ func TestLongOutageTerminatesTheCommandFirst(t *testing.T) {
 	}
 }
 
-// TestKeyedLockEndsWithItsCommand checks that a keyed lock is released however its command ends,
-// and only once the command has stopped writing. A lock that was left behind would block the test
-// for an hour.
+// TestKeyedLockEndsWithItsCommand checks that a keyed lock is released no matter how its command
+// ends. The release must come only after the command has stopped writing. The test passes
+// --max-outage 1h, so a lock that was left behind would block it for an hour.
 func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -191,9 +191,10 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 	other.MustRun("$BIN leave --force --mount $M " + harness.HostName(first) + " && is pool kept")
 }
 
-// TestOutageBeforeTheStartLeavesNoLock checks that no keyed lock is left behind if the cluster
-// commits the lock's key after `lockfs run` has already lost the lock. To delay the commit, the
-// test pauses the followers, which find the entry in their socket buffers when they resume.
+// TestOutageBeforeTheStartLeavesNoLock checks that `lockfs run --max-outage` leaves no keyed lock
+// behind if an outage begins while it is creating one. The test pauses the followers until the
+// session is lost. When they resume, they read the pending entry from their socket buffers and
+// commit it. The keyed lock is thus created after `lockfs run` has already lost its lock.
 func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// holders lists commands that write to the file $n while holding the lock $M/$n. The optional harm
-// field is a script that runs before the host fails. It interferes with the command's process,
-// whose PID is $job.
+// The holders table lists commands that write to the file $n while holding the lock $M/$n. The test
+// makes their host fail while they run. The optional harm field is a script that runs before that
+// failure and interferes with the command, whose PID is $job.
 var holders = map[string]struct{ command, harm string }{
 	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
 	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},

@@ -31,7 +31,8 @@ var releasedFixtures = fixturesOf(released.Last)
 
 func fixturesOf(v released.Version) string { return "testdata/" + v.Name }
 
-// makeTree is a script that creates one of each kind of persistent object and attribute.
+// makeTree is a script that creates one of each kind of file, directory, link and attribute that
+// lockfs stores.
 const makeTree = `set -e
 cd $P
 printf 'a line\n' >text
@@ -64,9 +65,10 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
-// addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal. A
-// transient host is stopped, and is removed automatically when a second one joins under its name.
-// The second one is then removed explicitly with `lockfs leave`.
+// addAndRemoveTransientHosts adds an automatic and an explicit host removal to the first host's
+// log. It starts and stops two hosts in turn, with --transient and the same name. The earlier one
+// is removed automatically when the later one joins. The later one is then removed with `lockfs
+// leave`.
 func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
 	t.Helper()
 	for _, worker := range c.Hosts[1:] {
@@ -77,7 +79,7 @@ func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string
 }
 
 // showTree is a script that prints everything that makeTree has created. It prints a timestamp only
-// for the file named empty, because the others depend on when the fixture was written.
+// for the file "empty", because the other files' timestamps depend on when the fixture was written.
 const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
 	stat -c '%A %u:%g %s %N' "$f"
 	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep =

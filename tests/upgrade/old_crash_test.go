@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/released"
 )
 
-// waitForRangeInDelay is a script that waits for a byte range of the file x while that file is in a
-// lock delay. Meanwhile it holds a range of the file y, for which another process is waiting.
+// waitForRangeInDelay is a script that waits for a byte range of the file "x", which must be
+// unavailable because of a lock delay. Meanwhile it holds a range of the file "y", for which
+// another process is waiting.
 const waitForRangeInDelay = `python3 - <<'END'
 import fcntl, os, subprocess, time
 x, y = os.open(os.environ["P"] + "/x", os.O_RDWR), os.open(os.environ["P"] + "/y", os.O_RDWR)

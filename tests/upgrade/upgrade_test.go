@@ -19,8 +19,8 @@ import (
 
 func TestMain(m *testing.M) { harness.Main(m, nil) }
 
-// exitTime is the timeout for a daemon to exit. It assumes that no process of the test delays the
-// daemon's drain by holding a lock.
+// exitTime is how long a test waits for a daemon to exit. It assumes that no process holds a lock,
+// since the daemon would wait for that lock to be released.
 const exitTime = time.Minute
 
 // restart stops a host and restarts it with the given binary. An empty path means the current

@@ -24,9 +24,13 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"go": goProgram})
 }
 
-// goProgram takes a lock with the Go client: go [-n] [-w DURATION] lock|slot|key PATH. It uses the
-// same exit codes as `lockfs run`. For a key, it first opens the directory, as a server does at
-// startup. It then runs the script in $GATE, which blocks until it is time to make the request.
+// goProgram takes a lock with the Go client, and uses the same exit codes as `lockfs run`. It locks
+// a plain file ("lock"), a semaphore slot ("slot"), or a name in a client.Locks directory ("key").
+//
+// Only the "key" form runs the script in $GATE, which blocks until it is time to make the request.
+// It opens the directory before that, as a server does at startup.
+//
+// Arguments: [-n] [-w DURATION] lock|slot|key PATH
 func goProgram(args []string) int {
 	flags := flag.NewFlagSet("go", flag.ExitOnError)
 	isTry, limit := flags.Bool("n", false, ""), flags.Duration("w", time.Hour, "")

@@ -17,9 +17,12 @@ const (
 	noQuorum    = 74
 )
 
-// A way is one method of taking a lock, described by shell scripts. In these scripts, $F is the
-// lock's path and $W is the timeout flag. $GATE is a script that blocks until it is time to make
-// the request, and $OUTAGE says whether the condition under test is an outage.
+// The way type describes one method of taking a lock, in the form of shell scripts. The scripts can
+// use these variables:
+//   - $F is the lock's path.
+//   - $W is the timeout flag.
+//   - $GATE is a script that blocks until it is time to make the request.
+//   - $OUTAGE is "true" if the scenario delays even requests for free locks, and "false" otherwise.
 type way struct {
 	name    string
 	command string
@@ -40,8 +43,8 @@ var ways = []way{
 	{name: "go-key", command: "$C go $W key $F"},
 }
 
-// The timeout flags of a request. The long timeout outlasts whatever the test uses to delay the
-// grant, and the short one does not.
+// The timeout flags that a request can have. The test delays each grant for longer than the short
+// timeout, but for less than the long one.
 const none, long, short, try = "", "-w 10m", "-w 300ms", "-n"
 
 // A condition is something that keeps a lock from being granted for a while.
@@ -50,7 +53,8 @@ type condition struct {
 	hosts      int
 	start, end func(t *testing.T, c *harness.Cluster) // nil: nothing to do
 
-	// isOutage is set if the condition also blocks requests for free locks and new files.
+	// isOutage is set if this condition blocks all requests, even those for a free lock or for a
+	// file that does not exist yet.
 	isOutage bool
 	// exceptions lists the expected exit codes that differ from the general rule. See
 	// [condition.want] for that rule.
@@ -58,9 +62,10 @@ type condition struct {
 }
 
 // An exception identifies requests whose expected exit code differs from the general rule in
-// [condition.want]. Its fields are a prefix of the locking method's name, whether the request is
-// made "before" or "during" the condition, and the timeout flag. If several prefixes match, the
-// longest wins.
+// [condition.want]. A request matches if all of these hold:
+//   - The name of its locking method starts with the way field. The longest such prefix wins.
+//   - It is made "before" or "during" the disruption under test, as the when field says.
+//   - Its timeout flag, such as -n, equals the limit field.
 type exception struct{ way, when, limit string }
 
 var conditions = []condition{
@@ -95,10 +100,12 @@ var conditions = []condition{
 	},
 }
 
-// withoutDaemon lists the special exit codes that are expected while the daemon is down. A new
-// request fails, except with --once-per -w, which is meant for jobs that start during boot. A
-// request that the Go client made earlier fails too, because a Go program decides for itself
-// whether to retry.
+// withoutDaemon lists the requests whose expected exit code is a special case when the daemon goes
+// down:
+//   - A request made while the daemon is down fails. The exception is --once-per with a long -w,
+//     which waits because it is meant for jobs that start during boot.
+//   - A request that was already waiting fails if it came from the Go client. Unlike `lockfs run`,
+//     that client does not retry, but leaves the decision to the program.
 var withoutDaemon = map[exception]int{
 	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
 	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
@@ -106,9 +113,9 @@ var withoutDaemon = map[exception]int{
 	{"once-per", "during", long}: granted,
 }
 
-// want returns the exit code that a request should have under this condition. As a general rule, a
-// request is granted if its timeout outlasts the condition, and refused otherwise. c.exceptions
-// overrides that rule.
+// want returns the exit code that a request should have in scenario c, which delays grants for a
+// while. As a general rule, a request is granted if it has no timeout or a long one, and is refused
+// otherwise. c.exceptions overrides that rule.
 func (c condition) want(way, when, limit string) int {
 	for n := len(way); n >= 0; n-- {
 		if code, ok := c.exceptions[exception{way[:n], when, limit}]; ok {
@@ -144,9 +151,9 @@ func TestEveryWayWaitsAlike(t *testing.T) {
 	}
 }
 
-// test checks that every locking method exits with the expected code under this condition. It
-// queues requests for busy locks before the condition starts, and makes more requests while it
-// lasts.
+// test checks that every locking method exits with the expected code in scenario c, such as a
+// reload or a crash. It first queues requests for locks that are held. It then starts the scenario,
+// and makes more requests while the scenario lasts.
 func (c condition) test(t *testing.T) {
 	options := harness.ClusterOptions{Hosts: c.hosts}
 	if c.hosts > 1 {
@@ -224,8 +231,8 @@ func (w way) occupy(sh *harness.Shell, path string) (release string) {
 	return "until $BIN run --adopt " + file + " true 2>/dev/null; do sleep 0.05; done"
 }
 
-// TestWaiterThatLostItsOwnLockGivesUp kills the daemon while `lockfs run` waits for one lock and
-// has inherited another. The inherited lock is lost, so the command must fail instead of waiting
+// TestWaiterThatLostItsOwnLockGivesUp has `lockfs run` inherit one lock and wait for another, and
+// then kills the daemon. The inherited lock is lost, so `lockfs run` must fail instead of waiting
 // for the daemon to return.
 func TestWaiterThatLostItsOwnLockGivesUp(t *testing.T) {
 	t.Parallel()
@@ -252,8 +259,9 @@ func TestCommandDoesNotWaitForStoppingDaemon(t *testing.T) {
 	}
 }
 
-// TestUnreachableProgramIsNoOutage checks that an error from the file system that contains the
-// command's executable is not mistaken for an outage of the daemon that provides the lock.
+// TestUnreachableProgramIsNoOutage runs a command whose executable is on a dead mount, under a lock
+// from a healthy mount. `lockfs run` must not mistake the resulting error for an outage of the
+// healthy daemon.
 func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	t.Parallel()
 	d, dead := harness.Start(t, "lock"), harness.Start(t, "lock")
@@ -261,9 +269,10 @@ func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	d.Shell(t).MustExit(unavailable, "$BIN run $M/a "+dead.LockMount+"/program")
 }
 
-// TestSlowTryBlamesNoHealthyHost checks that the error of a try-lock that times out does not blame
-// a healthy host. A try-lock can time out when it loses a race for a persistent slot, but this test
-// causes the timeout by pausing the local daemon.
+// TestSlowTryBlamesNoHealthyHost checks that a try-lock that times out does not report the holder's
+// healthy host as unresponsive. In practice, such a timeout can happen when the try-lock loses a
+// race for a persistent lock on a semaphore slot. This test causes it by pausing the local daemon
+// instead.
 func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
