@@ -19,22 +19,23 @@ type Processes interface {
 	// Cmdline returns a process's arguments. It may block on a request to this daemon; see
 	// process.Cmdline.
 	Cmdline(pid uint32) string
-	// Comm returns a thread's name, or "" if the thread has exited. As with ReadInfo, the name may
-	// include a job; see state.SplitProcessName.
+	// Comm returns a thread's name, or "" if the thread has exited. If the process runs a job, as
+	// `lockfs run` does, Comm and ReadInfo may append the job's name; see state.SplitProcessName.
 	Comm(tid uint32) string
-	// Owner returns an Owner that determines which descriptors belong to a thread's process. The
-	// second argument is the file on which the thread is making its request, or zero. See
-	// process.InheritanceCache.Owner.
+	// Owner prepares to test which descriptors belong to the process of thread tid. To save work,
+	// pass the file on which the thread is making its request, or the zero File if there is none.
+	// See process.InheritanceCache.Owner.
 	Owner(tid uint32, through process.File) Owner
-	// FindHeir returns a process that has inherited the descriptor of an exited process, or 0. See
-	// process.FindHeir.
+	// FindHeir returns a process that has inherited a descriptor from an exited process, or 0 if
+	// there is none. The strangers slice lists other opens of the same file, which do not make a
+	// process an heir. See process.FindHeir.
 	FindHeir(lost process.Descriptor, strangers []process.Descriptor) uint32
 	// Ancestors returns the ancestors of a thread's process, starting with its parent.
 	Ancestors(tid uint32) []uint32
 	// IsStuck reports whether the locks in q can never be released, because their holders cannot
-	// make progress. The second result changes whenever an inspected thread has run, so that two
-	// calls can be compared; see process.StuckChecker.IsStuck. IsStuck is never called
-	// concurrently.
+	// make progress. It also returns a hash of how often each inspected thread has gone to sleep.
+	// The result is reliable only if a second call returns the same hash; see
+	// process.StuckChecker.IsStuck. IsStuck is never called concurrently.
 	IsStuck(q process.StuckQuery) (isStuck bool, sleeps uint64)
 }
 
@@ -44,20 +45,20 @@ type Owner interface {
 	// CompareWithAll makes Has slower but more thorough, so that it also finds inherited
 	// descriptors that were moved to another number.
 	CompareWithAll()
-	// AddFormerParents makes the Lineage method also return non-ancestors from which the process
-	// has inherited descriptors. It finds only those that an earlier thorough search has cached;
-	// see CompareWithAll.
+	// AddFormerParents extends Lineage for a detached heir, by adding the processes whose
+	// descriptors it has inherited. It can add only processes that an earlier search has found and
+	// cached; see CompareWithAll.
 	AddFormerParents()
-	// Files yields the process's open files, each with its number of descriptors. It may omit files
-	// whose descriptors cannot have been inherited.
+	// Files yields each file that the process has open, and how many descriptors refer to that
+	// file. It may omit files that the process cannot have inherited.
 	Files() iter.Seq2[process.File, int]
 	// Process returns the ID of the process that this Owner describes, or 0 if that process has
 	// exited.
 	Process() uint32
 	// Lineage returns the process and its ancestors.
 	Lineage() []uint32
-	// HasAllFiles reports whether Files yields every file that the process has open, apart from the
-	// requesting descriptor.
+	// HasAllFiles reports whether Files yields all of the process's open files. If the process is
+	// making a request on a file, Files may omit that file regardless.
 	HasAllFiles() bool
 }
 

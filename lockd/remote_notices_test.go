@@ -215,8 +215,8 @@ func TestWatchEndOfSession(t *testing.T) {
 	})
 }
 
-// TestClosingDuplicateSessionSendsNoHostLeft checks that closing a duplicate session does not
-// announce that the host has left.
+// TestClosingDuplicateSessionSendsNoHostLeft opens a second session for a host and then closes it.
+// The host still has its first session, so no notice may say that it has left.
 func TestClosingDuplicateSessionSendsNoHostLeft(t *testing.T) {
 	bubble(t, func(r *rig) {
 		s := r.h.Subscribe(notice.Filter{})
@@ -278,8 +278,9 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 	})
 }
 
-// Another host has two waiting requests. After a conversion to a weaker mode, a lock blocks only
-// the second of them. The lock's holder must still get a blocking notice.
+// A local lock blocks two requests from another host. The lock is then converted to a weaker mode,
+// which blocks only the second request. Its holder must still be notified that it blocks that
+// request.
 func TestConvertedLockHearsOfWaiterBehindAnother(t *testing.T) {
 	for _, wanted := range []string{"/d/a", "/d"} {
 		bubble(t, func(r *rig) {

@@ -45,9 +45,9 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 // Rename moves a name, replacing the target if it exists. Like Remove, it returns ErrBusy if a lock
 // is in use on the target, the source, or anything below the source.
 //
-// If op.Posix is set, local locks move with the source instead. Rename still returns ErrBusy if the
-// source is a locked directory, or if the moved locks would conflict with a lock on a directory
-// above their new location.
+// If op.Posix is set, locks on this host move with their files and do not prevent the rename.
+// Rename still returns ErrBusy if the source is itself a directory and is locked. It also does so
+// if a moved lock would conflict with a lock on one of its new ancestors.
 //
 // A fenced node cannot be moved below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
@@ -102,12 +102,12 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 	return false
 }
 
-// lockForMove prepares to move ino into dir, together with the locks on and below ino. The caller
-// must call unlock after the move.
+// lockForMove ensures that the locks on and below ino can move with it into dir. The caller must
+// call unlock after the move.
 //
-// If there are no locks or requests to move, lockForMove just blocks new locks on ino (see
-// Host.pin). Otherwise the moved locks will need intents on dir and its ancestors, so it try-locks
-// dir in CW mode. It returns ErrBusy if the try-lock fails.
+// The moved locks will need intents on dir and its ancestors. A CW lock on dir excludes everything
+// that could conflict with those intents, so lockForMove try-locks dir and returns ErrBusy if that
+// fails. If there are no locks or requests to move, it just blocks new locks on ino.
 func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
 	if unpin, err := h.pin([]uint64{ino}); err == nil {
 		return unpin, nil
@@ -124,8 +124,9 @@ type removalTargets struct {
 	inos []uint64 // resources whose locks on other hosts are recalled
 	pins []uint64 // the subset that must not be locked on this host
 
-	// mayGainFence is set for a rename into a fenced directory. New locks on the affected nodes
-	// must then stay blocked until the rename has been applied or is certain not to be.
+	// mayGainFence is set for a rename into a fenced directory. New locks on the nodes in the pins
+	// field must then be blocked until the rename's outcome is known, even if the caller has given
+	// up.
 	mayGainFence bool
 }
 
@@ -137,8 +138,8 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 }
 
 // proposeWithRecalls executes a removal or rename, retrying while other hosts' locks are being
-// recalled. Meanwhile it blocks new local locks on the nodes in r.pins (see Host.pin). Losing the
-// session unblocks those locks, so the operation then starts over in the next session.
+// recalled. It keeps local processes from locking the affected nodes meanwhile. That protection
+// lasts only as long as the session, so if the session is lost, the operation starts over.
 func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := h.proposeInSession(c, r, command)
@@ -148,9 +149,9 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 	}
 }
 
-// proposeInSession proposes a removal or rename, and blocks new local locks on r.pins meanwhile.
-// While other hosts' locks are being recalled, it retries for up to maxRecallWait. It returns
-// errSessionLost if the session is lost during a recall.
+// proposeInSession proposes a removal or rename, and meanwhile keeps local processes from locking
+// the affected nodes. If other hosts have locks on those nodes, it retries for up to maxRecallWait
+// while the locks are recalled. It returns errSessionLost if the session is lost during that time.
 func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := h.Session()
 	unpin, err := h.pin(r.pins)
@@ -166,8 +167,9 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	}()
 
 	deadline, pause := time.Now().Add(maxRecallWait), time.Millisecond
-	// The session in which retries must be applied. It is 0 (any session) for the first attempt,
-	// which can therefore wait for a new session to open.
+	// The session in which the command must be applied, or 0 for any session. The first attempt
+	// accepts any session, but retries must use the same one, because new local locks are blocked
+	// only while it lasts.
 	var only uint64
 	for {
 		// Start watching before proposing, so that a fast response is not missed.
@@ -238,9 +240,9 @@ func (w *recallWatch) stop() {
 	delete(w.h.recalls, w)
 }
 
-// handleRecallResponse handles a change c that is another host's response to a recall. That host
-// has lowered its lock, allowed the removal, or refused the recall. The removals and renames that
-// are waiting for this response are woken up.
+// handleRecallResponse wakes the removals and renames that are waiting for another host to respond
+// to a recall. The change c is that response: the host has lowered its lock, agreed to a removal,
+// or replied that its lock is in use.
 func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 	if len(h.recalls) == 0 {
 		return

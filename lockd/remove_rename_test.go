@@ -58,8 +58,8 @@ func TestTwoHosts(t *testing.T) {
 	})
 }
 
-// TestRemoveRecalls checks that a removal recalls locks that another host only caches, but not
-// those in use.
+// TestRemoveRecalls removes a file on which another host has a lock. A cached lock must be
+// recalled, whereas a lock in use must make the removal fail.
 func TestRemoveRecalls(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, m2 := r.start(lockd.Config{Name: "host2"})
@@ -214,9 +214,10 @@ func TestLocksMoveWithTheirFile(t *testing.T) {
 }
 
 // TestLockIsLostWhenMovedBelowConflictingLock moves a locked file into a directory on which another
-// host has a conflicting lock. The file's lock must be lost. Rename normally prevents this by
-// taking intents on the destination, but they may be gone if the rename is applied after its caller
-// has given up.
+// host has a conflicting lock. The file's lock must be lost.
+//
+// Rename normally prevents this by locking the destination. If Rename times out, however, it
+// releases that lock, and its command can still be applied later.
 func TestLockIsLostWhenMovedBelowConflictingLock(t *testing.T) {
 	bubble(t, func(r *rig) {
 		x, from, to := r.make("/from/x"), r.make("/from/"), r.make("/to/")

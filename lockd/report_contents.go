@@ -57,9 +57,10 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 	}}
 }
 
-// indexOpenFile makes a reported lock findable by the file that its descriptor is open on. It
-// records the file's device, because files on other file systems may have the same inode number. If
-// the file is not the resource itself, as with an alias, the lock is also added to byOtherFile.
+// indexOpenFile records which file a reported lock's descriptor refers to, so that the lock can be
+// found from a process's open files. The device is recorded because inode numbers are unique only
+// within a file system. A file other than the locked resource, such as an alias, needs a separate
+// index.
 func (rp *reporter) indexOpenFile(l *Lock) {
 	rp.devices[l.File.Dev] = true
 	if l.File.Ino != l.entry.Ino {
@@ -67,8 +68,8 @@ func (rp *reporter) indexOpenFile(l *Lock) {
 	}
 }
 
-// newWaitReport returns a partial report of a wait for a lock or a byte range, for addProcesses to
-// complete. The base argument is the wall-clock time at which the machine booted.
+// newWaitReport starts the report for a waiting lock or byte-range request. addProcesses fills in
+// the rest. The base argument is the wall-clock time at which the machine booted.
 func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	r := &statepb.Reported{Id: t.id, Since: base.Add(time.Duration(t.since)).UnixNano()}
 	x := unsentReport{wait: t, report: r}
@@ -106,8 +107,8 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 }
 
 // hasMoved reports whether a wait's queue position has changed since it was last reported. For
-// example, to avoid a deadlock, a request may give up its intent on a directory and wait in that
-// directory's queue. When it returns to its original queue, other requests may be ahead of it.
+// example, a request may have to step back to the queue of a directory above its file, to avoid a
+// deadlock. Other requests can overtake it before it returns.
 func (rp *reporter) hasMoved(t *waitReport) bool {
 	first, rank := rp.table.Place(&t.lock.entry)
 	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
@@ -171,8 +172,8 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 // truncateComm truncates a process name to maxCommLength bytes.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
 
-// newProcessLookup returns a caching version of Processes.ReadInfo. It returns the zero value for
-// thread 0 and for threads that have exited.
+// newProcessLookup returns a function that calls Processes.ReadInfo and caches the results. The
+// function returns the zero Info for thread 0 and for threads that have exited.
 func (c *core) newProcessLookup() func(tid uint32) process.Info {
 	seen := make(map[uint32]process.Info)
 	return func(tid uint32) process.Info {

@@ -26,49 +26,50 @@ const (
 	delayedLockBudget = 1 << 17
 )
 
-// reportCrowdSize is the minimum number of locks that makes a file a crowd when a wait's report is
-// built. Without this threshold, the search for inherited locks would compare every waiting reader
-// with the descriptors of all other readers. A file with fewer locks needs no special handling,
-// because process.Owner always checks that many openers.
+// reportCrowdSize is the number of locks at which a file counts as a crowd when a wait is reported.
+// In a crowd, the search for inherited locks normally checks only likely candidates, because
+// checking every lock for every wait would be too slow. Smaller sets are cheap enough to check in
+// full; see fewOpeners in package process.
 const reportCrowdSize = 9
 
-// maxInspectTime limits the time spent reading /proc for one user's waits in a batch of reports,
-// because all other users' reports are delayed meanwhile. The limit is checked only between waits,
-// so it can be exceeded by the time that one wait takes.
+// maxInspectTime limits how long one batch of reports spends reading /proc for a single user,
+// because other users' reports are delayed meanwhile. The limit is soft: once the inspection of a
+// process has started, it runs to completion.
 const maxInspectTime = 100 * time.Millisecond
 
-// delayedLocks describes the locks that may stay held for as long as a process is waiting. These
-// are the reported locks that the process has inherited, sorted by ID, and the locks of its
-// ancestors. Only the ancestors' PIDs are stored here; their locks are looked up later. Several
-// waits may share the same slices.
+// delayedLocks identifies the locks that may stay held for as long as a process is waiting. It
+// lists the reported locks that the process has inherited, sorted by ID. It also lists the PIDs of
+// the process's ancestors, whose locks are looked up later. Both lists may be shared with other
+// waits.
 type delayedLocks struct {
 	inherited         []*statepb.ReportKey
 	ancestors         []uint32
 	comparisonDeficit int // nonzero if the rate limit left inherited incomplete
-	// isDetached is set if the waiting process may be a detached heir, because its inherited locks
-	// were found by a full scan of a crowd.
+	// isDetached is set if the waiting process may be a detached heir. The sign of this is that a
+	// full scan of a crowd was needed, and that the process turned out to have inherited locks.
 	isDetached bool
 }
 
-// delayBudget limits the combined size of a host's wait reports. Each report lists the locks that
-// its process has inherited and those that the process's ancestors hold. The budget counts these
-// entries in total and per user. Each list gets fewDelayedLocks entries for free. A delayBudget is
-// guarded by core.mu.
+// delayBudget limits the combined size of a host's wait reports. Each report has two lists of
+// locks: those that its process inherited, and those that the process's ancestors hold. The budget
+// counts the listed locks, in total and per user, except for the first fewDelayedLocks of each
+// list. It is guarded by core.mu.
 type delayBudget struct {
 	total  int
 	byUser map[uint32]int
 }
 
-// delayShare records how many of the locks listed in one wait's report count against the host's
-// limit on such entries (see delayBudget).
+// delayShare is the part of a delayBudget that one wait's report uses.
 type delayShare struct {
 	uid   uint32
 	locks int32
 }
 
-// take selects as many of the given locks as the budget allows a wait's report to list, preferring
-// those on ino. It adds their cost to both b and the wait's share. One user can use at most half of
-// the budget that other users leave unused.
+// take returns the locks to list in a wait's report, dropping any that exceed the budget b. Locks
+// on ino have priority. It charges the result to b, and records the charge in the share argument
+// for a later refund.
+//
+// If other users leave part of the budget free, one user can use at most half of that part.
 func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino uint64) (keys []*statepb.ReportKey) {
 	left := max(0, delayedLockBudget-b.total-b.byUser[share.uid]) / 2
 	room := min(maxDelayedLocks, fewDelayedLocks+left)
@@ -90,8 +91,7 @@ func (b *delayBudget) take(share *delayShare, locks []*statepb.ReportKey, ino ui
 	return keys
 }
 
-// refund stops counting the locks listed in one wait's report against b. It undoes all calls to
-// take for that wait.
+// refund gives back to the budget everything that was charged for one wait's report.
 func (b *delayBudget) refund(share *delayShare) {
 	if share.locks == 0 {
 		return
@@ -104,9 +104,9 @@ func (b *delayBudget) refund(share *delayShare) {
 	share.locks = 0
 }
 
-// addDelayedLocks adds to a wait's report the locks that may stay held for as long as the process
-// is waiting. Inherited locks go in the Holds field, and the locks of the process's ancestors go in
-// Stalls. Both lists may be truncated to limit the size of the host's reports; see delayBudget.
+// addDelayedLocks lists, in a wait's report, the locks that the waiting process may keep from being
+// released. Inherited locks go in the Holds field, and the locks of its ancestors go in the Stalls
+// field. Both lists may be truncated; see delayBudget.
 func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	rp.mu.AssertHeld()
 	r, share := x.report, &x.wait.share
@@ -184,11 +184,9 @@ func (rp *reporter) hasNewAncestorLocks(t *waitReport, now int64) bool {
 	return false
 }
 
-// parentLockOn returns the report key of a parent process's lock on ino, or nil. It checks only the
-// first lock in the table's list of holders, and ignores a lock that has not been reported.
-//
-// ancestorLocks stops after maxDelayedLocks locks, so it can miss the one on ino if a parent holds
-// more than that. parentLockOn covers that case.
+// parentLockOn returns the key that identifies an ancestor process's reported lock on ino, or nil.
+// It is a cheap fallback for ancestorLocks, which can miss this lock if the ancestors hold more
+// than maxDelayedLocks locks. It checks only the first holder of ino, so it can miss the lock too.
 func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKey {
 	rp.mu.AssertHeld()
 	for t := range rp.table.HeldLocks(ino) {
@@ -202,9 +200,9 @@ func (rp *reporter) parentLockOn(ino uint64, parents []uint32) *statepb.ReportKe
 
 func compareReportIDs(a, b *statepb.ReportKey) int { return cmp.Compare(a.Id, b.Id) }
 
-// findDelayedLocks finds, for each wait in the list, the locks whose release that wait delays. It
-// inspects each process only once. After spending maxInspectTime on one user, it postpones that
-// user's remaining waits.
+// findDelayedLocks finds the locks that each waiting process in the list may keep from being
+// released. It inspects each process only once. After spending maxInspectTime on one user, it
+// postpones that user's remaining waits.
 func (rp *reporter) findDelayedLocks(list []unsentReport) {
 	rp.mu.AssertNotHeld()
 	inherited := make(map[processLockQuery]delayedLocks)
@@ -251,9 +249,9 @@ func sortKeys(keys []*statepb.ReportKey) []*statepb.ReportKey {
 	return slices.CompactFunc(keys, func(a, b *statepb.ReportKey) bool { return a.Id == b.Id })
 }
 
-// processLockQuery holds the arguments of locksOfProcess, and is the cache key for its result. All
-// of a process's requests for new locks share one query, even across threads and files. Their
-// descriptors hold no locks yet, so the result is the same whichever of them makes the request.
+// processLockQuery holds the arguments of locksOfProcess, and is the cache key for its result. Only
+// a conversion needs to name its file. A request for a new lock holds nothing yet, so its thread
+// and file do not affect the result.
 type processLockQuery struct {
 	process   uint32       // the process, or one of its threads
 	converted process.File // for a conversion, the file of the lock to leave out
@@ -261,12 +259,12 @@ type processLockQuery struct {
 	uid       uint32       // the requesting user
 }
 
-// locksOfProcess returns the reported locks that a process holds through its descriptors. It leaves
-// the ancestors field of the result empty. requestFile is the file on which the process is making
-// its request, and serves only to save work; see process.InheritanceCache.Owner.
+// locksOfProcess finds the reported locks that a waiting process holds through its descriptors. It
+// does not look up the process's ancestors. requestFile is the file that the process is trying to
+// lock, which lets process.InheritanceCache.Owner skip some comparisons.
 //
 // The cost depends on the process's open files, not on the number of locks on the host. If the
-// process has many descriptors, the search is limited to locks that it may have inherited and locks
+// process has many descriptors, the search covers only locks that it may have inherited and locks
 // that are already indexed under its PID.
 func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File) delayedLocks {
 	type candidate struct {

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// namedLocks waits for pending reports. For each user, it then returns how many inherited locks and
-// ancestors' locks are listed in that user's wait reports.
+// namedLocks returns the total number of locks that each user's wait reports list. It first sleeps
+// long enough for all waits to be reported.
 func (r *rig) namedLocks() map[uint32]int {
 	time.Sleep(time.Second)
 	named := make(map[uint32]int)
@@ -172,8 +172,9 @@ func TestSlowReportsOfOneUserDoNotDelayThoseOfAnother(t *testing.T) {
 }
 
 // TestUnlistedInheritedLockCausesNoDeadlock checks that a truncated report does not cause a false
-// deadlock. Two heirs wait for the directory above their inherited locks. The first heir's user has
-// reached the limit on the size of reports, so that heir's report lists only some of those locks.
+// deadlock. Two processes inherit many locks on a file, and then request a lock on the file's
+// directory. The first one's report omits some of the inherited locks, because its user has reached
+// the size limit for reports.
 func TestUnlistedInheritedLockCausesNoDeadlock(t *testing.T) {
 	const parent, stranger, first, second, threads, locks = 1, 2, 3, 4, 150, 600
 	bubble(t, func(r *rig) {

@@ -33,10 +33,10 @@ func TestHeirIsNamed(t *testing.T) {
 	})
 }
 
-// A shell runs flock(1) to lock one of its descriptors. After flock exits, listings show one of the
-// shell's children as the holder. A second child, which has also inherited the lock, then waits in
-// a cycle that includes the lock. The first child is not waiting and could still release the lock,
-// so the deadlock must be broken only after Config.DeadlockWait.
+// A shell opens a file and locks it with flock(1). Two of its children, A and B, inherit the lock.
+// After flock exits, listings show A as the holder. B then becomes part of a wait cycle that
+// includes the lock. A is not waiting and could still release the lock, so the deadlock must be
+// broken only after Config.DeadlockWait.
 func TestDeadlockIsFoundAfterAnHeirWasNamed(t *testing.T) {
 	const shell, flock, heir, waiter, other = 1, 2, 3, 4, 5
 	hosts(t, 2, func(m *many) {

@@ -29,9 +29,9 @@ func (u *unreportedLocks) drop(l *Lock) {
 	}
 }
 
-// takeOlder removes and returns a batch of up to maxLockReports locks to report, oldest first. It
-// returns nil unless the oldest lock's grant time is <= first. The batch includes only locks whose
-// grant time is <= before.
+// takeOlder removes and returns up to maxLockReports locks to report, oldest first. It takes two
+// cutoffs for the grant time. If no lock is as old as the first cutoff, it returns nil. Otherwise
+// it includes locks up to the second, later cutoff, so that younger locks can share the log entry.
 func (u *unreportedLocks) takeOlder(first, before int64) (list []*Lock) {
 	if u.First() == nil || u.First().entry.Since > first {
 		return nil
@@ -52,8 +52,9 @@ type waitReport struct {
 	links intrusive.Links[waitReport]
 
 	since int64 // when the wait started
-	// seq is the sequence number of the last command that had been queued when the wait started.
-	// The wait is not reported until that command has completed.
+	// seq is the sequence number of the host's latest command when the wait started. The wait is
+	// not reported until that command completes. Before then, the request may just be waiting for a
+	// slow log, which a report would slow down further.
 	seq               uint64
 	id                uint64 // report ID; 0 if not reported yet
 	share             delayShare

@@ -24,13 +24,13 @@ import (
 
 const (
 	reportAfter = 50 * time.Millisecond // age at which a lock or wait is reported
-	// reportTogetherAfter is the minimum age at which a lock is reported early, in the same batch
-	// as an older lock that is due. This saves log entries.
+	// When one lock is due to be reported, all locks older than reportTogetherAfter are reported
+	// along with it. This saves log entries.
 	reportTogetherAfter = 10 * time.Millisecond
 	// recheckTick is how often reported waits are checked for a change in queue position.
 	recheckTick = 100 * time.Millisecond
-	// If there are more than fewRechecks reported waits, the interval between checks grows in
-	// proportion, to keep the cost constant.
+	// fewRechecks is how many reported waits are checked for a new queue position per recheckTick.
+	// With more waits, each is checked less often, so that the total cost stays constant.
 	fewRechecks = 1000
 )
 
@@ -42,9 +42,9 @@ const (
 	// maxWithdrawals limits how many obsolete reports are removed from the state at a time. Without
 	// it, the exit of a process with a hundred thousand locks would flood the log.
 	maxWithdrawals = 1024
-	// maxReportCost limits the total estimated size, or cost, of the new reports in flight. The
-	// report of a held lock costs lockReportCost. The report of a wait costs one unit per lock that
-	// it may list, whether inherited or held by an ancestor.
+	// maxReportCost limits the estimated size of the new reports in flight. The unit is one lock
+	// listed in a wait's report. Each such report is assumed to list at least fewDelayedLocks
+	// locks, and the report of a held lock counts as lockReportCost units.
 	maxReportCost  = 256 * fewDelayedLocks
 	lockReportCost = fewDelayedLocks / 4
 	maxCommLength  = 64
@@ -73,12 +73,12 @@ type reporter struct {
 	checkedAt     int64
 	withdrawn     []*statepb.ReportKey // obsolete reports waiting to be withdrawn
 	withdrawalSeq uint64               // sequence number of the last command with withdrawals
-	// reportCost is the estimated size of the reports queued after the command with sequence number
-	// reportSeq. See maxReportCost for the unit.
+	// reportCost is the estimated size of the recently queued reports. When it reaches
+	// maxReportCost, reporting pauses and the count restarts from 0; see reportSeq.
 	reportCost int
-	// reportSeq is the sequence number of the last command with which the queued reports reached
-	// their size limit, maxReportCost. No new reports are sent until that command is applied,
-	// because session renewals queue behind reports.
+	// reportSeq is the sequence number of a command that must be applied before any new reports are
+	// sent. It is set whenever reportCost reaches its limit, so that reports cannot pile up ahead
+	// of session renewals.
 	reportSeq uint64
 	delays    delayBudget
 	lastID    uint64
@@ -97,11 +97,12 @@ type reporter struct {
 	processIndexes     processIndexSet
 	comparisonLimiters map[uint32]*rate.Limiter // by user; see chargeForFullScan
 
-	// byReportID is findHeld's temporary index for crowded resources. Its entries may be stale.
+	// byReportID caches the held locks of crowded resources, to speed up a burst of calls to
+	// findHeld. It is discarded after crowdIndexTTL, and may contain locks that have been released.
 	byReportID map[uint64]*Lock
 }
 
-// hasUnreported reports whether any report has yet to be sent or removed from the state.
+// hasUnreported reports whether the host still has any reports to send or to withdraw.
 func (rp *reporter) hasUnreported() bool {
 	return rp.locks.First() != nil || rp.waits.hasOlder(math.MaxInt64) || len(rp.withdrawn) > 0
 }
@@ -281,8 +282,9 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	return waits
 }
 
-// takeNewWaits moves waits from rp.waits to rp.reportedWaits, assigns them report IDs, and returns
-// them. It moves only waits that started at or before the given time, up to the given number.
+// takeNewWaits returns a batch of waits that are due for their first report. It assigns them report
+// IDs and moves them to rp.reportedWaits. The arguments limit the waits' start time and the size of
+// the batch, both inclusively.
 func (rp *reporter) takeNewWaits(before int64, most int) (waits []*waitReport) {
 	isDue := func(t *waitReport) bool {
 		// While its commands are pending, the request may only be waiting for a slow log, which a

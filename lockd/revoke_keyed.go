@@ -22,9 +22,9 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 // The mark is stored in the state, so it reaches the holder even after an outage. A nil result
 // guarantees that the lock is gone, and ErrStillHeld guarantees that it is marked.
 //
-// A forced revocation must remove the key, and with it the lock's duration. If that were a separate
-// step, a crash of the revoking host could leave a lock that never expires. Instead, the holder's
-// host first makes the lock an orphan, and a single entry then removes both the key and the lock.
+// In a forced revocation, the holder's host first makes the lock an orphan. A single entry then
+// removes both the key and the lock. Removing the key also removes the lock's duration, so a crash
+// between two separate entries could leave a lock that never expires.
 func (h *Host) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
 	c.ParkOnce()
 	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {
@@ -64,9 +64,9 @@ func newRevokeKey(p *state.PersistentLock, reason string, force bool) *statepb.C
 
 // removeOrphanLock removes an orphan lock, or returns state.NotFound.
 //
-// A keyed lock needs one command to remove the key and another to remove the lock, and the two must
-// be applied atomically. Neither command is ever withdrawn. The first one starts a new log entry,
-// so that the entry's size limit and step budget cannot separate them.
+// A keyed lock needs two commands, one to remove the key and one to remove the lock. They must be
+// applied together, so both stay queued even if the caller gives up. They also start a new log
+// entry, so that its size limit and step budget cannot separate them.
 func (h *Host) removeOrphanLock(c *Call, p *state.PersistentLock) error {
 	remove := &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 	if p.Key() == 0 {

@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 )
 
-// While the revoking host is partitioned, the holder of a keyed lock loses the lock and adopts it
-// again, as it would after a restart. When the partition heals, the lock must still be marked as
-// revoked.
+// A host tries to revoke a keyed lock while it is partitioned. Meanwhile, the holder loses the lock
+// and adopts it again, as it would after a restart. When the partition heals, the revocation must
+// apply to the adopted lock.
 func TestRevocationFollowsAReclaimedLock(t *testing.T) {
 	bubbleWith(t, lockd.Config{}, func(r *rig) {
 		revoker, link := r.start(lockd.Config{Name: "host2", SessionTTL: time.Minute, OpTimeout: time.Minute})

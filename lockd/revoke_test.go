@@ -70,9 +70,9 @@ func TestRevoke(t *testing.T) {
 	})
 }
 
-// A process holds many identical locks, and another host revokes some of them from a listing.
-// Exactly the selected locks must be revoked. Otherwise the remaining entries in the listing would
-// refer to locks that are gone.
+// A process holds many identical locks. Another host lists them and revokes every second one.
+// Exactly those locks must be revoked, or the rest of the listing would refer to locks that are
+// gone.
 func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})
@@ -97,8 +97,9 @@ func TestRemoteRevokePicksListedLockAmongIdenticalOnes(t *testing.T) {
 	})
 }
 
-// TestRevokedValueIsInvalidBeforeTheNextGrant checks that a local waiter is not granted a revoked
-// lock until the value is invalidated, and that the lock does not count as held in the meantime.
+// TestRevokedValueIsInvalidBeforeTheNextGrant revokes an EX lock while another local process is
+// waiting for it. The revoked lock must immediately stop counting as held. The other process must
+// keep waiting, however, until the value is marked invalid.
 func TestRevokedValueIsInvalidBeforeTheNextGrant(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -168,9 +169,10 @@ func TestRevokeRanges(t *testing.T) {
 	})
 }
 
-// TestRevokedRangesStayLockedDuringGracePeriod revokes byte ranges whose owner has set a grace
-// period. The ranges must stay locked until the owner closes its descriptor. If the mount is gone,
-// they must stay locked for one session TTL.
+// TestRevokedRangesStayLockedDuringGracePeriod revokes byte ranges whose owner has called SetGrace
+// to ask for time to stop working. The ranges must stay locked until the owner closes its
+// descriptor. After an unmount, the daemon cannot see that close, so they must stay locked for one
+// session TTL.
 func TestRevokedRangesStayLockedDuringGracePeriod(t *testing.T) {
 	for _, isUnmounted := range []bool{false, true} {
 		bubble(t, func(r *rig) {

@@ -20,10 +20,10 @@ func (d *deadlockDetector) handleSelfDeadlock(l *Lock) {
 	}
 }
 
-// findSelfDeadlock returns the lock of the same process that blocks l, or nil. It also returns the
-// arrival number (waiter.order) of each lock's waiting request, or 0 for a lock that is not
-// waiting. With these numbers, the caller can tell later whether the same requests are still
-// waiting.
+// findSelfDeadlock checks whether l is blocked by another lock of its own process, and returns that
+// lock or nil. It also returns the arrival numbers (waiter.order) of the requests on l and on the
+// blocking lock, in that order. The second number is 0 if the blocking lock has no waiting request.
+// The numbers let the caller check later whether the same requests are still waiting.
 func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint64) {
 	if l.wait == nil {
 		return nil, orders
@@ -40,10 +40,10 @@ func (d *deadlockDetector) findSelfDeadlock(l *Lock) (own *Lock, orders [2]uint6
 	return own, orders
 }
 
-// watchSelfDeadlock polls a request while it is blocked by another descriptor of its own process.
-// That alone is not a deadlock, because one thread may hold a lock for a long time while another
-// thread waits. The request fails with ErrDeadlock once no thread could release the lock, in any
-// process that shares the blocking descriptor.
+// watchSelfDeadlock monitors a request that is blocked by another descriptor of its own process.
+// That alone is not a deadlock, because one thread may hold a lock while another waits for it.
+// Other processes that share the descriptor can release the lock too. The request fails with
+// ErrDeadlock once none of these threads or processes can do so.
 //
 // The request also fails after Config.DeadlockWait in two cases: if only heirs could release the
 // lock, or if two conversions are waiting for each other.

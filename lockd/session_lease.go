@@ -12,9 +12,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// The lease's timings, expressed as divisors of the session TTL. With these values, a healthy host
-// always has at least 70% of its TTL left, and keeps its locks through any outage shorter than
-// that.
+// The lease's timings are fractions of the session TTL. With these values, a healthy host keeps its
+// locks through any outage that lasts less than 70% of the TTL.
 const (
 	renewalsPerTTL     = 5  // renew every TTL/5
 	retriesPerTTL      = 10 // resend a renewal that was not applied after TTL/10
@@ -69,9 +68,8 @@ type lease struct {
 
 	renewalSent int64 // when a renewal was last sent
 	renewalDue  int64 // when to send the next renewal
-	// nextRenewalDue becomes the new renewalDue when this host's next renewal is applied. It is
-	// chosen so that this host renews together with the others. If it is 0, renewalDue is set one
-	// interval ahead instead.
+	// nextRenewalDue is when to send the renewal after next. It is chosen so that all hosts renew
+	// at the same time. If it is 0, that renewal is due TTL/5 after the next one is applied.
 	nextRenewalDue int64
 }
 
@@ -122,12 +120,12 @@ func (s *session) takeRenewal(now int64, alive bool) uint64 {
 	return l.session
 }
 
-// alignWithRenewals reschedules this host's next renewal. It is called after applying an entry that
-// contains renewals, with own=true if one of them was for this host's session.
+// alignWithRenewals reschedules this host's next renewal after an entry with renewals has been
+// applied. The own argument is true if the entry renewed this host's session.
 //
-// If only other hosts have renewed and this host's renewal is due within half an interval, the host
-// renews immediately and adopts their schedule. The leader can then batch all hosts' renewals, so
-// an idle cluster writes only one entry per interval.
+// When other hosts renew, this host joins them immediately if its own renewal is due within half a
+// renewal interval. The leader can then batch all hosts' renewals, so an idle cluster writes only
+// one entry per interval.
 func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	l := &s.lease
 	interval := l.ttl / renewalsPerTTL
@@ -146,13 +144,12 @@ func (s *session) alignWithRenewals(now int64, own bool) (renewNow bool) {
 	return false
 }
 
-// alignWithBatch aligns this host's renewal schedule with a batch of other hosts' renewals, which
-// was applied at the given index.
+// alignWithBatch makes this host renew in step with a batch of other hosts' renewals. The batch was
+// applied at the given log index.
 //
-// The batch is ignored unless it renewed the oldest session that has the same TTL as this host's.
-// All such hosts thus converge on one schedule. Without this rule, two groups of hosts could keep
-// adopting each other's schedules, and both would be delayed, because the leader holds renewals
-// back in order to batch them.
+// Hosts with the same TTL all follow the oldest of their sessions, and ignore batches that do not
+// include it. Otherwise two groups of hosts could keep adopting each other's schedules. The leader
+// holds renewals back to batch them, so each group would be delayed waiting for the other.
 func (s *session) alignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	l := &s.lease
 	own, lives := view.Session(l.session)
@@ -194,8 +191,8 @@ func (h *Host) SessionTTL() time.Duration {
 	return h.cfg.SessionTTL
 }
 
-// CheckLease returns ErrNoQuorum if the lease has expired. While it returns nil, the host may serve
-// unlocked reads from its local state.
+// CheckLease returns ErrNoQuorum if the lease has expired. As long as the lease is valid, the host
+// may use its local state to serve readers that hold no lock.
 func (h *Host) CheckLease() error {
 	if h.cfg.Now() >= h.session.leaseEnd.Load() {
 		return ErrNoQuorum

@@ -19,8 +19,8 @@ type openAttempt struct {
 	sent          int64  // when it was last sent
 	formerSession uint64 // a lost session to close first, or 0
 
-	// awaitsHolders is set while holders from formerSession are being terminated. Until they are
-	// dead, that session may expire but must not be closed.
+	// awaitsHolders is set while the processes that held locks in a lost session are being
+	// terminated. The host must not close that session until they are dead, but can let it expire.
 	awaitsHolders bool
 
 	// staleNonces holds the nonces of earlier attempts to open a session. If such an attempt is
@@ -29,9 +29,9 @@ type openAttempt struct {
 	attempts    uint64 // number of abandoned attempts
 }
 
-// maxStaleNonces limits how many earlier attempts to open a session the host remembers. If a
-// forgotten attempt is applied late, the host does not recognize the resulting session, and leaves
-// it to expire.
+// maxStaleNonces limits the size of openAttempt.staleNonces, which identifies earlier attempts to
+// open a session. If a forgotten attempt is applied late, the host does not recognize the resulting
+// session, and leaves it to expire.
 const maxStaleNonces = 256
 
 // open proposes a new session. It is called periodically until the host has one.
@@ -66,9 +66,9 @@ func (s *session) open() {
 	})
 }
 
-// retireNonce marks the current attempt's nonce as stale. The OpenSession command may have been
-// proposed more than once, so a late copy could still open another session. The stale nonce lets
-// the host recognize that session and close it.
+// retireNonce remembers the nonce of an attempt to open a session, once that attempt is over. A
+// copy of its OpenSession command could still be applied later and open an unwanted session. The
+// nonce lets the host recognize that session and close it.
 func (o *openAttempt) retireNonce() {
 	if o.staleNonces == nil || len(o.staleNonces) >= maxStaleNonces {
 		o.staleNonces = make(map[uint64]bool)
@@ -105,14 +105,13 @@ func (s *session) proposeClose(id uint64, reason statepb.EndReason) {
 	})
 }
 
-// closeFormerSessions closes the sessions that earlier daemon instances left behind, if it can
-// prove that they are unused. It leaves the others to expire. A session with fenced locks may
-// always be in use: the processes of a fenced holder may run until the lease expires, even if they
-// do not use the mount.
+// closeFormerSessions closes the sessions of earlier daemon instances, if it can prove that they
+// are unused. It leaves the others to expire. An unused mount is no proof for a session with fenced
+// locks, because fenced holders can keep running without the mount until the lease expires.
 //
-// A different boot ID does not prove that a session is unused, because this machine may be a clone
-// whose original is still running. The exception is a single-host cluster, whose clone is a
-// separate cluster.
+// A new boot ID suggests a reboot, which would have killed all holders. It is no proof either,
+// because this machine could be a clone of one that is still running. The exception is a
+// single-host cluster, whose clone is a separate cluster.
 func (s *session) closeFormerSessions() {
 	v := s.View()
 	for former := range v.Sessions() {
@@ -144,9 +143,10 @@ func (h *Host) InstancesWithSessions(runs []uint32) (alive []uint32) {
 	return alive
 }
 
-// CloseUnusedSessions closes the sessions of the given earlier daemon instances, unless they have
-// fenced locks. The caller asserts that no process uses those instances' mounts. The list replaces
-// Config.UnusedInstances, whose rules apply. The call has no effect unless the host is running.
+// CloseUnusedSessions closes the sessions of the given earlier daemon instances. The caller asserts
+// that no process uses those instances' mounts. The argument replaces Config.UnusedInstances, and
+// the exceptions documented there apply: for example, a session with fenced locks is left to
+// expire. The call has no effect unless the host is running.
 func (h *Host) CloseUnusedSessions(runs []uint32) {
 	h.mu.Lock()
 	defer h.unlock()

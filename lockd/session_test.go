@@ -460,9 +460,9 @@ func TestSessionOpenedTwice(t *testing.T) {
 	})
 }
 
-// TestLostSessionOpenedTwice applies a duplicate OpenSession command for a session that the host
-// has lost but the state still has. The host must not mistake it for an unused session and close it
-// cleanly, because the values that were locked for writing would then stay valid.
+// TestLostSessionOpenedTwice loses a session, and then applies its OpenSession command again before
+// the session expires. The host must not conclude that the session is unused and close it cleanly.
+// A writer may have left its update half done, and a clean close would not mark the value invalid.
 func TestLostSessionOpenedTwice(t *testing.T) {
 	bubble(t, func(r *rig) {
 		first, _ := r.h.View().Session(r.h.Session())

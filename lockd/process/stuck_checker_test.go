@@ -6,9 +6,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TestBusyShellWithAWaitingChildIsNotStuck checks that a shell that keeps running commands never
-// looks stuck. The shell also has a background child that is waiting for the daemon. In the gaps
-// between commands, the shell has no other children.
+// TestBusyShellWithAWaitingChildIsNotStuck checks that a busy shell is always considered able to
+// release its lock. Between two commands, the shell's only child is one that is waiting for the
+// daemon, so the shell could be mistaken for waiting too.
 func TestBusyShellWithAWaitingChildIsNotStuck(t *testing.T) {
 	path, file := newFile(t)
 	c := start(t, "bash", `exec 9<>"$1"; sleep 1000 9>&- & echo $!; while :; do (:); done`, path)

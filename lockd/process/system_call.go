@@ -43,8 +43,8 @@ func IsAddingWatch(tid uint32) bool {
 	return slices.Contains(addWatchCalls[runtime.GOARCH], uint64(nr))
 }
 
-// sleepDelay is how long to wait for a thread to go to sleep after it has sent a FUSE request.
-// sleepPoll is how often to check during that time.
+// A thread goes to sleep shortly after it sends a FUSE request. We wait at most sleepDelay for that
+// to happen, and check the thread every sleepPoll.
 const (
 	sleepDelay = 20 * time.Millisecond
 	sleepPoll  = 50 * time.Microsecond

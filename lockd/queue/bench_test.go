@@ -55,7 +55,8 @@ func BenchmarkTryRefused(b *testing.B) {
 	}
 }
 
-// BenchmarkIntent measures taking and releasing one intent, which a lock does on each ancestor.
+// BenchmarkIntent measures taking and releasing one intent. Every lock pays this cost once for each
+// directory above it.
 func BenchmarkIntent(b *testing.B) {
 	q, _ := crowd(0)
 	l := new(lock)

@@ -27,8 +27,8 @@ const (
 	// AltCW accepts CW as a fallback if the requested mode is not available (DLM_LKF_ALTCW). If
 	// AltPR is also set, PR is tried first.
 	AltCW
-	// NoBAST suppresses blocking notices to the holder of the lock. The queue stores this flag but
-	// does not act on it.
+	// With NoBAST, a lock's holder is not notified when the lock blocks a request. The queue stores
+	// this flag but does not act on it.
 	NoBAST
 	// NoDlckWt excludes the waiting request from deadlock detection (LCK$M_NODLCKWT).
 	NoDlckWt
@@ -56,18 +56,18 @@ const (
 	TryFlags = NoQueue | Try
 )
 
-// A request travels from its host's table to the replicated state. At each stage, one of these
-// masks drops the flags that do not apply there, so a new flag has no effect until it is added to
-// the right masks. TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
+// These masks select the flags that are passed along with a request, for example to a queue or in a
+// command. A new flag has no effect until it is added to the right masks.
+// TestEveryFlagIsInAMaskOrLeftOut lists the flags that each mask omits, and why.
 const (
 	// TableRequestMask selects the flags that the host's lock table passes to the queue of the
 	// requested resource.
 	TableRequestMask = QueCvt | HeadQue | DeadlockFlags
-	// TableConversionMask applies to conversions that may not wait. It selects the flags that the
-	// host's lock table passes to the queue.
+	// TableConversionMask selects the flags that the host's lock table passes to its queue for a
+	// non-blocking conversion.
 	TableConversionMask = QueCvt | DeadlockFlags
-	// TableGrantMask selects the flags that the host's lock table passes to its queue for a new
-	// lock that is granted immediately or imported.
+	// TableGrantMask selects the flags that the host's lock table passes to its queue for a lock
+	// that never waits there. Such a lock is either granted immediately or restored after a reload.
 	TableGrantMask = DeadlockFlags
 	// IntentMask selects the flags that a request passes on to its intents on the resource's
 	// ancestors. The host's lock table and the Acquire command use the same mask.
@@ -113,9 +113,11 @@ var (
 	ErrQueCvt   = errors.New("quecvt is only for conversions to a mode that the current one does not cover")
 )
 
-// Check returns an error if these flags are not valid for a conversion from one mode to another, or
-// for a new request if from is None. The rules are those of set_lock_args and validate_lock_args in
-// Linux fs/dlm/lock.c (with __quecvt_compat_matrix). The queue itself does not check them.
+// Check returns an error if the flags are invalid for a conversion between the given modes. For a
+// new request, pass None as the old mode. The queue itself does not call Check.
+//
+// The rules are those of set_lock_args, validate_lock_args and __quecvt_compat_matrix in Linux's
+// fs/dlm/lock.c.
 func (f Flags) Check(from, to Mode) error {
 	switch {
 	case !to.Valid() || int(from) >= modeCount:

@@ -2,22 +2,22 @@ package queue
 
 import "testing"
 
-// TestEveryFlagIsInAMaskOrLeftOut fails for a new flag until it is either added to each mask or
-// listed here with the reason for omitting it.
+// TestEveryFlagIsInAMaskOrLeftOut ensures that a new flag is not dropped by accident. Each mask in
+// flags.go, such as AcquireMask, must include the flag unless this test gives a reason to omit it.
 func TestEveryFlagIsInAMaskOrLeftOut(t *testing.T) {
 	if named := Flags(1)<<len(flagNames) - 1; named != allFlags {
 		t.Fatalf("the flags %#x have names, but allFlags is %#x", uint16(named), uint16(allFlags))
 	}
-	// byTable is the set of flags that the lock table implements itself instead of passing them on.
-	// The table decides for itself when its own requests need NoQueue, Try or Expedite.
+	// The lock table implements these flags itself, so it does not pass them on to a queue or to
+	// the state. Where they need NoQueue, Try or Expedite, the table adds the flag on its own.
 	const byTable = TryFlags | Expedite | AlternateFlags | Persistent
-	// byHost is the flag that package lockd implements. It affects only which notices are sent.
+	// This flag affects only which notices package lockd sends, so no queue needs it.
 	const byHost = NoBAST
-	// place is the set of flags that affect a request's position in the queue. They apply only to
-	// the requested resource, and not to its ancestors.
+	// These flags affect a request's position in the queue. They apply only to the requested
+	// resource, and not to its ancestors.
 	const place = QueCvt | HeadQue
-	// byState is the set of flags that the state reads directly from the Acquire command, so its
-	// queue does not need them.
+	// The state reads these flags directly from the Acquire command, so they are not passed to a
+	// queue.
 	const byState = Try | Expedite
 	// byOtherCommands is the set of flags that reach the state through reports or the Persist
 	// command, rather than through Acquire.

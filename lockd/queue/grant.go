@@ -28,8 +28,8 @@ func (q *Queue[H]) waitersAhead(w *waiter[H]) []*waiter[H] {
 	return nil // conversions are granted in place (fs/dlm/lock.c, "DCT")
 }
 
-// canOvertake reports whether w may be granted before the given waiters, which are ahead of it.
-// Each of them must either have the same owner as w, or be compatible with w and held back by
+// canOvertake reports whether w may be granted before all of the given waiters. It may overtake a
+// waiter from its own process. It may also overtake a paused waiter whose mode is compatible; see
 // [Queue.SetPaused].
 func (q *Queue[H]) canOvertake(w *waiter[H], ahead []*waiter[H]) bool {
 	if w.isPaused {
@@ -53,8 +53,8 @@ func (q *Queue[H]) heldMode(w *waiter[H]) Mode {
 	return q.GrantedMode(w.holder)
 }
 
-// resultingMode returns the mode that w's holder will have after w is granted in mode m. The first
-// argument is the mode that it holds now.
+// resultingMode returns the mode that the requester will hold if w is granted in mode m. The had
+// parameter is the requester's current mode.
 func (w *waiter[H]) resultingMode(had, m Mode) Mode {
 	if w.replacesMode {
 		return m
@@ -83,9 +83,11 @@ func (q *Queue[H]) firstPermittedMode(w *waiter[H], had Mode) Mode {
 	return None
 }
 
-// alternates returns the modes to try if the requested one is not available (fs/dlm/lock.c,
-// can_be_granted). Unlike Linux, it tries both AltPR and AltCW, and it skips any mode that would
-// weaken the lock that the holder already has.
+// alternates returns the fallback modes to try if the requested mode is unavailable. The flags
+// AltPR and AltCW allow PR and CW as fallbacks.
+//
+// Unlike can_be_granted in Linux's fs/dlm/lock.c, it tries both modes, and skips one that would
+// weaken the requester's current lock.
 func (w *waiter[H]) alternates(had Mode) (alt [2]Mode) {
 	if w.flags&AltPR != 0 && w.mode != PR && !w.intent {
 		alt[0] = w.resultingMode(had, PR)
@@ -123,10 +125,9 @@ func (q *Queue[H]) isPermitted(w *waiter[H], had, m Mode) bool {
 	return n == q.countExempt(w, had, bad)
 }
 
-// countExempt counts the granted locks and intents that conflict with the request w but do not
-// block it. They are the lock that the requester already holds, and those that the caller declared
-// to have the same owner (see [Request.OwnEntries]). The last argument is the set of conflicting
-// modes.
+// countExempt counts the granted locks and intents that would block w if they had another owner.
+// These are the requester's current lock, and whatever w declares as its own (see
+// [Request.OwnEntries]). The set named bad holds the modes that conflict with w.
 func (q *Queue[H]) countExempt(w *waiter[H], had Mode, bad modeSet) (n uint32) {
 	if had.bit()&bad != 0 && had != None {
 		n++

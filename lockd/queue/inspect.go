@@ -43,8 +43,9 @@ func (q *Queue[H]) GroupMode() Mode {
 	return m
 }
 
-// HasOverlap reports whether a granted lock or intent in mode m is incompatible with another
-// granted one. That can happen only if both have the same owner.
+// HasOverlap reports whether mode m, which has been granted, conflicts with another granted lock or
+// intent. This can happen only within one process, which may be exempt from its own locks and
+// intents; see [Request.OwnEntries].
 func (q *Queue[H]) HasOverlap(m Mode) bool {
 	conflicts := q.grantedModes & conflictingModes[m]
 	if q.modeCounts[m] == 1 {
@@ -78,15 +79,15 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
-// HasHoldingConversion reports whether any waiting conversion may itself be blocking other
-// requests. That is possible if the lock being converted is CR or stronger. It is also possible if
-// the same process has other locks, requests or intents in this queue (see [Request.OwnEntries]).
+// HasHoldingConversion reports whether any waiting conversion comes from a process that may be
+// blocking others. A process may do so through the lock that it is converting, unless that lock is
+// NL. It may also do so through its other locks, requests or intents in this queue.
 func (q *Queue[H]) HasHoldingConversion() bool {
 	return q.waitList != nil && q.waitList.owners.holdingConversions > 0
 }
 
-// WaitersConflict reports whether any waiter requests a mode that is incompatible with m, or with a
-// granted lock or intent. It uses counts, so its cost does not depend on the number of waiters.
+// WaitersConflict reports whether any waiter conflicts with mode m or with a mode that is already
+// granted. Its cost does not depend on the number of waiters.
 func (q *Queue[H]) WaitersConflict(m Mode) bool {
 	return q.wantedModes()&(conflictingModes[m]|conflictingModes[q.GroupMode()]) != 0
 }
@@ -126,11 +127,11 @@ func (q *Queue[H]) WaiterCount() int {
 	return len(q.waitList.waiters) - int(q.waitList.start)
 }
 
-// Overtakers yields, in queue order, the waiters that might be granted out of order. A waiter can
-// skip ahead of requests from the same process (see [Request.OwnEntries]).
+// Overtakers yields, in queue order, the waiters that might skip ahead of requests from their own
+// process. See [Request.OwnEntries].
 //
-// A waiter that is queued behind another process's request may be omitted, but a waiter for NL is
-// not omitted for that reason.
+// It may omit a waiter that is stuck behind another process's request. A request for NL is never
+// stuck in this way.
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
@@ -187,9 +188,12 @@ func (q *Queue[H]) WaitingEntries() iter.Seq[Entry[H]] {
 	}
 }
 
-// Holders yields the holders of granted locks, excluding intents. A new lock starts out last in
-// this order, and can only move earlier. A lock that was once among the first n therefore stays
-// among them. The queue must not change during the iteration.
+// Holders yields the holders of granted locks, excluding intents. The queue must not change during
+// the iteration.
+//
+// From one call to the next, a holder can move only toward the front, and new holders are added at
+// the end. A caller that reads only the first few holders therefore keeps seeing them until they
+// release their locks.
 func (q *Queue[H]) Holders() iter.Seq[H] {
 	return func(yield func(H) bool) {
 		for i := range q.granted {
@@ -247,8 +251,8 @@ func (q *Queue[H]) IsAhead(first, second H) bool {
 	return i >= 0 && i < q.waiterIndex(second)
 }
 
-// isBlockedBy reports whether another lock in mode m blocks the request w. The first argument is
-// the mode that the requester already holds, which may be combined with the requested mode.
+// isBlockedBy reports whether another holder's lock in mode m blocks w. The had parameter is the
+// requester's current mode; see resultingMode.
 func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 	return !compatibleModes[w.resultingMode(had, w.mode)][m]
 }
@@ -313,9 +317,8 @@ func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Bl
 	}
 }
 
-// ownEntrySet is the set of locks and requests that come from the same process as a request (see
-// [Request.OwnEntries]). It starts with a linear search, and builds a map only if the list is long
-// and is searched repeatedly.
+// ownEntrySet speeds up lookups in [Request.OwnEntries]. Lookups scan the slice at first, and
+// switch to a map if the slice is long and is searched repeatedly.
 type ownEntrySet[H comparable] struct {
 	list    []H
 	lookups int
@@ -381,8 +384,8 @@ func (q *Queue[H]) BlockedBy(h H) iter.Seq[H] { return q.filterWaiters(q.blocked
 // mode.
 func (q *Queue[H]) FirstBlockedBy(h H) []H { return q.firstOfEachMode(q.blockedByLock(h)) }
 
-// blockedByLock returns a holder's granted mode, and a predicate that matches the waiters that its
-// lock blocks.
+// blockedByLock returns the mode of h's lock, and a function that reports whether that lock blocks
+// a waiter.
 func (q *Queue[H]) blockedByLock(h H) (Mode, func(*waiter[H]) bool) {
 	m := q.GrantedMode(h)
 	return m, func(w *waiter[H]) bool {
@@ -396,17 +399,16 @@ func (q *Queue[H]) BlockedByMode(m Mode) iter.Seq[H] {
 	return q.filterWaiters(m, func(w *waiter[H]) bool { return w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// FirstBlockedByIntents returns waiters that are blocked by intents in mode m, which is CR or CW.
-// Among waiters that request the same mode, it returns only the first that is blocked. A waiter's
-// own intents (see [Request.OwnIntents]) do not block it.
+// FirstBlockedByIntents finds the waiters that are blocked by intents in mode m, which is CR or CW.
+// It returns only the first such waiter for each requested mode. A waiter is not blocked by its own
+// intents; see [Request.OwnIntents].
 func (q *Queue[H]) FirstBlockedByIntents(m Mode) []H {
 	i := intentIndex(m)
 	return q.firstOfEachMode(m, func(w *waiter[H]) bool { return q.intents[i] > w.ownIntents()[i] && w.isBlockedBy(q.heldMode(w), m) })
 }
 
-// filterWaiters yields the requester of each waiting request that matches the predicate. It skips
-// the scan if no request could be blocked by mode m. The predicate must therefore match only
-// requests that are blocked by a lock or intent held in that mode.
+// filterWaiters yields the waiters that match a predicate. The predicate must match only waiters
+// that are blocked by mode m, because the scan is skipped if there can be none.
 func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	return func(yield func(H) bool) {
 		if q.wantedModes()&conflictingModes[m] == 0 && !q.HasOverlap(m) {
@@ -420,9 +422,9 @@ func (q *Queue[H]) filterWaiters(m Mode, by func(*waiter[H]) bool) iter.Seq[H] {
 	}
 }
 
-// firstOfEachMode returns, for each requested mode that conflicts with m, the first waiter that
-// matches the predicate. The result is in queue order. The search for each mode starts at the first
-// waiter for that mode, so a long line of compatible waiters ahead of it costs nothing.
+// firstOfEachMode returns the first matching waiter for each requested mode, in queue order. It
+// considers only modes that conflict with m. Each search starts at the first request for its mode,
+// so earlier requests for other modes cost nothing.
 func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []H) {
 	line, modes := q.waiters(), q.wantedModes()&conflictingModes[m]
 	found := make([]int, 0, modeCount)
@@ -450,8 +452,9 @@ func (q *Queue[H]) firstOfEachMode(m Mode, by func(*waiter[H]) bool) (holders []
 	return holders
 }
 
-// isBlockedInAllModes reports whether the granted mode m conflicts with the mode that w requests
-// and with each of its fallback modes (AltPR and AltCW).
+// isBlockedInAllModes reports whether another holder's lock in mode m blocks every mode that w
+// would accept. This includes PR or CW if w's flags allow them as fallbacks. The had parameter is
+// the requester's current mode.
 func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	if !w.isBlockedBy(had, m) {
 		return false
@@ -464,9 +467,9 @@ func (w *waiter[H]) isBlockedInAllModes(had, m Mode) bool {
 	return true
 }
 
-// blockingModes returns the modes that stay held on behalf of the request w while it waits. They
-// come from the lock being converted, and from the other locks and intents of the same process.
-// Locks that are excluded from deadlock detection (NoDlckBlk) do not count.
+// blockingModes returns the modes that w's process keeps holding in this queue while w waits. It
+// covers the lock being converted, and the process's other locks and intents. It ignores locks that
+// are excluded from deadlock detection (NoDlckBlk).
 func (q *Queue[H]) blockingModes(w *waiter[H]) (modes modeSet) {
 	add := func(h H) {
 		if i := q.lockIndex(h); i >= 0 && q.granted[i].flags&NoDlckBlk == 0 {

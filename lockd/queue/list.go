@@ -118,13 +118,13 @@ func (q *Queue[H]) conflictingLocks(m Mode) iter.Seq[*grantedLock[H]] {
 	}
 }
 
-// countGrants adds n granted locks or intents in mode m to the counts.
+// countGrants records that n more locks or intents are held in mode m.
 func (q *Queue[H]) countGrants(m Mode, n uint32) {
 	q.modeCounts[m] += n
 	q.grantedModes |= m.bit()
 }
 
-// uncountGrants removes n locks or intents in mode m from the counts.
+// uncountGrants records that n fewer locks or intents are held in mode m.
 func (q *Queue[H]) uncountGrants(m Mode, n uint32) {
 	q.modeCounts[m] -= n
 	if q.modeCounts[m] == 0 {
@@ -193,17 +193,16 @@ func (q *Queue[H]) insertionIndex(w *waiter[H]) int {
 	return q.WaiterCount()
 }
 
-// noteOwner recomputes w.hasOwner, which says whether the requesting process has other locks,
-// requests or intents in the queue. The queue's ownerCounts depend on that field. If w is already
-// included in those counts, call uncountOwner before noteOwner.
+// noteOwner sets w.hasOwner to whether w's process has other locks, requests or intents in the
+// queue. If w is already queued, call uncountOwner first, because it needs the old value to undo
+// countOwner.
 func (w *waiter[H]) noteOwner() { w.hasOwner = len(w.ownEntries) > 0 || w.ownIntents() != [2]uint32{} }
 
-// isHolding reports whether w is a conversion that may itself be blocking other requests. That is
-// possible if the lock being converted is stronger than NL, or if the same process has other locks,
-// requests or intents in this queue.
+// isHolding reports whether w is a conversion whose process may be blocking other requests. The
+// process may do so through the lock that it is converting, unless that lock is NL. It may also do
+// so through its other locks, requests or intents in this queue.
 func (w *waiter[H]) isHolding() bool { return w.isConversion && (w.keepsLock || w.hasOwner) }
 
-// countOwner includes w in the given owner counts.
 func (w *waiter[H]) countOwner(c *ownerCounts) {
 	if n := uint32(len(w.ownEntries)); n > 0 {
 		c.withEntries, c.mostEntries = c.withEntries+1, max(c.mostEntries, n)
@@ -232,12 +231,11 @@ func (w *waiter[H]) uncountOwner(c *ownerCounts) {
 	}
 }
 
-// canBeOvertaken reports whether the first count waiters could all be overtaken by a later waiter.
-// A waiter can overtake requests from its own process, which it lists in [Request.OwnEntries], and
-// a waiter for NL can overtake any request. The result is therefore false if nobody requests NL and
-// no waiter's list is long enough.
+// canBeOvertaken reports whether some waiter might be able to overtake the given number of waiters.
+// That number must exclude paused waiters; see [Queue.SetPaused].
 //
-// The count must not include waiters that are held back by [Queue.SetPaused].
+// A request for NL can overtake any number. Any other request can overtake only the waiters in its
+// [Request.OwnEntries], so the longest such list sets the limit.
 func (l *waitList[H]) canBeOvertaken(count int) bool {
 	return l.modeCounts[NL] > 0 || count <= int(l.owners.mostEntries)
 }
@@ -301,8 +299,8 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	}
 }
 
-// removeWaiter removes the waiter at index i, shifting whichever side of the list is shorter.
-// Removing the last waiter frees the wait list.
+// removeWaiter removes the waiter at index i, shifting whichever side of the list is shorter. It
+// frees the wait list if no waiters remain.
 func (q *Queue[H]) removeWaiter(i int) {
 	l := q.waitList
 	at := int(l.start) + i

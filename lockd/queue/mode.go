@@ -75,8 +75,8 @@ func (m Mode) Covers(n Mode) bool { return coveredModes[m][n] }
 // Join returns the weakest mode that covers both. Join(CW, PR) is PW.
 func Join(a, b Mode) Mode { return joinedModes[a][b] }
 
-// Meet returns the strongest mode that a and b both cover. One of them covers the other, except for
-// CW and PR, whose meet is CR.
+// Meet returns the strongest mode that a and b both cover. This is the weaker of the two, except
+// that the meet of CW and PR is CR.
 func Meet(a, b Mode) Mode {
 	switch {
 	case a.Covers(b):

@@ -224,8 +224,8 @@ func (m *model) request(a modelRequest) (Outcome, Mode) {
 	return Waiting, None
 }
 
-// blockers returns the reasons why a request has to wait. The strings have the same format as the
-// result of names in pair_test.go, so that the model can be compared with the queue.
+// blockers returns the reasons why a request has to wait in the model. They use the same format
+// that pair_test.go uses for the real queue, so that the two can be compared.
 func (m *model) blockers(a modelRequest, ahead []modelRequest) map[string]bool {
 	set := map[string]bool{}
 	mode := m.resultingMode(a, a.Mode)

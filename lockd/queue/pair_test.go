@@ -264,8 +264,8 @@ func (p *pair) ceiling(t *rapid.T) {
 	p.compareGrants(t, p.q.SetCeiling(p.m.ceiling))
 }
 
-// switchToClone continues with a clone of the queue, after emptying the original to expose any
-// shared state.
+// switchToClone replaces the queue under test with a clone. It also empties the original. If the
+// two wrongly share memory, this corrupts the clone and a later check fails.
 func (p *pair) switchToClone(t *rapid.T) {
 	c := p.q.Clone()
 	p.q.SetCeiling(EX)

@@ -25,30 +25,30 @@ type Request[H comparable] struct {
 	Mode Mode
 	// Flags are the options of the request. Check them with [Flags.Check].
 	Flags Flags
-	// Intent is set if the request is for an intent on a directory (mode CR or CW) rather than for
-	// a lock. Granted intents are only counted, not tracked by holder, and are released with
+	// Intent is set to request an intent on a directory, in mode CR or CW, instead of a lock. The
+	// queue counts granted intents but does not record who holds them. Release them with
 	// ReleaseIntent.
 	//
-	// An intent cannot be converted. To strengthen one, request a second intent and then release
-	// the first. Count the first in OwnIntents, so that it is known to have the same owner.
+	// An intent cannot be converted. To strengthen one, request a new intent and then release the
+	// old one. Include the old intent in the new request's OwnIntents.
 	Intent bool
-	// OwnEntries lists the locks and waiting requests that must not block this request because they
-	// have the same owner. An owner is a process, which can have many holders, one per descriptor.
+	// OwnEntries lists locks and waiting requests of the same process that this request may ignore.
+	// The queue sees each descriptor as a separate holder, so only the caller knows which ones
+	// belong together.
+	//
+	// For example, an intent on a directory may ignore the process's own lock on that directory. A
+	// lock may not ignore the process's other locks on the same resource, because two descriptors
+	// exclude each other even within one process.
+	//
 	// The list must not contain duplicates or Holder itself. The queue copies the list if the
 	// request waits.
-	//
-	// The queue trusts the list, so the policy is up to the caller. For example, a request for an
-	// intent on a directory lists the process's own lock on that directory. A request for a lock
-	// does not list the process's other locks on the same resource, because two descriptors exclude
-	// each other even within one process.
 	OwnEntries []H
-	// OwnIntents is the number of granted intents that belong to the requesting process. Element 0
-	// counts CR intents and element 1 counts CW intents. These intents do not block the request.
+	// OwnIntents counts the granted intents that belong to the requesting process: CR in element 0,
+	// and CW in element 1. These intents do not block the request.
 	OwnIntents [2]uint32
-	// MoreOwnIntents, if not nil, returns the number of further CR and CW intents that belong to
-	// the requesting process, beyond those in OwnIntents. The queue calls it each time it checks
-	// the request. The caller can therefore keep one counter for all of a process's waiting
-	// requests, instead of updating each. Call Recheck after the counts increase.
+	// MoreOwnIntents, if not nil, returns counts to add to OwnIntents. The queue calls it whenever
+	// it checks the request, so all of a process's waiting requests can share counts that keep
+	// changing. Call Recheck after the counts increase.
 	MoreOwnIntents func() [2]uint32
 	// CountsAsConversion queues the request as a conversion, as if its owner already held a lock on
 	// the resource.
@@ -60,9 +60,9 @@ type Request[H comparable] struct {
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
 	Holder H
-	// Mode is the mode that the holder now has. For a conversion, it is the requested mode or a
-	// fallback (AltPR or AltCW). For any other request, it is the weakest mode that covers both the
-	// newly granted mode and the previously held one.
+	// Mode is the holder's mode after the grant. A conversion replaces the old mode, whereas any
+	// other request yields the weakest mode that covers both the old and the new one. The new mode
+	// may be PR or CW instead of the requested one, if the flag AltPR or AltCW was set.
 	Mode      Mode
 	Intent    bool // the grant is for an intent
 	Converted bool // the holder already had a lock here
@@ -80,9 +80,9 @@ type Queue[H comparable] struct {
 	modeCounts   [modeCount]uint32 // granted locks and intents by mode
 	intents      [2]uint32         // granted intents only: CR, CW
 	grantedModes modeSet           // modes with a count above 0
-	// overlappingIntents is the set of modes in which an intent may have been granted despite a
-	// conflicting lock of the same process. Such a conflict is legal, so Check ignores intents in
-	// these modes.
+	// overlappingIntents is the set of intent modes that Check skips when it looks for conflicts. A
+	// mode is included if a process might hold such an intent alongside a conflicting lock of its
+	// own, which is legal.
 	overlappingIntents modeSet
 	ceiling            Mode
 	maxGrants          uint8 // see SetMaxGrants; 0: no limit
@@ -90,8 +90,8 @@ type Queue[H comparable] struct {
 
 // waitList holds a queue's waiting requests. It is allocated only while there are any.
 type waitList[H comparable] struct {
-	// waiters[start:] holds the conversions, then the new requests. A removal shifts many elements,
-	// so they are pointers, which are cheaper to move than whole waiters.
+	// waiters[start:] holds the conversions, followed by the new requests. The elements are
+	// pointers so that shifting them after a removal is cheap.
 	waiters       []*waiter[H]
 	start         uint32 // index of the first waiter
 	yieldedMode   Mode   // see YieldTo
@@ -105,8 +105,8 @@ type waitList[H comparable] struct {
 	firstWaiter   waiter[H] // storage for the initial waiter, to save an allocation
 }
 
-// ownerCounts summarizes the waiters whose owners have other locks, requests or intents in the
-// queue. The counts let a scan for such waiters stop early.
+// ownerCounts counts the waiters whose process has something else in the same queue: a lock, a
+// request or an intent. This lets a scan for such waiters stop early.
 type ownerCounts struct {
 	withEntries        uint32 // waiters with own entries
 	mostEntries        uint32 // upper bound on any waiter's number of own entries
@@ -132,9 +132,9 @@ type waiter[H comparable] struct {
 	// Otherwise the two modes are combined, as with Request.
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	// keepsLock is set if the requester is taken to hold a lock that can block others while this
-	// request waits. That is the case for a conversion from CR or stronger, and if the caller said
-	// so with [Request.CountsAsConversion].
+	// keepsLock is set if the requester may be blocking others with a lock that it holds while it
+	// waits. It is set for a conversion from CR or stronger, and for a request with
+	// [Request.CountsAsConversion].
 	keepsLock    bool
 	hasOwner     bool // the request has own entries or intents; see noteOwner
 	fixedIntents [2]uint32
@@ -160,13 +160,12 @@ func (q *Queue[H]) SetCeiling(m Mode) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// YieldTo makes new requests give way to a request for mode m that is waiting outside this queue,
-// for example on another host. New requests are then granted only in modes that are compatible with
-// m; conversions are not affected. Passing None lifts the restriction. The restriction is also
-// lifted whenever this queue has no waiters.
+// YieldTo makes new requests give way to a request for mode m that is waiting elsewhere, such as on
+// another host. New requests are then granted only in modes that are compatible with m. Conversions
+// are not affected. The restriction lasts until None is passed or the queue has no waiters.
 //
-// YieldTo itself grants nothing. To grant the requests that it has unblocked, call SetCeiling
-// afterwards, which rechecks all waiters.
+// Lifting or relaxing the restriction does not by itself grant any requests. Call
+// [Queue.SetCeiling] afterwards to recheck all waiters.
 func (q *Queue[H]) YieldTo(m Mode) {
 	if q.waitList != nil {
 		q.waitList.yieldedMode = m
@@ -196,20 +195,21 @@ func (q *Queue[H]) ceilingFor(w *waiter[H]) Mode {
 // calls SetCeiling again with the previous mode.
 func (q *Queue[H]) SetMaxGrants(n uint8) { q.maxGrants = n }
 
-// Request requests a lock. It returns Granted with the mode (a fallback if AltPR or AltCW was
-// needed), Waiting, or Refused if NoQueue is set.
+// Request requests a lock. It returns Granted, Waiting, or, if NoQueue is set, Refused. With
+// Granted, it also returns the mode, which can differ from the requested one if AltPR or AltCW is
+// set.
 //
 // If the holder already has a lock here, Request strengthens it to the weakest mode that covers
 // both the old and the requested mode. The holder keeps its lock meanwhile, but waits in line like
 // any new request. If it could skip the line, as a conversion does, a host that always holds an
 // intent could starve a request for EX.
 //
-// The requesting process may also hold CR or stronger here through other descriptors, as declared
-// in OwnEntries or OwnIntents. The request then counts as a conversion and follows the rules of
-// Convert, because the requests ahead of it may be waiting for that very lock.
+// If OwnEntries or OwnIntents shows that the process holds CR or stronger here through another
+// descriptor, the request follows the rules of Convert. It must not wait in line, because the
+// requests ahead of it may be waiting for that very lock.
 //
-// A holder that is already waiting must Cancel before calling Request again; only Check detects a
-// violation. TryGrant may still grant NL to a waiting holder.
+// A waiting holder must call Cancel before it calls Request again. Request does not enforce this
+// rule, but Check does. TryGrant can still grant NL to a waiting holder.
 func (q *Queue[H]) Request(r Request[H]) (Outcome, Mode) {
 	w := q.newWaiter(&r)
 	return q.grantOrQueue(&w)
@@ -260,17 +260,17 @@ func (q *Queue[H]) Convert(r Request[H]) (Outcome, Mode, []Grant[H]) {
 }
 
 // Promote moves h's waiting conversion to the head of the queue if h's lock blocks an earlier
-// conversion. It reports whether it did. Without the move, neither conversion could ever be
-// granted. If h's lock blocks several earlier conversions, only the first is considered. If that
-// conversion's lock also blocks h, the order is left alone, because no reordering can resolve such
-// a deadlock.
+// conversion. Otherwise neither conversion could ever be granted. Promote reports whether it moved
+// h.
 //
-// The Linux DLM does not promote conversions, because it would have granted h's conversion
-// immediately. In lockfs, that conversion may first have to wait for the host lock to be raised, or
-// for another host to release a cached lock.
+// Only the first conversion that h blocks is considered. If the two block each other, h is not
+// moved, because no order would resolve that deadlock.
 //
-// Promotion can fail between two hosts if they hold additional locks on the file, or use the QueCvt
-// or HeadQue flag. One of the conversions then gets EDEADLK, as on Linux.
+// The Linux DLM needs no promotion, because it grants a conversion like h's immediately. In lockfs,
+// h may first have to wait for a stronger host lock, or for the recall of a cached lock.
+//
+// Conversions on two hosts can still deadlock if the hosts hold other locks on the file, or use
+// QueCvt or HeadQue. One conversion then fails with EDEADLK, as on Linux.
 func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	i := q.waiterIndex(h)
 	if i <= 0 || !q.waiters()[i].replacesMode {
@@ -395,8 +395,8 @@ func (q *Queue[H]) Release(h H) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// AddIntent adds one intent (CR or CW) without checking for conflicts. The caller must know that it
-// is safe, for example because the owner already has an intent that covers it.
+// AddIntent adds one intent in mode CR or CW without checking for conflicts. The caller must know
+// that there are none, for example because the process already has an intent that covers m.
 func (q *Queue[H]) AddIntent(m Mode) { q.AddIntents(m, 1) }
 
 // AddIntents is like AddIntent, but adds n intents. n must be at least 1.
@@ -445,10 +445,9 @@ func (q *Queue[H]) Cancel(h H) ([]Grant[H], bool) {
 	return q.grantWaiters(), true
 }
 
-// SetOwn updates which locks, requests and intents belong to the same process as r.Holder's waiting
-// request, and so do not block it. It takes them from r (see [Request.OwnEntries] and
-// [Request.OwnIntents]). The request keeps its position in the queue. SetOwn does nothing if
-// r.Holder is not waiting.
+// SetOwn replaces the OwnEntries, OwnIntents and MoreOwnIntents of r.Holder's waiting request with
+// those in r. The request keeps its position in the queue. SetOwn does nothing if r.Holder is not
+// waiting.
 func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	j := q.waiterIndex(r.Holder)
 	if j < 0 {
@@ -465,14 +464,14 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	return q.grantWaiters()
 }
 
-// Recheck grants any waiting requests that have become grantable. Call it when more of the granted
-// intents turn out to belong to a waiter's own process, as reported by [Request.MoreOwnIntents].
+// Recheck grants any waiting requests that have become grantable. Call it after the result of
+// [Request.MoreOwnIntents] increases. A request is not blocked by its own intents, so a higher
+// count can unblock it.
 func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
-// paused request keeps its position in the queue but is not granted. Compatible requests behind it
-// may still be granted. That does not delay the paused request, because it can hold its lock
-// alongside theirs.
+// paused request keeps its position in the queue but is not granted. Later requests can overtake it
+// if their modes are compatible, because they will not block it.
 func (q *Queue[H]) SetPaused(isPaused func(H) bool) []Grant[H] {
 	for _, w := range q.waiters() {
 		w.isPaused = isPaused(w.holder)

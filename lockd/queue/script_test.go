@@ -205,7 +205,7 @@ func blockers(seq func(func(Blocker[int]) bool)) string {
 	return "[" + strings.Join(list, " ") + "]"
 }
 
-// state prints the queue: {granted} conversions | waiting.
+// state formats the queue as "{granted locks} waiting conversions | other waiting requests".
 func (s *script) state() string {
 	var held, conv, wait []string
 	for e := range s.q.All() {

@@ -22,7 +22,7 @@ import (
 // Root is the user ID that may use the reserve and has no per-user limit.
 const Root uint32 = 0
 
-// reserveDivisor sets the part of the total that only root may use to 5%, as on ext4.
+// One twentieth (5%) of Limit.Total is reserved for root, as on ext4.
 const reserveDivisor = 20
 
 // Errors returned by Check.
@@ -43,9 +43,8 @@ type Use struct {
 	ByUser uint64 // by the user that asks for more
 }
 
-// Check returns nil if a user may consume the given number of additional units, on top of the
-// current use. A request for zero units always succeeds, even if the limit was lowered below the
-// current use.
+// Check returns an error if the given number of additional units would put a user over the limit. A
+// request for zero units always succeeds, even if usage already exceeds the limit.
 func (l Limit) Check(uid uint32, used Use, more uint64) error {
 	switch {
 	case more == 0:

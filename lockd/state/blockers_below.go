@@ -8,10 +8,10 @@ import (
 
 // This file finds the locks below a directory that block a request for that directory.
 
-// maxScannedBelow limits the search for blockers below a directory to this many locks and names.
-// The search must be cheap, because a listing runs one for every waiting request. If the cluster
-// has at most this many locks, the search checks them all. Otherwise it follows the host locks down
-// from the directory, and misses any blockers beyond the limit.
+// maxScannedBelow limits the search for locks below a directory that block a request. The search
+// must be cheap, because a listing runs one for every waiting request. If the cluster has no more
+// locks than this, the search checks them all. Otherwise it walks the directory's subtree, and
+// gives up after visiting this many locks and directory entries.
 const maxScannedBelow = 1024
 
 // BlockingOrphanLocks yields the orphan locks on or below a resource that would block a request to
@@ -82,8 +82,9 @@ type boundedWalk struct {
 	scanned  int
 }
 
-// countAndContinue counts one lock or name toward maxScannedBelow, and reports whether w may visit
-// more. If wantsMore is false, this call and all later ones return false.
+// countAndContinue counts one visited lock or directory entry, and reports whether the walk should
+// continue. The walk stops for good once the count exceeds maxScannedBelow, or once the caller
+// passes false.
 func (w *boundedWalk) countAndContinue(wantsMore bool) bool {
 	w.scanned++
 	if !wantsMore {

@@ -10,10 +10,12 @@ import (
 // Kind is the kind of a [Change].
 type Kind uint8
 
-// The comment on each kind lists the fields that a [Change] of that kind has, in addition to Kind
-// and Index. For [CommandDone] and [SeqGap], Session is the session that sent the command. For a
-// change to the tree, it is the session that caused the change. It is 0 if no session did, as with
-// the leader's own commands.
+// These are the kinds of [Change]. Every change has the Kind and Index fields, and each kind's
+// comment lists its other fields.
+//
+// For [CommandDone] and [SeqGap], the Session field is the session that sent the command. For a
+// change to the tree, it is the session that caused the change. The field is 0 if there is no such
+// session, as with the leader's own commands.
 const (
 	_ Kind = iota
 
@@ -39,8 +41,8 @@ const (
 	// and also Unlinked if sessions still retain the file. If Parent is 0, a file that was already
 	// unlinked has finally been deleted.
 	NodeRemoved
-	// LinkRemoved reports that a file lost one of several names. It sets Parent, Name, Ino and
-	// Session, and is followed by AttrChanged.
+	// LinkRemoved reports that a file lost one of several names. The change has the Parent, Name,
+	// Ino and Session fields. An AttrChanged change follows it.
 	LinkRemoved
 	// NodeMoved reports a rename. It sets Parent, Name, NewParent, NewName, Ino and Session. If the
 	// rename replaced a node, that node's removal comes first.
@@ -68,19 +70,20 @@ const (
 	// The recall may also have been for a Remove, Rename or AskInUse command. AskInUse only asks
 	// whether a waiting request's blockers are in use, so that request keeps waiting.
 	HostRefused
-	// Recall asks Session to lower its host lock on Ino, which blocks OtherSession's request for
-	// mode Wanted. PID and Name identify the requesting thread, if known.
+	// Recall asks Session to lower its host lock on Ino. The lock is blocking a request from
+	// OtherSession for mode Wanted. PID and Name identify the requesting thread, if known.
 	//
 	// If IsTryLock is set, the holder must reply with a release or an InUse command. If Unlinked is
 	// set, the recall is for a POSIX removal, after which the file lives on without a name. The
 	// holder may then keep its lock and allow the removal with a SetRemovable command.
 	//
-	// A new recall supersedes the previous one of the same kind (try-lock or ordinary). A recall
-	// for a Remove or Rename is an exception: it supersedes nothing and is never cancelled.
+	// A recall for a lock request supersedes the previous one of the same kind (try-lock or
+	// ordinary). Remove and Rename commands also cause recalls, POSIX or not. Those supersede
+	// nothing and are never cancelled.
 	Recall
-	// RecallCancelled withdraws a Recall, because the host lock has stopped blocking requests of
-	// that kind. The Session and Ino fields identify the lock. IsTryLock says whether the recall
-	// was for try-locks or for ordinary requests.
+	// RecallCancelled withdraws a Recall that is not needed any more. The Session and Ino fields
+	// identify the host lock. Try-locks and ordinary requests have separate recalls, and IsTryLock
+	// says which of the two is withdrawn.
 	RecallCancelled
 
 	// SessionOpened is the result of an OpenSession command. The change has the fields Session,

@@ -9,7 +9,8 @@ import (
 )
 
 // checkPersistentLocks verifies that persistent locks are mutually compatible and covered by host
-// locks, and that OrphanHolder holds exactly the modes that the orphan locks need.
+// locks. Orphan locks belong to the pseudo-session OrphanHolder, whose host locks must be exactly
+// as strong as the orphans need.
 func (v *View) checkPersistentLocks() error {
 	modes := make(persistentModes)
 	for p := range v.AllPersistentLocks() {

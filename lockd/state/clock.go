@@ -31,9 +31,11 @@ const (
 // Clock returns the current reading of the state's clock, which times the expiry of orphan locks.
 func (v *View) Clock() time.Duration { return v.clock }
 
-// NextLockExpiry returns the time, on the state's clock, at which the next orphan lock expires. It
-// returns 0 if some lock's countdown has not started yet. ok is false if no orphan lock has a
-// duration.
+// NextLockExpiry returns the earliest expiry time of any orphan lock, on the state's clock. If no
+// orphan lock has a duration, ok is false.
+//
+// The time is 0 if some lock's countdown has not started yet. The leader then advances the clock
+// promptly, which starts the countdown.
 func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
 	if p, ok := v.orphans.byExpiry.Min(); ok {
 		return p.Options.expiresAt, true
@@ -59,10 +61,12 @@ func (p *PersistentLock) isTimed() bool {
 	return p.IsOrphan() && p.Options != nil && p.Options.Duration > 0
 }
 
-// orphanLifetime returns how long a lock lasts once it is an orphan. For a keyed lock this is
-// longer than t.Duration, because the holder may keep running for t.Duration after its lease
-// expires. A daemon that shuts down closes its session early, so the lease may still have almost a
-// full session TTL to run when the lock becomes an orphan.
+// orphanLifetime returns how long a lock lasts once it is an orphan. For a hold, this is
+// t.Duration.
+//
+// A keyed lock lasts one session TTL longer, plus a margin for clock drift. Its holder may run for
+// t.Duration after the lease expires, and a daemon that shuts down can orphan the lock almost a
+// full TTL before then.
 func (t *HoldOptions) orphanLifetime() time.Duration {
 	if t.Key == 0 {
 		return t.Duration
@@ -97,9 +101,9 @@ func (s *State) advanceClock(op *statepb.AdvanceClock) {
 	}
 }
 
-// resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. A lock that is
-// an orphan in the snapshot may since have been adopted again by its holder. With the saved expiry
-// time, such a lock could expire while the holder is still running.
+// resetKeyedLockExpiry restarts the countdown of every keyed lock after a restore. A process could
+// have adopted an orphan lock after the snapshot was taken. With the saved expiry time, the lock
+// could expire while that process is still running.
 func (s *State) resetKeyedLockExpiry() {
 	for p := range s.View().AllPersistentLocks() {
 		if p.Key() != 0 {

@@ -13,9 +13,8 @@ import (
 // suspicions.
 
 const (
-	// maxSharedSuspicions is how many suspicions may exist before a per-user limit applies. The
-	// rest, up to maxSuspicions, are reserved for users who have not reached that limit
-	// (fewUserSuspicions).
+	// Once there are maxSharedSuspicions suspicions, each user is limited to fewUserSuspicions.
+	// This keeps one user from filling the list, which holds at most maxSuspicions.
 	maxSharedSuspicions = maxSuspicions * 3 / 4
 	fewUserSuspicions   = 32
 )
@@ -39,10 +38,9 @@ func (v *View) usersOf(x *Suspicion) (first, last uint32) {
 	return v.Report(x.Links[0].Wait).UID, v.Report(x.Links[len(x.Links)-1].Wait).UID
 }
 
-// isSweeping reports whether a sweep is pending and can continue. A sweep runs a deadlock search
-// for every wait, one batch of waits at a time. It pauses while the list of suspicions is too full
-// to hold the results of a batch. Any other searches that are skipped because the list is full are
-// also left to a sweep.
+// isSweeping reports whether a sweep is pending and can continue. A sweep searches for a deadlock
+// from every wait, in batches, to make up for searches that were skipped. It pauses while there are
+// too many suspicions to add the results of another batch.
 func (v *View) isSweeping() bool {
 	return v.sweep.passes > 0 && len(v.suspicions)+sweepBatchSize <= maxSharedSuspicions
 }

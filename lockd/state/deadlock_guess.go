@@ -20,8 +20,8 @@ import (
 // long search per wait. Every wait gets a search if the cluster has more than about 100,000 waits,
 // or if their processes hold more than about 250,000 locks.
 
-// maxGuessedLinks is the length of the longest cycle that guessCycle uses as a pattern. To avoid a
-// full search, guessCycle looks for a cycle through the same queues as the newest suspicion.
+// guessCycle avoids a full search by looking for a cycle that resembles the newest suspicion. It
+// does so only if that suspicion has at most maxGuessedLinks waits.
 const maxGuessedLinks = 64
 
 // cycleGuess is a cheap attempt to find a cycle that includes a given wait. Rather than traverse
@@ -36,11 +36,9 @@ type cycleGuess struct {
 // guessCycle tries to find a cycle that includes the wait w, by checking only a few likely waits.
 // It returns nil if they do not form one.
 //
-// The rejected map holds the dependencies that hosts have declined to confirm. They are avoided
-// only if w is already part of a suspicion. The reason is that many waits may each form a cycle
-// with the oldest wait in their queue. Those cycles share a dependency, and rejecting it in one
-// cycle must not rule out the others. If the guessed cycle is rejected too, the search from w is
-// repeated.
+// Many guessed cycles can share one dependency. If a host declines to confirm it in one cycle, the
+// others could still be deadlocks. guessCycle therefore avoids rejected dependencies only if w is
+// already part of a suspicion. If a host rejects the guess too, another search from w follows.
 func (s *State) guessCycle(w *Report, rejected map[waitEdge]bool, releasable map[ReportKey]bool) []CycleLink {
 	if w.Kind == ReportRange || !s.cur.BoundsEntryWork() {
 		return nil
@@ -68,8 +66,9 @@ func (g *cycleGuess) tryKnownPatterns() []CycleLink {
 	return links
 }
 
-// followQueues looks for a cycle that includes g.wait and resembles the given cycle: its waits must
-// come from the same queues, in the same order. It returns nil if it finds none.
+// followQueues tries to build a cycle that starts at g.wait, using an existing cycle as a model. It
+// picks one wait from each queue that the model passes through, in the same order. It returns nil
+// if those waits do not form a cycle.
 func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	from := g.wait
 	for i := 0; i < len(model)+len(links); i++ {
@@ -88,14 +87,13 @@ func (g *cycleGuess) followQueues(model []CycleLink) (links []CycleLink) {
 	return nil
 }
 
-// findPartner picks the next wait in a guessed cycle, and returns it with the link that leads to
-// it. The result is nil unless the cycle's current last wait (from) depends on one of two
-// candidates. Both come from the queue of the wait with key k: the oldest wait, and the one after
-// k.
+// findPartner extends a guessed cycle by one wait. Given the last wait so far, it returns a wait
+// that this one depends on and the link between them, or nil. It tries only two candidates, from
+// the same resource and session as k: the oldest wait, and the first wait after k.
 //
-// Breaking a cycle refuses its youngest wait. If many cycles shared that victim, refusing it would
-// restart all their searches. The oldest wait is the least likely victim, so it is tried first,
-// unless it is younger than g.wait, the wait that the cycle starts from.
+// The oldest wait is tried first, unless it is younger than the wait that starts the cycle. A
+// deadlock is broken by refusing its youngest wait. If many cycles shared that wait, refusing it
+// would restart all their searches.
 func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink) {
 	oldest := g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session})
 	partners := [...]*Report{oldest, g.state.firstWaitFrom(ReportKey{Ino: k.Ino, Session: k.Session, ID: k.ID + 1})}
@@ -114,9 +112,8 @@ func (g *cycleGuess) findPartner(from *Report, k ReportKey) (*Report, CycleLink)
 	return nil, CycleLink{}
 }
 
-// link checks the dependency from → to between two waits, and returns it as a CycleLink. The bool
-// result is false if no such dependency is found, or if a host has declined to confirm it. The
-// check is not exhaustive; see findBlocker.
+// link reports whether the first wait depends on the second, and if so returns that dependency. It
+// ignores dependencies that a host has declined to confirm. It can also miss some; see findBlocker.
 func (g *cycleGuess) link(from, to *Report) (_ CycleLink, counts bool) {
 	h := g.state.findBlocker(from, to)
 	if h == nil || g.releasable[h.ReportKey] || g.rejected[waitEdge{h.ReportKey, to.ReportKey}] {
@@ -134,10 +131,9 @@ func (s *State) firstWaitFrom(k ReportKey) (first *Report) {
 	return first
 }
 
-// canGuessNext reports whether the next wait to be checked for a deadlock is in a cycle that
-// guessCycle can find without a full search. If so, many other waits are probably in similar
-// cycles. Calling guessCycle for each is then cheaper than running dropNeedlessSearches over all
-// waits.
+// canGuessNext reports whether guessCycle finds a cycle for the next pending deadlock search. If
+// so, many other waits are probably in similar cycles. Guessing each one is then cheaper than
+// building a graph of all waits to rule out searches, as dropNeedlessSearches does.
 func (s *State) canGuessNext() bool {
 	next := s.cur.sweep.next
 	if len(s.searchQueue) > 0 {
@@ -147,12 +143,12 @@ func (s *State) canGuessNext() bool {
 	return w != nil && s.guessCycle(w, nil, nil) != nil
 }
 
-// findBlocker takes two waits, and returns a lock that blocks the first and belongs to the process
-// of the second, or nil. It checks at most maxInspectedLocks locks. If the second wait is a
-// conversion, the lock being converted is checked first.
+// findBlocker returns a lock that blocks the wait w and belongs to the other wait's process, or
+// nil. It checks at most maxInspectedLocks locks. If the other wait is a conversion, the lock being
+// converted is checked first.
 //
-// Locks in w.HeldByParents are ignored. Their holders are waiting for w's process to exit, so such
-// a lock already forms a cycle with w alone.
+// It ignores locks held by the ancestors of w's process. An ancestor is assumed to be waiting for
+// that process to exit, so such a lock forms a cycle without the other wait.
 func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	if w == other || w.Kind == ReportRange || (w.Flags|other.Flags)&queue.NoDlckWt != 0 {
 		return nil

@@ -45,17 +45,19 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	f.searchedBelow[p] = all
 }
 
-// visitByLocksBelow follows the edge w → to if the two waits are linked by a lock below the
-// directory p.ino. Such a lock blocks w through its intent, and the other wait delays its release.
-// Locks of w's own process are skipped, and the result reports whether there were any.
+// visitByLocksBelow checks whether w, a wait for a directory, depends on another wait through a
+// lock below that directory. If so, it visits the other wait. The lock must have an intent that
+// blocks w, and the other wait must keep the lock from being released. Locks of w's own process are
+// skipped, and the result reports whether there were any.
 //
-// A process may have thousands of waits and thousands of locks, so two shortcuts apply if
-// [View.BoundsEntryWork] is true:
+// A process can have thousands of waits and locks, so two shortcuts apply if [View.BoundsEntryWork]
+// is true:
 //
-//   - Of the blocking locks that the other wait's process acquired, only the first is followed,
-//     unless a host has declined to confirm that dependency.
-//   - Locks that w's process inherited are saved for visitLocks and do not count as skipped.
-//     Otherwise the caller would have to rescan all waits for each heir.
+//   - Only the first blocking lock that the other process acquired is checked, unless a host has
+//     declined to confirm that dependency.
+//   - Locks that w's process inherited are set aside in f.skippedLocks, and do not affect the
+//     result. A true result makes the caller scan all waits again, which would be too slow to do
+//     for every heir.
 func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipped bool) {
 	v := &f.state.cur
 	visit := func(h *Report) bool {
@@ -90,23 +92,23 @@ func (f *cycleFinder) visitByLocksBelow(w, to *Report, p resourceMode) (hasSkipp
 	return hasSkipped
 }
 
-// lockAt is the key of cycleFinder.skippedBelow. It pairs a lock with a directory above it and the
-// mode that a wait has requested on that directory.
+// lockAt identifies a lock whose intent blocks requests for one mode on one directory. The cycle
+// search uses it as a map key, to avoid adding a lock to skippedLocks twice.
 type lockAt struct {
 	lock *Report
 	resourceMode
 }
 
-// processAt is the key of firstBlockingLock's cache. It pairs a process with the directory and mode
-// that its locks were checked against.
+// processAt is a cache key for the question: does this process hold a lock that blocks this mode on
+// this directory? See firstBlockingLock.
 type processAt struct {
 	hostProcess
 	resourceMode
 }
 
-// firstBlockingLock returns the first lock whose intent blocks a request for p.mode on the
-// directory p.ino, or nil if there is none. It considers only locks that were acquired by the
-// process of the given wait. The result is cached.
+// firstBlockingLock returns a lock whose intent blocks requests for p.mode on the directory p.ino,
+// or nil. It searches only the locks that one waiting process has acquired, and stops at the first
+// match. The result is cached.
 func (f *cycleFinder) firstBlockingLock(of *Report, p resourceMode) *Report {
 	key := processAt{hostProcess{of.Session, of.Tgid}, p}
 	first, isKnown := f.firstLocks[key]
@@ -138,10 +140,10 @@ func (r *Report) blocksByIntent(v *View, p resourceMode) bool {
 	return r.Ino != p.ino && intent != queue.None && r.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(intent, p.mode) && v.isWithin(r.Ino, p.ino)
 }
 
-// keepsIntent reports whether a request queued below dir (to) keeps its intent on dir while another
-// request (w) waits for dir itself. It always does if both requests are on the same host. Otherwise
-// it backs off and releases the intent (see table/retreat.go), unless its own process holds a lock
-// on or below dir.
+// keepsIntent reports whether a request that is waiting below dir keeps its intent on dir, even
+// though w is waiting for dir. The request keeps the intent if it is on the same host as w, or if
+// its process holds a lock on or below dir. Any other request releases the intent to let w go
+// first; see table/retreat.go.
 func (f *cycleFinder) keepsIntent(w, to *Report, dir uint64) bool {
 	keeps := to.Session == w.Session
 	if !keeps {

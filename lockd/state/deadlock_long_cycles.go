@@ -5,12 +5,12 @@ package state
 
 import "slices"
 
-// longCycles records the waits that one batch of deadlock searches has already found in a cycle of
-// more than maxGuessedLinks waits. Without it, a ring of a thousand processes would be found a
-// thousand times.
+// longCycles remembers which waits are known to be in a long cycle, during one batch of deadlock
+// searches. Without it, a ring of a thousand processes would be found a thousand times. A cycle is
+// long if it has more than maxGuessedLinks waits.
 //
-// A value of true means that the wait needs no further search. False means that a host has declined
-// to confirm a dependency in the cycle, so the wait must still be checked for other cycles.
+// The value is true if the wait needs no further search. It is false if a host has declined to
+// confirm the cycle, because the wait could still be deadlocked in a different cycle.
 type longCycles map[ReportKey]bool
 
 func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
@@ -21,10 +21,9 @@ func (c longCycles) add(v *View, links []CycleLink, isUndenied bool) {
 	}
 }
 
-// addDenied adds to c the suspected cycles that a host has declined to confirm because a lock can
-// still be released. It adds only cycles of more than maxGuessedLinks waits, each blocked by a
-// lock. A cycle that depends on queue positions or byte ranges is left out, because those may have
-// changed since the cycle was found.
+// addDenied records the long cycles that hosts have declined to confirm because a lock can still be
+// released. This keeps searches from finding them again. It skips cycles that depend on queue
+// positions or byte ranges, because those may have changed in the meantime.
 func (c longCycles) addDenied(v *View) {
 	for _, x := range v.suspicions {
 		if len(x.Links) > maxGuessedLinks && slices.ContainsFunc(x.Replies, SuspicionReply.canRelease) &&

@@ -25,10 +25,10 @@ type DeadlockMember struct {
 // Deadlocks returns the most recent confirmed deadlocks, oldest first.
 func (v *View) Deadlocks() []*DeadlockRecord { return v.deadlocks }
 
-// withoutHeldLocks returns the report without its lists of held locks. If each member of a deadlock
-// listed thousands of locks, the deadlock's record would be too large for a snapshot (see
-// maxRecord). The first element of HeldLocks is kept, because for a conversion it is the lock being
-// converted.
+// withoutHeldLocks returns the report with its lists of held locks trimmed, for storing in the
+// record of a deadlock. With thousands of locks per wait, that record would be too large for a
+// snapshot; see maxRecord. Only the first element of HeldLocks remains, because for a conversion it
+// is the lock being converted.
 func (r *Report) withoutHeldLocks() *Report {
 	if r == nil || len(r.HeldLocks)+len(r.HeldByParents) == 0 {
 		return r

@@ -291,8 +291,8 @@ func TestParentWaitsForManyChildren(t *testing.T) {
 	}
 }
 
-// TestLongSearchIsLeftToTheLeader reports a short and a long deadlock cycle. The short one must be
-// found in the entry that reports it. The search for the long one must be deferred until the leader
+// TestLongSearchIsLeftToTheLeader creates a short and a long deadlock cycle. The short one must be
+// found in the entry that creates it. The search for the long one must be deferred until the leader
 // proposes a Barrier, an empty command that gives its entry the full search budget.
 func TestLongSearchIsLeftToTheLeader(t *testing.T) {
 	const n = 1000

@@ -55,22 +55,22 @@ type Suspicion struct {
 	Replies []SuspicionReply
 }
 
-// SuspicionReply is one host's reply to a request to confirm a suspicion. Hosts may be asked more
-// than once; Suspicion.Round counts those requests.
+// SuspicionReply says whether one host confirms a suspicion. Hosts can be asked about the same
+// suspicion several times, and Suspicion.Round counts how often.
 type SuspicionReply struct {
 	Session uint64
 	// Stuck means that the host confirms its part of the cycle. Its waits are blocked as the
 	// suspicion says, and none of its processes in the cycle can release the lock involved.
 	Stuck bool
 	Wrong bool // one of the host's links is incorrect, such as a queue position
-	// ReleasableLinks says which of the cycle's locks can still be released. Bit i stands for the
-	// lock in Suspicion.Links[i]. Zero means that the host did not say which, so it could be any of
-	// that host's locks in the cycle.
+	// ReleasableLinks is a bit set of the cycle's locks that can still be released. Bit i stands
+	// for the lock in Suspicion.Links[i]. If no bit is set, any of this host's locks in the cycle
+	// might be releasable.
 	ReleasableLinks uint64
 }
 
-// MaxReleasableLinks is the length of the longest cycle in which a host can identify the individual
-// locks that can still be released. Its reply uses one bit of a uint64 per wait in the cycle.
+// MaxReleasableLinks is the longest cycle that [SuspicionReply.ReleasableLinks] can describe, with
+// one bit per wait. For a longer cycle, a host cannot say which of its locks can still be released.
 const MaxReleasableLinks = 64
 
 func (a SuspicionReply) canRelease() bool { return !a.Stuck && !a.Wrong }
@@ -147,8 +147,8 @@ func (s *State) addSuspicion(links []CycleLink) {
 	s.emit(Change{Kind: CycleSuspected, ID: x.ID})
 }
 
-// suspicionBits is the number of low bits in a suspicion ID that hold a counter within one log
-// entry. The high bits hold the index of that entry.
+// A suspicion ID consists of the index of the log entry that created the suspicion, followed by
+// suspicionBits low bits. The low bits distinguish suspicions from the same entry.
 const suspicionBits = 16
 
 func (s *State) setSuspicions(list []*Suspicion) {
@@ -226,8 +226,9 @@ func (s *State) rejectedEdges() (rejected map[waitEdge]bool) {
 	return rejected
 }
 
-// selfWaitLock returns the blocking lock if the cycle consists of a single wait. In such a cycle,
-// the lock's holder is waiting for a process to exit, while that process is waiting for the lock.
+// selfWaitLock reports whether the cycle has only one wait and one lock, and returns that lock.
+// This happens when a process waits for a lock that its ancestor holds, because the ancestor is
+// assumed to be waiting for the process to exit.
 func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 	return x.Links[0].Blocker, len(x.Links) == 1 && x.Links[0].Cause == CauseLock
 }
@@ -235,8 +236,8 @@ func (x *Suspicion) selfWaitLock() (lock ReportKey, ok bool) {
 // releasableLocks returns locks that deadlock searches can ignore, because they are known to be
 // releasable.
 //
-// This is known for a lock that forms a suspected cycle with just one wait (see selfWaitLock), if
-// its host has replied that the lock can still be released. No other cycle through that lock can be
+// They come from suspicions that consist of a single wait and a single lock; see selfWaitLock. If
+// the host has replied that this lock can still be released, no other cycle through the lock can be
 // a deadlock either. Ignoring it can save thousands of suspicions, for example when a shell holds a
 // lock that all its children are waiting for.
 func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
@@ -251,12 +252,11 @@ func (s *State) releasableLocks() (releasable map[ReportKey]bool) {
 	return releasable
 }
 
-// searchReleasedLocks makes up for the deadlock searches that were skipped because of x. It is
-// called when x is dropped or a host changes its reply.
+// searchReleasedLocks schedules the deadlock searches that the suspicion x may have suppressed.
+// Call it when x is dropped, or when a host changes its reply about x.
 //
-// If x's cycle consists of one wait and one lock, the host may have replied that the lock can still
-// be released. Searches have then been ignoring that lock (see releasableLocks), so the waits of
-// its holders must be searched again.
+// A suspicion can make searches ignore a lock; see releasableLocks. Cycles through that lock may
+// have been missed, so a new search starts from each wait that delays the lock's release.
 func (s *State) searchReleasedLocks(x *Suspicion) {
 	if lock, ok := x.selfWaitLock(); ok {
 		if h := s.cur.Report(lock); h != nil {
@@ -274,13 +274,13 @@ func (x *Suspicion) edge(i int) waitEdge {
 	return waitEdge{l.Blocker, x.Links[(i+1)%len(x.Links)].Wait}
 }
 
-// rejectedLinks returns the dependencies that a host disputes by declining to confirm x, as indexes
-// into x.Links. The result is never empty. It is the first of these sets that has any elements:
+// rejectedLinks returns the indexes of the links in x that a host disputes by declining to confirm
+// x. The result is never empty. It is the first non-empty set in this list:
 //
 //  1. if the host replied Wrong, the links from its waits to the waits ahead of them
 //  2. the links listed in ReleasableLinks
 //  3. the links to the host's locks and byte ranges
-//  4. all links involving the host's waits, for which it will soon send new reports
+//  4. all links that involve the host's waits (the host will soon report those waits again)
 func (x *Suspicion) rejectedLinks(a SuspicionReply) (links []int) {
 	for _, denies := range []func(i int, l *CycleLink) bool{
 		func(_ int, l *CycleLink) bool { return a.Wrong && l.Cause == CauseWait && l.Wait.Session == a.Session },
@@ -349,10 +349,9 @@ func (s *State) confirmSuspicion(op *statepb.Confirm, done *Change) {
 	}
 }
 
-// restartRounds asks hosts to confirm suspicions again after a session has gained a lock on ino.
-// This applies to each cycle in which one of the session's requests is queued for ino behind
-// another host. The grant may have ended that wait, but the session's host may have confirmed the
-// cycle before it learned of the grant.
+// restartRounds asks hosts to confirm suspicions again after a session has gained a lock on ino. It
+// affects only cycles in which that session is queued for ino behind another host. The grant could
+// have broken such a cycle, so a confirmation from before the grant cannot be trusted.
 func (s *State) restartRounds(ino, session uint64) {
 	s.spendSteps(s.cur.linkCount())
 	doubtful := func(l CycleLink) bool {
@@ -370,8 +369,8 @@ func (s *State) restartRounds(ino, session uint64) {
 	}
 }
 
-// isConfirmed reports whether every host in the cycle has confirmed the deadlock since the hosts
-// were last asked.
+// isConfirmed reports whether every host in the cycle has confirmed the deadlock in the current
+// round of replies.
 func (x *Suspicion) isConfirmed() bool {
 	return !slices.ContainsFunc(x.sessions(), func(session uint64) bool {
 		a, _ := x.replyOf(session)

@@ -10,16 +10,17 @@ package state
 // highest generation in the cluster, and no node is modified. [View.Generation] then reports each
 // value's generation as higher than the subtree floors of its ancestors.
 
-// stepsPerMovedNode is the cost of updating the generation of one node below a moved directory. One
-// entry's budget is enough for 1,024 nodes. For a larger directory, the state instead records a
-// single lower bound for all generations below it.
+// stepsPerMovedNode is the cost of updating one node's generation when a directory above it moves.
+// The update keeps generations from repeating at the node's new path. One entry can afford 1,024
+// nodes. For a larger directory, the state instead records one lower bound for the generations in
+// the whole subtree.
 const stepsPerMovedNode = 4 * stepChange
 
-// A pathFloor is the information needed to look up a path's floor. The floor is an upper bound on
-// the generations of the path's earlier values, and every new value there must exceed it.
+// A pathFloor holds what is needed to look up a path's floor. No earlier value at the path had a
+// generation above the floor, and every new value must have one.
 //
-// A pathFloor holds the path's hash, and the floor that applies to the whole subtree if a large
-// directory above the path has been moved.
+// A path can have a floor of its own, which is found by its hash. It also inherits any floor that
+// an ancestor has for its whole subtree.
 type pathFloor struct {
 	hash         pathHash
 	subtreeFloor uint64 // highest subtree floor among the path's ancestors
@@ -31,12 +32,11 @@ func (p pathFloor) withName(name string) pathFloor {
 	return pathFloor{p.hash.extend(name), p.subtreeFloor}
 }
 
-// lift converts a node's stored generation to the one that programs see at the path p.
+// lift converts a node's stored generation to the one that programs see at the path p. The two can
+// differ after a large directory has moved, because its nodes are too many to update. The move
+// records a floor for the whole subtree instead, and lift returns a generation above that floor.
 //
-// A generation must never repeat at the same path, but moving a large directory cannot update every
-// node below it. The move records a lower bound instead (p.subtreeFloor), and lift raises the
-// stored generation above that bound. Generation 0 means that no value was ever committed, and is
-// returned unchanged.
+// Generation 0 means that no value was ever committed, and is returned unchanged.
 func (p pathFloor) lift(stored uint64) uint64 {
 	if stored == 0 {
 		return 0
@@ -44,15 +44,14 @@ func (p pathFloor) lift(stored uint64) uint64 {
 	return max(stored, p.subtreeFloor+1)
 }
 
-// pathFloorBelow returns the common prefix of the paths in a directory: the directory's path and a
-// slash. The result includes any lower bound on generations that applies to the directory's whole
-// subtree. Call withName on it to get the path of one entry.
+// pathFloorBelow returns the starting point for the pathFloor of any entry in dir. Call withName on
+// the result to complete it. The entries inherit the subtree floors of dir and its ancestors.
 func (v *View) pathFloorBelow(dir pathFloor) pathFloor {
 	return pathFloor{dir.hash.extend("/"), max(dir.subtreeFloor, v.subtreeFloors.floorOf(dir.hash))}
 }
 
-// pathFloorIn hashes the full path of a name in a directory, and collects the lower bounds on
-// generations that its ancestors impose. For the root, pass directory 0 and an empty name.
+// pathFloorIn returns the pathFloor for a name in a directory, by walking down from the root. For
+// the root itself, pass directory 0 and an empty name.
 func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 	p := pathFloor{hash: emptyPathHash.extend("/")}
 	var buf [16]uint64
@@ -65,8 +64,9 @@ func (v *View) pathFloorIn(dir uint64, name string) pathFloor {
 }
 
 // Generation returns the generation of a node's value as programs see it. This can be higher than
-// n.Generation. A move must raise generations so that none repeats at the new path, and for the
-// nodes below a large directory, that increase is applied here rather than stored.
+// n.Generation. Moving a node can raise its generation, so that none repeats at the new path. When
+// a large directory moves, its nodes are not updated, so this method computes the increase on each
+// call.
 func (v *View) Generation(n *Node) uint64 {
 	if v.subtreeFloors.Len() == 0 || n.Generation == 0 {
 		return n.Generation
@@ -74,7 +74,8 @@ func (v *View) Generation(n *Node) uint64 {
 	return v.pathFloorIn(n.Parent, n.Name).lift(n.Generation)
 }
 
-// floorAt returns the floor of the path p. No earlier value at that path had a higher generation.
+// floorAt returns the floor of the path p: an upper bound on the generations of the values that
+// used to be there.
 func (v *View) floorAt(p pathFloor) uint64 { return max(p.subtreeFloor, v.floors.floorOf(p.hash)) }
 
 // nextGeneration returns the generation of a node's next value.
@@ -107,9 +108,9 @@ func (s *State) raiseFloorOfOldPath(n *Node, p pathFloor) {
 	}
 }
 
-// raiseGenerationForNewPath raises the generation of a node that has moved to a new path, and
-// reports whether that was necessary. Afterwards, the generation is higher than that of any earlier
-// value at the new path, and no lower than the one that programs saw before the move.
+// raiseGenerationForNewPath ensures that a moved node does not repeat a generation at its new path
+// p. It also ensures that programs never see the node's generation decrease; the last argument is
+// the one that they saw before the move. It reports whether it changed the node.
 func (s *State) raiseGenerationForNewPath(n *Node, p pathFloor, before uint64) bool {
 	needed := max(before, s.cur.floorAt(p)+1)
 	if n.Generation == 0 || p.lift(n.Generation) >= needed {

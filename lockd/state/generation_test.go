@@ -41,9 +41,9 @@ func (seen pathGenerations) check(v *View) error {
 }
 
 // TestGenerationNeverRepeatsBelowMovedDirectories moves directories around at random, and checks
-// that a later value at the same path always has a higher generation. A directory that is too large
-// to update within one entry's step budget is handled differently. The test varies the budget to
-// cover both cases.
+// that a later value at the same path always has a higher generation. A move updates each node if
+// the step budget allows, and otherwise records one lower bound for the whole subtree. The test
+// varies the budget to cover both methods.
 func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}

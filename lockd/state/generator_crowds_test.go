@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// A crowd generates commands for many processes or files that all do the same thing. Crowds exhaust
-// an entry's step budget, and exercise the rules for long cycles, long queues and full lists.
+// A crowd is a command generator that makes many processes or files do the same thing. This
+// exhausts an entry's step budget, and exercises long cycles, long queues and the state's size
+// limits.
 type crowd struct {
 	*commandGenerator
 	size     int
@@ -181,7 +182,8 @@ func (c crowd) addRanges() {
 	}
 }
 
-// addAnswers makes all hosts send the same reply when asked to confirm the oldest suspicions.
+// addAnswers generates the hosts' replies to the oldest suspicions. It picks one reply at random,
+// such as a confirmation, and uses it for all of them.
 func (c crowd) addAnswers() {
 	isStuck, isWrong, list := c.oneIn(2), c.chance(), c.state.cur.suspicions
 	for _, x := range list[:min(c.size, len(list))] {
@@ -194,7 +196,8 @@ func (c crowd) addAnswers() {
 // addBarriers adds a Barrier command, which the leader uses to continue deferred deadlock searches.
 func (c crowd) addBarriers() { c.add(0, &statepb.Barrier{}) }
 
-// addHosts makes all sessions request the same lock, and adds more hosts and sessions.
+// addHosts generates commands that make all existing sessions request one lock, followed by
+// commands that add more hosts and sessions.
 func (c crowd) addHosts() {
 	ino, mode := c.busyNode(), pick(c.commandGenerator, queue.EX, queue.PR, queue.CR)
 	for _, session := range c.state.cur.sessions.Keys() {

@@ -80,8 +80,9 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 	return g.commands
 }
 
-// noteEnded copies recently deleted files to g.ended, so that later Keep commands can refer to
-// them. The state itself forgets them when the next view is taken.
+// noteEnded remembers recently deleted files in g.ended, so that later commands can try to recreate
+// them. The state cannot supply them later, because it lists only the deletions since its previous
+// view.
 func (g *commandGenerator) noteEnded() {
 	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
 		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {
@@ -185,8 +186,8 @@ func (g *commandGenerator) extremeValue(f protoreflect.FieldDescriptor) protoref
 func (g *commandGenerator) number(most int) uint64 { return uint64(g.draw(most)) }
 func (g *commandGenerator) small(most int) uint32  { return uint32(g.draw(most)) }
 
-// oneIn returns true with probability 1/n. A draw of 0 gives false, so that shrinking leads to the
-// common case.
+// oneIn returns true with probability 1/n. When a failing input is minimized, random draws shrink
+// toward 0. A draw of 0 therefore gives false, the common case.
 func (g *commandGenerator) oneIn(n int) bool { return g.draw(n-1) == n-1 }
 func (g *commandGenerator) chance() bool     { return g.oneIn(4) }
 
@@ -213,8 +214,8 @@ func (g *commandGenerator) randomNode() uint64 {
 // busyNode draws one of the few oldest nodes, so that requests contend for the same locks.
 func (g *commandGenerator) busyNode() uint64 { return g.earlyNode(pick(g, 2, 2, 2, 6)) }
 
-// earlyNode returns a random existing node, chosen from the most+1 nodes with the lowest inode
-// numbers.
+// earlyNode returns a random node among those with the lowest inode numbers. The argument is the
+// highest position that it may pick, counting from 0.
 func (g *commandGenerator) earlyNode(most int) (ino uint64) {
 	before := g.draw(min(most, g.state.cur.nodes.Len()-1))
 	for ino = range g.state.cur.nodes.Scan {

@@ -21,9 +21,9 @@ func FuzzHistoriesAtLevel3(f *testing.F) { fuzzHistories(f, 3, 30) }
 func FuzzHistoriesAtLevel4(f *testing.F) { fuzzHistories(f, 4, 30) }
 func FuzzHistoriesAtLevel5(f *testing.F) { fuzzHistories(f, 5, 300) }
 
-// These limit the length of one fuzz-generated log (a history), and the steps that it may spend on
-// commands and on deadlock searches. They bound the running time, because the fuzzer fails any
-// input that takes 10 s.
+// These constants bound the running time of one history, a log that the fuzzer generates. The
+// fuzzer fails any input that takes 10 s. They limit the number of entries, the steps spent on
+// commands, and the steps spent on deadlock searches.
 const (
 	maxHistoryEntries  = 300
 	maxHistoryCommands = 4 * maxWorkSteps

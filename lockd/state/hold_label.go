@@ -5,9 +5,9 @@ import (
 	"strings"
 )
 
-// A HoldLabel is the parsed form of a hold's note. The note is the only free text in the replicated
-// record, so the other fields are stored as tags in front of it. Older hosts display the tags
-// verbatim:
+// A HoldLabel describes a hold: who owns it, who ran sudo to take it, and why. The replicated
+// record has only one text field, so the label is stored there as tags followed by the user's note.
+// Older hosts display the tags verbatim:
 //
 //	[lockfs owner="pipeline-17"] [lockfs sudo="alice"] release freeze
 //
@@ -23,7 +23,7 @@ const (
 	sudoTag  = "[lockfs sudo="
 )
 
-// ParseHoldLabel splits the stored note of a hold into the owner, the sudo user and the free text.
+// ParseHoldLabel parses the text that is stored with a hold. See [HoldLabel] for the format.
 func ParseHoldLabel(text string) (l HoldLabel) {
 	l.Owner, text = cutTag(text, ownerTag)
 	l.SudoUser, l.Note = cutTag(text, sudoTag)

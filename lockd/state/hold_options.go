@@ -68,7 +68,7 @@ func (p *PersistentLock) kind() int {
 	return 2
 }
 
-// FindKeyedLock returns the persistent lock on a resource that has the given key, or nil.
+// FindKeyedLock returns the keyed lock on ino whose key matches, or nil.
 func (v *View) FindKeyedLock(ino, key uint64) *PersistentLock {
 	for p := range v.PersistentLocks(ino) {
 		if key != 0 && p.Key() == key {
@@ -91,12 +91,12 @@ func parseHoldOptions(x *statepb.Terms) (_ *HoldOptions, ok bool) {
 	return t, t.Duration >= 0 && t.Duration <= MaxHoldDuration && len(t.Note) <= MaxNote && (t.Key == 0 || t.Duration > 0)
 }
 
-// forSession returns the options updated for a session that is taking the lock. The receiver may be
-// nil.
+// forSession returns the options that a lock has once a session with the given TTL takes it. The
+// receiver may be nil.
 //
-// A hold's options are unchanged, so it keeps its expiry time. For a keyed lock, the countdown is
-// reset and the session's TTL is recorded. The TTL is added to the duration if the lock later
-// becomes an orphan.
+// A hold keeps its options, including its expiry time. A keyed lock has its expiry time cleared. It
+// also records the TTL, which extends its lifetime if it later becomes an orphan; see
+// orphanLifetime.
 func (t *HoldOptions) forSession(ttl time.Duration) *HoldOptions {
 	if t == nil || t.Key == 0 {
 		return t

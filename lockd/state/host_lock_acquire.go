@@ -119,7 +119,7 @@ type lockRequest struct {
 }
 
 // requestContended requests a host lock on a resource that other sessions hold or are waiting for.
-// op is the step of the Acquire command that names this resource.
+// An Acquire command can cover several resources, and op is the part for this one.
 func (s *State) requestContended(op *statepb.Step, session uint64, a lockRequest) Code {
 	c := s.writableLock(op.Ino)
 	had := c.involves(session)
@@ -215,9 +215,9 @@ func (c *contendedLock) requestCode(session uint64) Code {
 	return OK
 }
 
-// storeRequest stores c, the lock state of a resource, after one session's entry in it has changed.
-// It also updates that session's lock count. The last argument says whether the session was a
-// holder or waiter before the change.
+// storeRequest stores c, the lock state of a resource, after a session's lock or request has
+// changed. It also updates that session's lock count. Pass had=true if the session was a holder or
+// waiter before.
 func (s *State) storeRequest(ino uint64, c *contendedLock, session uint64, had bool) {
 	if has := c.involves(session); has && !had {
 		s.addLockCount(session, ino, 1)
