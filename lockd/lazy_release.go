@@ -60,7 +60,8 @@ func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 	return n
 }
 
-// delayIfLazy delays a command that has just been queued, if it is a release that can be lazy.
+// delayIfLazy checks whether a newly queued command qualifies as a lazy release, and if so, delays
+// it.
 func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	n := mayBeLazy(p.View(), cmd.Session, cmd.GetRelease())
 	if n == nil {

@@ -17,8 +17,9 @@ type linearizableRead struct {
 	done  chan bool // buffered; receives whether the host has caught up
 }
 
-// readIndexTimeout limits how long a read waits to obtain a read index and then to apply the entry
-// at that index. The entry may never arrive, because a new leader can discard it.
+// readIndexTimeout limits one attempt at a linearizable read. The host first learns which log entry
+// it must reach (Raft's read index), and then waits until it has applied that entry. The entry may
+// never arrive, because a new leader can discard it.
 const readIndexTimeout = time.Second
 
 // AwaitLinearizable gives the same guarantee as Barrier, but normally uses Log.ReadIndex and so

@@ -22,10 +22,9 @@ func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 	return l.record.Options, h.View().ExpiryOf(l.record, h.wallTime())
 }
 
-// withPersistentLocks appends a resource's orphan locks to infos. It also appends any other
-// persistent lock that infos lacks. A lock can be absent because it has not been reported yet, or
-// because it has been closed but is not an orphan yet. A persistent lock therefore never disappears
-// from listings while it exists.
+// withPersistentLocks appends a resource's orphan locks to infos, along with any other persistent
+// locks that are missing. A lock can be missing because its host has not reported it yet, or
+// because it is about to become an orphan. Without this, it would briefly disappear from listings.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 	listed, isFirst := make(map[holderKey]int), true // a small map needs no allocation
 	for p := range h.View().PersistentLocks(ino) {

@@ -61,9 +61,9 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 	return info
 }
 
-// pseudoPIDOfReport returns the substitute ID of a process that its daemon cannot see because it is
-// in another PID namespace. A report stores this ID in its Started field. The result is 0 if the
-// report has a real PID.
+// pseudoPIDOfReport returns the pseudo-PID in a report, or 0 if the report has a real PID. A
+// pseudo-PID is a made-up ID for a process in another PID namespace. Reports store it in the
+// Started field.
 func pseudoPIDOfReport(r *state.Report) uint64 {
 	if r.PID != 0 || r.Tgid != 0 {
 		return 0

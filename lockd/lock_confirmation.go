@@ -64,8 +64,8 @@ func (h *Host) ConfirmLock(c *Call, l LockRef) (held bool, err error) {
 	return false, err
 }
 
-// possibleHolders returns the hosts that could have the lock l. A host qualifies if its host lock
-// covers l's mode, and was granted no earlier than the host lock that issued l's token.
+// possibleHolders returns the hosts that could have the lock l. It rules out any host whose host
+// lock is too weak for l's mode, or too old to have produced l's token.
 func (h *Host) possibleHolders(l LockRef) (hosts []string) {
 	v := h.View()
 	for x := range v.HostLocks(l.Ino) {
@@ -115,9 +115,9 @@ func (h *Host) IsUnresponsive(c *Call, session uint64) bool {
 	return errors.Is(h.confirmOnHost(ctx, host, LockRef{Ino: state.Root, Mode: queue.EX}), ErrHostUnreachable)
 }
 
-// OnConfirm registers f to be called before this host says whether it holds a lock on ino. f must
-// block until the daemon has processed every close that programs have made so far. OnConfirm must
-// be called before Start.
+// OnConfirm registers a function that [Host.HoldsLock] calls, with the lock's inode number, before
+// it checks a lock. The function must block until the daemon has processed every close that
+// programs have made so far. OnConfirm must be called before Start.
 func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 	h.onConfirm = append(h.onConfirm, f)
 }
@@ -135,9 +135,9 @@ func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 	return h.table.HasLock(l.Ino, l.Mode, l.Token, func(t *table.Lock) bool { return l.isHeldBy(t.User.(*Lock)) }), nil
 }
 
-// isHeldBy reports whether the given local lock has l's mode and token. A lost lock never matches.
-// Neither does a lock that was granted after its request was interrupted, until the program claims
-// it by repeating the request.
+// isHeldBy reports whether l refers to the given local lock, by comparing their modes and tokens. A
+// lost lock never matches. Neither does a grant that the program has not learned of because a
+// signal interrupted its request.
 func (l LockRef) isHeldBy(held *Lock) bool {
 	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
 }

@@ -35,10 +35,12 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 	return g.heldMode == held && g.request.Ino == r.Ino && g.request.Mode == r.Mode && g.request.Flags == r.Flags
 }
 
-// keepPlace leaves an interrupted request in its queue if possible, and reports whether it did. If
-// the request is granted but never repeated, the host has to undo the grant immediately. That is
-// impossible for a persistent lock, and for a conversion that gives up part of the held mode, such
-// as CW to PR. Those requests therefore do not keep their place.
+// keepPlace leaves an interrupted request in its queue in case the program retries, and reports
+// whether it did.
+//
+// If the request is granted and no retry arrives in time, the host must be able to undo the grant
+// without waiting. That rules out persistent locks, and conversions that give up part of the held
+// mode, such as CW to PR.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != phaseRunning || !r.Mode.Covers(l.entry.Mode) || l.entry.IsPersistent() {
 		return false
@@ -59,8 +61,8 @@ func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
 	return true
 }
 
-// cancelInterrupted withdraws an interrupted request. If the request has been granted since the
-// interrupt, it undoes the grant instead.
+// cancelInterrupted withdraws an interrupted request, or undoes its grant if it has been granted
+// since the interrupt.
 func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 	g.timer.Stop()
 	switch {
@@ -77,11 +79,10 @@ func (h *Host) cancelInterrupted(l *Lock, g *interruptedWait) {
 }
 
 // resumeInterrupted resumes or cancels any interrupted request on l before a new operation starts.
-// r is the new request, or nil, and the last argument is the lock's current mode.
+// r is the new request, if any, and held is the lock's current mode.
 //
-//   - If r repeats the interrupted request and that request is still waiting, w is its waiter.
-//   - If r repeats it and it has been granted in the meantime, claimed is true.
-//   - Otherwise the interrupted request is cancelled, and both results are zero.
+// If r is a retry, the interrupted request resumes. The result is then its waiter, or claimed is
+// true if the lock has been granted in the meantime. If r is not a retry, both results are zero.
 func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) (w *waiter, claimed bool) {
 	g := l.unclaimedGrant()
 	if l.wait != nil {

@@ -73,8 +73,9 @@ func TestInterruptedRequestIsWithdrawnUnlessRetried(t *testing.T) {
 	})
 }
 
-// TestGrantAfterInterruptCanBeClaimed grants a lock after its request was interrupted. A retry must
-// get the lock immediately; without a retry, the lock must pass to the next waiter.
+// TestGrantAfterInterruptCanBeClaimed interrupts a waiting request, and then lets the host grant
+// it. If the program repeats the request, it must get the lock immediately. Otherwise the lock must
+// pass to the next waiter.
 func TestGrantAfterInterruptCanBeClaimed(t *testing.T) {
 	for _, claim := range []bool{true, false} {
 		bubble(t, func(r *rig) {

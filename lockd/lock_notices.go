@@ -27,12 +27,12 @@ func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
 }
 
-// notifyBlocking announces that l blocks the request that e describes. Subscriptions, which watch
-// the tree, get one notice per blocked request.
+// notifyBlocking announces that l is blocking a request, which the event e identifies.
+// Subscriptions get one notice per blocked request.
 //
-// The holder, through l.Listener, gets only one notice per requested mode. It can be notified of
-// that mode again after the first request has stopped waiting. However, a request that was already
-// queued at that point may not cause a new notice.
+// The holder gets only one notice per requested mode, through l.Listener. Once that request has
+// stopped waiting, a new request for the same mode causes another notice. Requests that were
+// already queued might not.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
 		return
@@ -74,10 +74,10 @@ type blockingNotice struct {
 // maxBlockingNotices is the number of sent blocking notices remembered per lock.
 const maxBlockingNotices = 16
 
-// noteBlocked records that l blocks the request that e describes. newMode is true if this is the
-// only request for its mode that l is known to block. newRequest is true if the request has not
-// been recorded before. A remote request arrives here twice: immediately through a recall, and
-// later through its report.
+// noteBlocked records that l is blocking a request, which the event e identifies. newMode is true
+// if l is not already known to block a request for the same mode. newRequest is false if the
+// request is a duplicate. Duplicates occur because the host learns of a remote request twice: from
+// a recall, and later from a report.
 func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bool) {
 	if l.rare != nil && !nf.hasSubscribers() && slices.ContainsFunc(l.rare.blockingNotices,
 		func(t blockingNotice) bool { return t.mode == e.Mode && nf.stillBlocked(&t) }) {

@@ -359,9 +359,9 @@ func TestWaiterBelowDirectoryIsNotBlockedByLaterRequest(t *testing.T) {
 	})
 }
 
-// TestReleasedDuringLookup releases locks while the host is inspecting processes for a request. If
-// the blocking lock is released, the request must be granted. If the request's own Lock is
-// released, it must fail with ErrInterrupted.
+// TestReleasedDuringLookup releases locks while the host is inspecting processes for a request.
+// Releasing the blocking lock must grant the request. Releasing the request's own Lock must make
+// the request fail with ErrInterrupted.
 func TestReleasedDuringLookup(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")

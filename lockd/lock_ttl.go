@@ -32,9 +32,9 @@ func (h *Host) setTTL(l *Lock, d time.Duration) {
 	})
 }
 
-// revokeExpired revokes l if its TTL has expired. It does nothing while a commit under the lock is
-// in flight. Otherwise the next local holder would get the lock immediately, and then see the value
-// change. countCommit calls revokeExpired again when the last commit finishes.
+// revokeExpired revokes l if its TTL has expired. If a commit under l is in flight, the revocation
+// is postponed, so that the value cannot change under the next local holder. countCommit calls
+// revokeExpired again when the last commit finishes.
 func (h *Host) revokeExpired(l *Lock) {
 	if t := l.ttl(); t == nil || !t.isExpired {
 		return

@@ -18,9 +18,9 @@ type waitingLocks struct {
 	byFile    locksByFile
 	byProcess locksByProcess // keyed by the requesting process
 	byTarget  locksBy[waitTarget]
-	// truncatedLists is the set of processes with too many waiting requests for a search to list
-	// them all (see maxOwnWaits). The value is true if searchAgainAfterGrant has scheduled another
-	// search for the process.
+	// truncatedLists has an entry for each process whose waiting requests were too many for
+	// waitersOfProcess to list (see maxOwnWaits). The value is true if searchAgainAfterGrant has
+	// already scheduled a new search for that process's locks.
 	truncatedLists map[uint32]bool
 }
 
@@ -30,12 +30,11 @@ type waitTarget struct {
 	ino     uint64
 }
 
-// Limits on the list in which a waiting request records the other waiting requests of its process.
-// The table uses the list to keep those requests from blocking it. Without limits, the total size
-// of the lists would be quadratic.
+// Requests from one process should not block each other, so each waiting request keeps a list of
+// the others. These limits keep the total size of the lists from growing quadratically.
 //
-// If a process has more than fewWaits waiting requests, a list includes only those for an ancestor
-// or a descendant of the request's resource. Only those could block the request.
+// If a process has more than fewWaits waiting requests, each list covers only the ancestors and
+// descendants of the requested resource. Requests elsewhere in the tree cannot conflict.
 //
 // A list has at most maxOwnWaits entries, plus another maxOwnWaits for each file whose descriptor
 // the process may have inherited.
@@ -62,16 +61,17 @@ func (w *waitingLocks) drop(l *Lock) {
 	}
 }
 
-// noteTruncatedList records that a search for the waiting requests of a process stopped at
-// maxOwnWaits, and so missed some of them. See searchAgainAfterGrant.
+// noteTruncatedList records that a process has too many waiting requests to list them all.
+// searchAgainAfterGrant then keeps the incomplete lists from blocking those requests forever.
 func (w *waitingLocks) noteTruncatedList(process uint32) {
 	if _, isKnown := w.truncatedLists[process]; !isKnown && process != 0 {
 		w.truncatedLists[process] = false
 	}
 }
 
-// waitersOfProcess yields the waiting requests that l's process made or may have inherited. A
-// request counts as possibly inherited if it was made on one of the given open files.
+// waitersOfProcess yields the waiting requests that may belong to the given process, which is
+// requesting l. These are the requests that it made itself, and those made on any of the given
+// files. The process may share the descriptors of those files through inheritance.
 func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.File, process uint32) iter.Seq[*table.Lock] {
 	return func(yield func(*table.Lock) bool) {
 		own := w.byProcess[process].All
@@ -114,8 +114,8 @@ func (w *waitingLocks) waitersOfProcess(v *state.View, l *Lock, files []process.
 	}
 }
 
-// waitersOnSamePath yields the waiting requests that a process has made for anything above or below
-// a resource. Requests for the resource itself are not included.
+// waitersOnSamePath yields one process's waiting requests for the ancestors and descendants of a
+// resource, but not for the resource itself. The waitTarget names the process and the resource.
 func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for _, dir := range dirsAbove(v, of.ino) {

@@ -12,11 +12,12 @@ import (
 
 // MakeForLock executes a Make command for a caller that is about to lock the file. Unlike Execute,
 // it waits as a lock request does: until the caller is interrupted (ErrInterrupted) or the timeout
-// expires (ErrTimeout). The timeout may be Forever. With a timeout of 0, it fails with ErrNoQuorum
-// after Config.OpTimeout, or immediately if the lease has expired.
+// expires (ErrTimeout). The timeout may be Forever. A timeout of 0 waits at most Config.OpTimeout,
+// and not at all if the lease has expired; the error is then ErrNoQuorum.
 //
-// The file may be created even after an error. If the name already existed, or an earlier attempt
-// in this call created it, the error is state.Exists and the result contains the inode number.
+// An error does not guarantee that the file was not created. If the name already existed, or an
+// earlier attempt in this call created it, the error is state.Exists and the result contains the
+// inode number.
 func (h *Host) MakeForLock(c *Call, op *statepb.Make, timeout time.Duration) (Result, error) {
 	if timeout == 0 && h.CheckLease() != nil {
 		return Result{}, ErrNoQuorum

@@ -76,9 +76,8 @@ func TestWaitOfAnEndedThreadIsReportedWithItsProcess(t *testing.T) {
 	})
 }
 
-// One process waits for a directory and for hundreds of files in it. All of the requests must be
-// granted, even though there are too many for each one to keep a complete list of the process's
-// other requests (see maxOwnWaits).
+// One process waits for a directory and for hundreds of files in it. That is more requests than the
+// host compares with each other (see maxOwnWaits), but all of them must still be granted.
 func TestHundredsOfWaitsBelowAnAwaitedDirectoryAreAllGranted(t *testing.T) {
 	for _, dirPlace := range []int{0, 200, 400} {
 		bubble(t, func(r *rig) {

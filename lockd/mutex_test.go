@@ -32,10 +32,9 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 	m.Mutex.Unlock()
 }
 
-// Unlock panics if the critical section has left work that core.unlock would have done. That work
-// is handling the table's proposals and events, delivering notices, and waking the ticker. The last
-// two may be left while another goroutine is delivering notices, because that goroutine will do
-// them.
+// Unlock panics if the caller should have used core.unlock instead. That is the case if the table
+// has unhandled proposals or events. It is also the case if notices need delivering or the ticker
+// needs waking, unless another goroutine is already delivering notices and will take care of both.
 func (m *hostMutex) Unlock() {
 	h := m.host
 	hasOutput := false

@@ -23,8 +23,9 @@ import (
 type otherNamespaceCounts struct {
 	requests    uint64 // lock requests from such processes
 	failedWaits uint64 // waits failed after Config.OtherNamespaceWait
-	// lastPseudoPID is the substitute ID most recently given to a process in another PID namespace,
-	// whose real PID the daemon cannot see. It is preserved across reloads.
+	// lastPseudoPID is the most recently assigned pseudo-PID, and is preserved across reloads. A
+	// pseudo-PID is a made-up ID for a process that the daemon cannot see because it is in another
+	// PID namespace.
 	lastPseudoPID uint64
 }
 
@@ -69,10 +70,10 @@ type blockingGrant struct {
 // maxBlockingGrants is the maximum number of blockers that otherNamespaceBlockers returns.
 const maxBlockingGrants = 16
 
-// limitOtherNamespaceWait starts a timer for a request from a process outside the daemon's PID
-// namespace. The host cannot detect that such a process is deadlocked with itself. The request
-// therefore fails with ErrDeadlock if a single lock blocks it for as long as
-// Config.OtherNamespaceWait, provided that the holder is also outside its daemon's namespace.
+// limitOtherNamespaceWait starts a timer for a request from a process in another PID namespace. The
+// host cannot identify such processes, so it cannot tell whether one is waiting for its own lock.
+// Instead, it presumes a deadlock if the same unidentified holder blocks the request for
+// Config.OtherNamespaceWait. The request then fails with ErrDeadlock.
 func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	d.mu.AssertHeld()
 	if d.cfg.OtherNamespaceWait > 0 && l.entry.PID == 0 && l.wait != nil && !l.wait.hasTimeout && flags&queue.NoDlckWt == 0 {
@@ -81,12 +82,12 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 }
 
 // watchOtherNamespaceWait rechecks a request from another PID namespace after
-// Config.OtherNamespaceWait. If one of the given locks still blocks the request, it presumes a
-// deadlock and breaks it.
+// Config.OtherNamespaceWait. If one of the given locks still blocks the request, the host presumes
+// a deadlock and breaks it.
 //
-// The last argument is the number of deadlocks that this host has broken this way so far. If
-// another one is broken before the check, the timer restarts instead, because that may have
-// unblocked this request too.
+// Breaking a different deadlock may also unblock this request, so the timer restarts if that has
+// happened meanwhile. To detect this, the ended parameter holds the initial value of the
+// failedWaits counter.
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()
@@ -135,8 +136,9 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 
 // failOtherNamespaceWait breaks a presumed deadlock between l and the lock that blocks it. The
 // deadlock cannot be confirmed, because the host cannot identify processes in other PID namespaces.
-// Normally l's request fails with ErrDeadlock. If the blocking lock is local and has a younger
-// waiting request, that request fails instead.
+//
+// Normally l's request fails with ErrDeadlock. But if the blocking lock is local and is waiting to
+// be converted, the newer of the two requests fails.
 func (d *deadlockDetector) failOtherNamespaceWait(l *Lock, by blockingGrant) {
 	if by.lock != nil {
 		d.failYoungerWait(l, by.lock)

@@ -114,8 +114,8 @@ func TestOtherNamespaceDeadlockAcrossHosts(t *testing.T) {
 	})
 }
 
-// TestOtherNamespaceProcessesHavePseudoPIDs checks that listings give substitute IDs to holders and
-// blockers in other PID namespaces. The local host and a second host must show the same IDs.
+// TestOtherNamespaceProcessesHavePseudoPIDs checks that listings show made-up PIDs for holders and
+// blockers in other PID namespaces. The local host and a second host must show the same ones.
 func TestOtherNamespaceProcessesHavePseudoPIDs(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")

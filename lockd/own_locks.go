@@ -22,8 +22,8 @@ import (
 const maxLookups = 3
 
 // ownLockBytes is the client memory charged for remembering that one lock belongs to a process. It
-// applies to each entry in a table.ProcessIndex. It also applies to each entry in a request's list
-// of its process's locks, if that list is longer than fewConflicts.
+// is charged per entry in a table.ProcessIndex, and per entry in any table.OwnLocks list that is
+// longer than fewConflicts.
 const ownLockBytes = 128
 
 // conflictingLock is a lock that may block a request. It includes the lock's descriptor, which is
@@ -34,8 +34,10 @@ type conflictingLock struct {
 }
 
 // collectOwnLocks returns the locks that conflict with l's request but belong to the requesting
-// process. It gives up and returns false if it would have to examine more than maxRivals locks or
-// files at a time. The request fails if the list would exceed the user's memory limit.
+// process. It gives up and returns false if one step of the search involves more than maxRivals
+// locks or open files.
+//
+// A long result is charged to the user. If that exceeds the memory limit, l's request fails.
 //
 // The caller must hold the mutex. While collectOwnLocks reads /proc, it releases the mutex and lets
 // the mount keep reading requests (see Call.Park).
@@ -110,10 +112,9 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 	return own, true
 }
 
-// limitOwnLocks bounds the memory used by a long list of locks that belong to the requesting
-// process. If possible, it keeps only a few of the locks that affect the request in the same way
-// (see table.Table.SampleOwnLocks). The memory for the remaining entries is charged to the user,
-// and the request fails if that exceeds the user's limit.
+// limitOwnLocks bounds the memory used by a long list of the requesting process's locks. If
+// possible, it reduces the list to a representative sample (see table.Table.SampleOwnLocks). The
+// user is charged for the resulting list, and l's request fails if that exceeds the user's limit.
 func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
 	if !h.View().HasChildren(l.entry.Ino) {
@@ -139,22 +140,24 @@ func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen ma
 	return rivals
 }
 
-// mayBeOwn reports whether a conflicting lock would stop blocking l's request if the two turned out
-// to belong to the same process.
+// mayBeOwn reports whether it matters who owns a conflicting lock. The result is false if that lock
+// would block l's request even within one process.
 func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !h.areConflictingTasks(l, mode, rival)
 }
 
-// hasOutlivedDescriptor reports whether l is becoming an orphan or its holder is being terminated.
-// Such a lock belongs to no process.
+// hasOutlivedDescriptor reports whether l is becoming an orphan, or is being kept while its holder
+// is terminated. No process can release such a lock, so it never counts as a requester's own.
 func (l *Lock) hasOutlivedDescriptor() bool {
 	return l.entry.IsBecomingOrphan() || l.termination() != nil
 }
 
 // areConflictingTasks reports whether two locks of one process exclude each other because they
-// belong to different tasks, such as goroutines (see Request.Task). One lock must be on a directory
-// and the other below it, in held or requested modes that would conflict between two processes. In
-// all other cases the tasks count as one owner, because one task may be waiting for the other.
+// belong to different tasks, such as goroutines (see Request.Task). That is the case if one lock is
+// on a directory, the other is below it, and their held or requested modes conflict.
+//
+// Otherwise the tasks count as one owner. The task that holds a lock might be waiting for the other
+// task, so blocking that one could cause a deadlock.
 func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if l.entry.Task == 0 || rival.entry.Task == 0 || l.entry.Task == rival.entry.Task || l.tgid != rival.tgid {
 		return false
@@ -164,16 +167,16 @@ func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 		isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
-// waitsForSameResource reports whether the second argument is a new request that is queued on the
-// resource that l wants. Such requests are served in order even within one process, so the host
-// need not find out whom they belong to. That saves time, since a process may have thousands of
-// them.
+// waitsForSameResource reports whether rival is a new request that is queued on the resource that l
+// wants. Unlike other conflicts, this one is the same whether or not both come from one process:
+// the requests are served in order. The host can therefore skip looking up the owners of what may
+// be thousands of requests.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.IsHeld()
 }
 
-// file returns the file behind the request's descriptor. It returns the zero value for a request
-// from open(2), which has no descriptor yet.
+// file returns the file on whose descriptor the request was made. A request from open(2) has no
+// descriptor yet, so the result is then the zero value.
 func (w *waiter) file(l *Lock) process.File {
 	if w.isFromOpen {
 		return process.File{}

@@ -10,8 +10,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// fewConflicts is the largest number of conflicting locks for which a request simply checks each
-// one to see whether it belongs to the requesting process.
+// fewConflicts is the threshold for finding a process's own locks by brute force. Up to this many
+// conflicting locks, the host checks the owner of each one. With more, it first inspects the
+// process to narrow down the candidates.
 const fewConflicts = 64
 
 // findPotentialConflicts returns the locks that conflict with l's request and might belong to the
@@ -43,8 +44,8 @@ func (h *Host) findPotentialConflicts(l *Lock, mode queue.Mode, by *requester) [
 }
 
 // findWaitersWithIntents returns a process's waiting requests that may hold intents on the
-// directories above l's resource. It also returns an estimate of their number. If the resource has
-// no children, it returns at most fewConflicts of the requests, as a sample.
+// directories above l's resource. It also returns an estimate of their number. For a resource
+// without children, the result is only a sample of at most fewConflicts requests.
 func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock], count int) {
 	all := h.waiting.byProcess[process]
 	switch count = all.Len(); {
@@ -73,8 +74,8 @@ func (h *Host) unindexedLocks(by *requester) lockSet {
 	return h.reporter.byRequester[by.process]
 }
 
-// mayInheritMoreThan reports whether the given process might have inherited more than the given
-// number of locks. It counts the locks that other processes have taken on files that this process
+// mayInheritMoreThan reports whether the number of locks that a requester might have inherited
+// exceeds the given limit. A lock counts if another process took it on a file that the requester
 // has open.
 func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	for l := range h.reporter.locksOpenInProcess(by) {
@@ -89,9 +90,9 @@ func (h *Host) mayInheritMoreThan(by *requester, most int) bool {
 	return false
 }
 
-// findCandidates returns the locks that might belong to the requesting process, together with the
-// given requests. It does not search the process's table.ProcessIndex. The result may contain
-// duplicates.
+// findCandidates returns the locks that might belong to the requesting process. The caller supplies
+// the process's waiting requests, which are included in the result. The process's
+// table.ProcessIndex is not searched, and the result may contain duplicates.
 func (h *Host) findCandidates(by *requester, requests iter.Seq[*Lock]) (list []*table.Lock) {
 	rp := &h.reporter
 	for _, set := range [...]iter.Seq[*Lock]{requests, h.unindexedLocks(by).All, rp.byOpener[by.process].All, rp.locksOpenInProcess(by), rp.newestLocks} {

@@ -33,8 +33,8 @@ func (o countingOwner) Has(d process.Descriptor) bool {
 
 // TestRequestFindsItsOwnLocksInCrowd requests a lock on a directory while many processes hold locks
 // below it. The requester has taken one of those locks and inherited another. The host must find
-// both without checking the descriptor of every lock, whether or not it has reported the first one
-// yet.
+// both without checking the descriptor of every lock. This must work even if the requester's lock
+// is too new to have been reported.
 func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 	const p, parent = 10, 11
 	for _, age := range []time.Duration{0, time.Second} {
@@ -71,10 +71,9 @@ func TestRequestFindsItsOwnLocksInCrowd(t *testing.T) {
 }
 
 // TestManyWaitsSkipUnrelatedInheritedWait has one process request locks on many files below a
-// locked directory. The first request is on a file that the fake reports as open in the process, so
-// it looks as if it might be inherited. It cannot block the later requests, however, so they must
-// not examine it or record it as their process's. Otherwise each of them would make the table scan
-// all waiting requests.
+// locked directory. The process appears to have inherited the descriptor of the first request. That
+// request cannot block the later ones, so they must ignore it. Otherwise each of them would make
+// the table scan all waiting requests.
 func TestManyWaitsSkipUnrelatedInheritedWait(t *testing.T) {
 	procs := &countingProcesses{processes: newProcesses()}
 	bubbleWith(t, lockd.Config{Processes: procs}, func(r *rig) {

@@ -17,10 +17,10 @@ type chargedProcessIndex struct {
 	charge memory.Charge
 }
 
-// processIndexSet holds an index of locks for each process that needs one. A process with many
-// locks gets an index when one of its requests conflicts with a crowd. The index is updated only
-// when that happens again, and not on every grant, so that grants from the cache stay cheap. The
-// set is guarded by core.mu.
+// processIndexSet holds an index for each process that needs to find its own locks quickly within a
+// crowd. An index is created or updated only when a request from its process conflicts with a
+// crowd. Updating it on every grant would slow down grants from the cache. The set is guarded by
+// core.mu.
 type processIndexSet struct {
 	memory        *memory.Ledger
 	byProcess     map[uint32]*chargedProcessIndex
@@ -48,10 +48,9 @@ func (t *processIndexSet) dropLock(l *Lock) {
 	}
 }
 
-// setProcess changes the process that l belongs to. A held lock usually changes process because the
-// old one has exited and another still has the descriptor. If the old process had an index of its
-// locks, setProcess therefore moves it to exitedIndexes. Otherwise a new process with the same PID
-// would be given that index.
+// setProcess assigns l to the given process. When a held lock is reassigned, its previous process
+// has usually exited and left the descriptor to an heir. Any index of the previous process's locks
+// is moved to t.exitedIndexes, so that a new process with the same PID does not get it.
 func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	if l.tgid == process || !l.entry.IsHeld() {
 		l.tgid = process
@@ -66,8 +65,8 @@ func (t *processIndexSet) setProcess(l *Lock, process uint32) {
 	t.addLock(l)
 }
 
-// sweepExited cleans up the lock indexes that exited processes have left behind. It reduces the
-// memory charged for each index to its current size, and discards the index if it is empty.
+// sweepExited shrinks the memory charges for the indexes in t.exitedIndexes, and discards the empty
+// indexes. An index outlives its process for as long as heirs hold some of the locks in it.
 func (t *processIndexSet) sweepExited() {
 	t.exitedIndexes = slices.DeleteFunc(t.exitedIndexes, func(y *chargedProcessIndex) bool {
 		t.updateCharge(y)
@@ -79,8 +78,8 @@ func (t *processIndexSet) updateCharge(y *chargedProcessIndex) {
 	t.memory.Set(&y.charge, y.Size()*ownLockBytes)
 }
 
-// ensureProcessIndex returns the index of a process's locks. If there is none, it creates one if
-// the process holds more than fewConflicts locks, and returns nil otherwise.
+// ensureProcessIndex returns the index of a process's locks, creating it if necessary. It returns
+// nil if the process has no index and holds too few locks to need one (see fewConflicts).
 func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
 	t := &rp.processIndexes
 	if t.byProcess[process] != nil || process == 0 {
@@ -104,10 +103,11 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 	return t.byProcess[process]
 }
 
-// updateProcessIndex brings the index of a process's locks up to date and returns it. The result is
-// nil if the process has no index. It stops adding locks once the index would be larger than the
-// client memory that the user has left. The caller must hold the mutex, which is released between
-// batches.
+// updateProcessIndex creates or updates the index of a process's locks, and returns it. It returns
+// nil if the process does not need an index. The index may be incomplete if the user is short of
+// client memory.
+//
+// The caller must hold the mutex, which is released between batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()
 	t, y := &h.reporter.processIndexes, h.reporter.ensureProcessIndex(process, uid)

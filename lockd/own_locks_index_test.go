@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockFiles creates the given number of files in /db, and locks them as process 1. Each request has
-// its Task field set to the first argument.
+// lockFiles creates the given number of files in /db, and locks them on behalf of the given task in
+// process 1.
 func (r *rig) lockFiles(task uint32, count int) (locks []*lockd.Lock) {
 	for i := range count {
 		ino := r.make(fmt.Sprint("/db/", task, ".", i))

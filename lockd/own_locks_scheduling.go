@@ -20,15 +20,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns limits how many searches for a requester's own locks run concurrently. At any time,
-// each user may run one short search and one long search. A short search is one that gives up if
-// there are many locks to examine.
+// searchTurns limits the concurrent searches for the locks that belong to a requesting process.
+// Each user may run one short and one long search at a time. A short search gives up if there are
+// many locks to examine, whereas a long one examines them all.
 type searchTurns struct{ short, long pace.Turns }
 
-// findOwnLocks finds the conflicting locks that belong to the requesting process. It runs before
-// the request is added to the table. It may first have to wait for the same user's other searches,
-// and may temporarily release the mutex. If the result is incomplete, the caller must call
+// findOwnLocks returns the locks that conflict with l's request but belong to the requesting
+// process. Call it before adding the request to the table. If the result is incomplete, call
 // startOwnLockSearch once the request is queued.
+//
+// Each user's expensive searches run one at a time, so findOwnLocks may have to wait. It may also
+// release the mutex temporarily.
 func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
 	if l.entry.PID == 0 || !h.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
@@ -98,11 +100,10 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 	})
 }
 
-// searchAsDetachedHeir repeats the search for the locks that belong to a waiting request's process,
-// this time more thoroughly. The first, cheaper search misses inherited descriptors that were moved
-// to another descriptor number.
+// searchAsDetachedHeir searches again for the locks that a waiting request's process has inherited.
+// It is called when the process turns out to be a detached heir. The first, cheaper search can miss
+// such a process's descriptors if they were moved to other numbers.
 //
-// The reporter calls it on finding that the process has inherited some of the locks in a crowd.
 // Only the first call for each request has any effect.
 func (h *Host) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
@@ -115,14 +116,13 @@ func (h *Host) searchAsDetachedHeir(l *Lock) {
 // again. The delay lets one search cover several grants to that process.
 const searchAgainAfter = 50 * time.Millisecond
 
-// searchAgainAfterGrant is called after a grant to a process. If the process has more than
-// maxOwnWaits waiting requests, it schedules a new search for the process's locks on behalf of each
-// request.
+// searchAgainAfterGrant keeps a newly granted lock from blocking other requests of the same
+// process.
 //
-// Each waiting request has a list of its process's other locks and requests, which must not block
-// it. With that many requests, the lists are truncated and may omit the newly granted lock. That
-// lock would then appear to belong to another process, and could block the waiting requests
-// forever.
+// Each waiting request has a list of the locks that belong to its process. If the process has more
+// than maxOwnWaits waiting requests, these lists are truncated and may omit the new lock. The
+// requests could then wait for it forever, so searchAgainAfterGrant schedules a rebuild of their
+// lists.
 func (h *Host) searchAgainAfterGrant(process uint32) {
 	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
@@ -138,10 +138,9 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 	})
 }
 
-// runInTurn runs a search on behalf of l's request, making sure that the user runs only one such
-// search at a time. It releases the mutex while it waits for the user's earlier searches, and holds
-// it again when it calls the search callback. It skips the search if the wait callback gives up, or
-// if the request has finished in the meantime.
+// runInTurn calls the search function as soon as it is the turn of l's user. The mutex is released
+// while waiting, and held again during the search. The wait function does the waiting, and may give
+// up. The search is skipped in that case, and also if l's request has finished in the meantime.
 func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
 	h.unlock()

@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// slowProcesses is a fake lockd.Processes whose Owner.Has blocks for one process until the gate
-// channel is closed. That process must have no queued requests in the meantime, because building
-// their reports would block too.
+// slowProcesses is a fake lockd.Processes that makes one process slow to inspect. For that process,
+// Owner.Has blocks until the gate channel is closed. The process must have no queued requests until
+// then, because the host also calls Owner.Has to build their reports.
 type slowProcesses struct {
 	*processes
 	slow uint32
@@ -35,10 +35,10 @@ func (o slowOwner) Has(d process.Descriptor) bool {
 	return o.Owner.Has(d)
 }
 
-// An heir's request is queued behind a request that is blocked by the heir's inherited locks. This
-// looks like a deadlock until the host has searched for the heir's locks. Here that search is
-// delayed by another, slow search. In the meantime, the heir's request must keep waiting, and must
-// still be able to time out.
+// An heir has inherited locks that block a stranger's request, and the heir's own request is queued
+// behind the stranger's. Once the host has found the inherited locks, the heir may overtake; until
+// then, this looks like a deadlock. The test delays that search. In the meantime, the heir's
+// request must keep waiting, and must still be able to time out.
 func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	const parent, slowHeir, heir, stranger = 1, 2, 3, 4
 	procs := &slowProcesses{processes: newProcesses(), slow: slowHeir}
@@ -69,9 +69,9 @@ func TestRequestWaitsInItsQueueForALongSearch(t *testing.T) {
 	})
 }
 
-// Even a search that examines only a few locks can be slow, if it must first read thousands of the
-// process's descriptors. A user's searches run one at a time, so this delays the user's other
-// requests. They must still be able to time out.
+// Finding a process's own locks can be slow even if it has few, because it may have thousands of
+// descriptors. Each user's searches run one at a time, so one slow search delays that user's other
+// requests. Those requests must still be able to time out.
 func TestRequestDoesNotWaitLongForAShortSearch(t *testing.T) {
 	const slow, other = 1, 2
 	procs := &slowProcesses{processes: newProcesses(), slow: slow}

@@ -48,8 +48,8 @@ func TestPersistentLockNeedsItsLevelAndNoTTL(t *testing.T) {
 	})
 }
 
-// A request for a persistent lock must wait until the lock's record is applied, even if the lock is
-// cached and the request's timeout has passed.
+// A request for a persistent lock must wait until the replicated state has recorded the lock. This
+// is so even if the lock is cached and the request's timeout has passed.
 func TestPersistentGrantWaitsForItsRecord(t *testing.T) {
 	bubble(t, func(r *rig) {
 		req := persistent(r.make("/a"))
@@ -84,9 +84,10 @@ func TestRequestClosedBeforeItsRecordLeavesNothing(t *testing.T) {
 	})
 }
 
-// Persistent locks must still become orphans after a reload. That includes a lock that was closed
-// before the reload while its process still held EX on the parent directory. An orphan would
-// conflict with the directory's lock, so the closed lock has to wait for that lock's release.
+// Persistent locks must still become orphans after a reload, even if they were closed before it.
+// Here a process closes a persistent lock on a file while it holds EX on the parent directory. An
+// orphan below the directory would conflict with EX, so it appears only once the directory is
+// unlocked.
 func TestPersistentLocksSurviveAReload(t *testing.T) {
 	bubble(t, func(r *rig) {
 		dir := r.lock(r.make("/d/"), queue.EX, 1)

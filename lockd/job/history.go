@@ -66,9 +66,9 @@ func (r Run) isValid() bool {
 
 // A History lists the runs of a job, newest first.
 //
-// A run first stores its end in the job's [Record], which describes only the last run, and then
-// adds itself to the history. If the second step does not happen, the next run adds the missing
-// entry before it replaces the Record. Until then, readers derive that entry from the Record.
+// When a run finishes, it updates the job's [Record] and then adds itself to the history. If it
+// fails between those steps, readers derive the missing entry from the Record. The next run adds
+// that entry before it writes a Record of its own.
 type History []Run
 
 // ParseHistory parses the output of [History.Text]. Empty input yields an empty history.

@@ -68,14 +68,14 @@ func (s Start) Value() []byte {
 type Record struct {
 	Period string `json:"period"` // as given on the command line
 	Start
-	// Previous is the start time that this run found in the file's value, or the zero time if the
-	// value was empty. Each run overwrites the value with its own start time, but may fail before
-	// doing so. Previous lets readers tell that the record is current even then. A run that did
-	// update the value sets Previous to nil when it ends.
+	// Previous is the start time that the file's value contained before this run, or the zero time
+	// if the value was empty. A run may fail before it writes its own start time. If the value
+	// still matches Previous, readers know that no later run has started.
+	//
+	// A run that did write the value sets Previous to nil when it finishes.
 	Previous *time.Time `json:"previous,omitempty"`
-	// Token is the fencing token of the run's lock, and distinguishes that lock from later ones. It
-	// also tells two runs apart if they started in the same second and so have the same start time.
-	// Version 0.6 does not record it.
+	// Token is the fencing token of the lock under which the job ran. It distinguishes this run
+	// from later ones, even if they start in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
 
@@ -98,8 +98,8 @@ func (r *Record) Finish(end time.Time, exitCode int) {
 	}
 }
 
-// restartOverdueTimer restarts the countdown until the job is overdue, beginning at the given time.
-// The length of the countdown does not change.
+// restartOverdueTimer makes the given time the new r.CountedFrom, and shifts r.Overdue by the same
+// amount.
 func (r *Record) restartOverdueTimer(start time.Time) {
 	r.CountedFrom, r.Overdue = start, start.Add(r.Overdue.Sub(r.CountedFrom))
 }
@@ -107,9 +107,9 @@ func (r *Record) restartOverdueTimer(start time.Time) {
 // endSize is an upper bound on the bytes that Finish adds to an encoded record.
 const endSize = 128
 
-// Text encodes the record as an attribute value. The record of an unfinished run is padded, so that
-// adding the run's end later needs no extra space. That write then succeeds even if the command has
-// filled the disk or its user's quota.
+// Text encodes the record as an attribute value. The record of an unfinished run is padded to leave
+// space for the end time and exit code. They can then be saved even if the job has filled the disk
+// or exhausted the user's quota.
 func (r Record) Text() ([]byte, error) {
 	text, err := json.MarshalIndent(r, "", " ")
 	if r.End.IsZero() {
@@ -135,9 +135,9 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }
 
-// describes reports whether the record is current, given the start time and host s from the value
-// of the job's file. Normally the recorded run wrote s itself. The record is also current if s was
-// there before that run, and the run never overwrote it.
+// describes reports whether r describes the job's latest run. s is the parsed value of the job's
+// file. It must match either the run's own start or, if the run failed to write the value,
+// r.Previous.
 func (r Record) describes(s Start) bool {
 	return r.equal(s) || (r.Previous != nil && r.Previous.Equal(s.StartTime))
 }

@@ -39,19 +39,20 @@ type File struct {
 	IsKeyed  bool   // it is a --max-outage lock, which never outlasts its command by much
 }
 
-// A Status is what is known about a job's last run. It combines two sources: the [Record] in an
-// attribute of the job's file, and the start time and host in the file's value. If they describe
-// different runs, the value wins, and Period and End are left unset.
+// A Status is what is known about a job's last run. Each job has a file, which stores a start time
+// and host as its contents, and a [Record] as an attribute. If the two describe different runs, the
+// contents take precedence, and Period and End are left unset.
 type Status struct {
 	Record
 	Outcome State // of the last run, so never Overdue
 	// LastRun is the run that the stored [Record] describes, or zero if no Record is stored. Unlike
-	// Outcome, it is still known after someone empties the job's file.
+	// Outcome, it is set even if the file's contents do not match the Record, for example because
+	// someone has emptied the file.
 	LastRun Run
 }
 
-// outcomeWithoutEnd returns the outcome of the run that r describes, assuming that r has no end
-// time or exit code. The last argument is the parsed value of the job's file.
+// outcomeWithoutEnd infers the outcome of a run whose record r has no end time or exit code. The
+// start parameter is f.Value, as parsed by ParseValue.
 func (f File) outcomeWithoutEnd(r Record, start Start) State {
 	mayHoldLock := f.IsLocked && (r.Token == 0 || f.Token <= r.Token)
 	// An invalid value proves that the run was interrupted only if the run has written the value;

@@ -7,10 +7,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// StartExpiringSessions makes the log expire sessions that are not renewed in time, as a leader
-// does, until Close. Each session's TTL is measured from when the log applied the command that
-// opened or last renewed it. The expiry command identifies that renewal, and has no effect if there
-// was a later one.
+// StartExpiringSessions starts a goroutine that expires sessions as a leader would. It runs until
+// Close is called.
+//
+// A session's TTL starts when the log applies the command that opens or renews it. The expiry
+// command has no effect if another renewal is applied first.
 func (l *Log) StartExpiringSessions() {
 	l.work.Add(1)
 	go func() {

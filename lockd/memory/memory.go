@@ -36,15 +36,15 @@ type Ledger struct {
 	shares map[Share]int            // reference count of each shared value
 }
 
-// Credit is how many bytes a user who has reached the memory limit may still use for requests in
-// progress. [Ledger.AddDebt] records these bytes, and [Ledger.CheckCredit] refuses further requests
-// once the credit is used up.
+// Credit is how far, in bytes, a user's requests in progress may exceed the memory limit. The
+// excess is called debt (see [Ledger.AddDebt]). Once the debt reaches the credit,
+// [Ledger.CheckCredit] refuses further requests.
 type Credit int
 
 const (
 	DefaultCredit Credit = 1 << 20
-	// MaxCredit is the largest allowance beyond a user's memory limit. It applies to requests whose
-	// failure cannot be reported to the program as an ordinary error.
+	// MaxCredit is for requests that should be refused only as a last resort. For example, refusing
+	// a read that serves a page fault sends SIGBUS to the program instead of returning an error.
 	MaxCredit Credit = 32 << 20
 )
 
@@ -103,19 +103,19 @@ func (l *Ledger) Add(uid uint32, bytes int) {
 	l.bytes.Add(uid, bytes)
 }
 
-// AddDebt records, as debt, the memory of a request that Take has refused but that is already in
-// progress and will finish soon. Debt does not count toward the limits, so it takes nothing from
-// other users. A negative amount repays it.
+// AddDebt records memory that a user is briefly using beyond the limit. A negative amount repays
+// the debt. Call it when Take fails for a request that is already in progress.
+//
+// Only [Ledger.CheckCredit] considers debt, so one user's debt takes no memory from other users.
 func (l *Ledger) AddDebt(uid uint32, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.debts.Add(uid, bytes)
 }
 
-// CheckCredit is like Check, but lets a user who has reached the limit still make a few requests at
-// a time. Call it before starting a request. If such a request does not fit, its memory is later
-// recorded as debt (see [Ledger.AddDebt]). CheckCredit returns ErrLimit only if the request does
-// not fit and the user's debt has reached c bytes.
+// CheckCredit is like Check, but lets a user exceed the memory limit by about c bytes, enough for a
+// few requests at a time. It returns ErrLimit only if Check would, and the user's debt has already
+// reached c. Call it before starting a request, and record any excess with [Ledger.AddDebt].
 func (l *Ledger) CheckCredit(uid uint32, bytes int, c Credit) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -142,20 +142,23 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	return nil
 }
 
-// Restore runs a callback that charges users again for the memory that they were using before a
-// reload. While it runs, TrySet and Share do not enforce the limits, because the charges may be
-// repeated in a different order. Only root may use the last part of the memory, so another user's
-// charge could fail if root's came first.
+// Restore runs a callback that re-creates the charges from before a reload. While it runs, TrySet
+// and Share do not enforce the limits.
+//
+// Enforcing them would make the order of the charges matter, because some memory is reserved for
+// root. If root were charged first, another user's charge could fail even though it succeeded
+// before the reload.
 func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
 	charge()
 }
 
-// hasCapacityForKind reports whether the memory charged for c may grow by the given number of
-// bytes. It applies to memory that is charged to one user because of what others do, such as unread
-// notices. Each such kind is limited to a quarter of the user's limit and a third of the host's
-// limit. It may not use the memory that is reserved for root.
+// hasCapacityForKind reports whether the charge c may grow by the given number of bytes. It
+// enforces the tighter limits on memory that other users can cause to grow, such as unread notices.
+//
+// Each [Kind] of such memory is limited to a quarter of the user's limit and a third of the host's.
+// None of it may come from root's reserve.
 func (l *Ledger) hasCapacityForKind(c *Charge, more int) bool {
 	used, perUser := &l.byKind[c.Kind], l.limit.Total
 	if c.UID != quota.Root && l.limit.PerUser != 0 {
@@ -212,9 +215,11 @@ type Share struct {
 	bytes int
 }
 
-// Share makes s refer to the given value, and releases whatever s referred to before. The value
-// must not be modified afterward. Pass a nil value to just release s. If Share returns ErrLimit, s
-// refers to nothing.
+// Share charges a user for a value that an open file refers to. The user pays only once, however
+// many of their files share the value. The value must not be modified afterward.
+//
+// The reference is stored in s, and any previous reference in s is released. Pass a nil value to
+// release s without replacing it. If Share returns ErrLimit, s refers to nothing.
 func (l *Ledger) Share(s *Share, uid uint32, value []byte) error {
 	next := Share{}
 	if len(value) > 0 {

@@ -4,17 +4,17 @@ package notice
 
 import "github.com/lockfs/lockfs/lockd/internal/errs"
 
-// SubscriptionHandover is the state of a subscription in a handover: its unread notices, and how
-// many were dropped. It does not record which notices have been read, so after a reload the reader
-// may be notified again of the same blocked request.
+// SubscriptionHandover carries a subscription's unread notices across a reload, along with the
+// number of dropped ones. Nothing is kept about earlier notices, so the new daemon may announce a
+// blocked request that the reader has already seen.
 type SubscriptionHandover struct {
 	Notices []Handover
 	Lost    uint64
 }
 
-// Limits on the number of notices in a handover, since programs are paused while the notices are
-// copied. Once maxUserNotices notices have been copied for one user, each of that user's remaining
-// subscriptions keeps only its newest notices, at most minNotices of them.
+// Programs are paused during a reload, so these constants limit how many notices it copies. Each
+// user has a budget of maxUserNotices. Even when that is used up, every subscription keeps its
+// newest minNotices notices.
 const (
 	maxUserNotices = 1 << 14
 	minNotices     = 4

@@ -38,8 +38,8 @@ func (h *Hub) Subscribe(f Filter) *Subscription {
 	return s
 }
 
-// Publish delivers n to the matching subscriptions. If any subscription might match, it first
-// invokes the callback, which fills in the fields that are expensive to compute.
+// Publish delivers n to the matching subscriptions. The complete function must fill in the fields
+// of n that are expensive to compute. It is called only if some subscription might match.
 func (h *Hub) Publish(n *Notice, complete func(*Notice)) {
 	subs := h.find(n)
 	if len(subs) == 0 {

@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	// slowdown is the ratio of total time, including pauses, to working time.
+	// slowdown is how many times longer a Pacer makes work take by inserting pauses.
 	slowdown = 5
-	// credit is how much pausing a Pacer may skip, so that short bursts of work run at full speed.
-	// The credit is replenished while the Pacer is idle.
+	// credit is the total pause time that a Pacer may skip, so that short bursts of work run at
+	// full speed. The credit is replenished while the Pacer is idle.
 	credit = 2 * time.Second
 	// maxPause caps one pause. A pause is proportional to the duration of the batch before it, and
 	// a batch may have been slow only because it waited for something else.
@@ -28,8 +28,8 @@ type Pacer struct {
 	paidUntil time.Time // when the work so far would end if none of its pauses were waived
 }
 
-// PauseAfter returns how long to pause after a batch of work that has just finished, given the time
-// at which it began.
+// PauseAfter returns how long to pause before the next batch of work. Call it when a batch
+// finishes, passing that batch's start time.
 func (p *Pacer) PauseAfter(began time.Time) time.Duration {
 	now := time.Now()
 	owed := max(p.paidUntil.Sub(began), 0) + (slowdown-1)*now.Sub(began)
@@ -44,8 +44,8 @@ type Turns struct {
 	byUser sync.Map // from uid to *Turn
 }
 
-// A Turn is a lock that lets one user's expensive requests run only one at a time. It does not
-// affect other users. See [Turns].
+// A Turn is a lock that serializes one user's expensive requests. It does not affect other users.
+// See [Turns].
 type Turn struct {
 	free        chan struct{} // holds a token while no request is admitted
 	waiterCount atomic.Int32
@@ -89,11 +89,12 @@ func (t *Turn) await(wait WaitFunc) bool {
 	return wait(t.free)
 }
 
-// WaiterCount returns the number of requests that are waiting to acquire t.
+// WaiterCount returns the number of requests that are waiting for their turn.
 func (t *Turn) WaiterCount() int { return int(t.waiterCount.Load()) }
 
-// Leave releases t, so that the next request from the same user can run. If isPaced is true, that
-// request is admitted only after the pause that the Pacer computes. Leave itself does not block.
+// Leave lets the next request from the same user run. If isPaced is true, that request may first
+// have to sit out a pause, which depends on how long this one took (see [Pacer]). Leave itself does
+// not block.
 func (t *Turn) Leave(isPaced bool) {
 	admit := func() { t.free <- struct{}{} }
 	if !isPaced {

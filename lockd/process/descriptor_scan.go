@@ -13,9 +13,8 @@ import (
 // and any user's processes can have millions. A scan therefore skips any process whose descriptors
 // would exceed these limits.
 //
-// A skipped process gets a cheaper check, which relies on an inherited descriptor keeping its
-// number. The scan looks up which descriptor numbers the process that opened a file uses for it,
-// and checks only those.
+// A skipped process gets a cheaper check for inherited locks. An inherited descriptor normally
+// keeps its number, so only the numbers that the lock's opener uses are checked.
 const (
 	maxReadOfProcess = 1024
 	maxReadOfScan    = 1 << 15
@@ -47,10 +46,9 @@ func scanDescriptors() *descriptorScan {
 	return s
 }
 
-// readMore reads the descriptors of processes that the scan skipped to stay within its limits, and
-// reports whether it read any. This is the last attempt to find a process that could release a
-// lock, before concluding that none can. All calls together read at most maxReadOfScan extra
-// descriptors.
+// readMore extends the scan to some of the processes that it has skipped, and reports whether it
+// added any. It is the last attempt to find a process that could release a lock. All calls together
+// read at most maxReadOfScan extra descriptors.
 func (s *descriptorScan) readMore() bool {
 	before := len(s.unread)
 	for len(s.unread) > 0 && s.extraRead <= maxReadOfScan {
@@ -83,12 +81,12 @@ func (s *descriptorScan) add(pid uint32) {
 	}
 }
 
-// heirsOf returns the processes that may share the open file that d identifies. isKnown is false if
-// the opener, the process that opened d, does not have the file open anymore.
+// heirsOf returns the processes that may share the open file d. isKnown is false if d's opener does
+// not have the file open anymore.
 //
-// Comparing descriptors with the opener's is not enough. The opener may have closed the file and
-// opened it again, and then an inherited descriptor would match none of its own. The result
-// therefore also includes every descendant of the opener that has the file open.
+// The result includes every descendant of the opener that has the same inode open, even if its
+// descriptor matches none of the opener's. The opener may have closed and reopened the file since
+// the descendant inherited it.
 func (s *descriptorScan) heirsOf(d Descriptor) (heirs []uint32, isKnown bool) {
 	opener := d.holderProcess()
 	if i := slices.Index(s.unread, opener); i >= 0 {

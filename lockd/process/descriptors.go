@@ -8,17 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// maxComparisons limits how many pairs of descriptors matchAmong compares. If there are more pairs,
-// it compares only descriptors with equal numbers, unless one of the two processes has just one
-// descriptor.
+// maxComparisons limits the work of matching two processes' descriptors for a file. If there are
+// more pairs than this, matchAmong compares only descriptors with the same number. The limit does
+// not apply if either process has just one descriptor.
 const maxComparisons = 4096
 
-// matchAmong returns those descriptors of process pid that share an open file description with a
-// descriptor of the opener. Each process ID is followed by that process's descriptors of one file.
-// The opener's must be in ascending order.
+// matchAmong finds the descriptors that a process shares with a file's opener. fds lists the
+// process's descriptors for the file, and theirs lists the opener's, in ascending order. The result
+// contains each descriptor in fds that refers to the same open file description as one in theirs.
 //
-// The second result is true only if the opener has exactly one such descriptor. Otherwise it is
-// unknown which of them holds the lock.
+// The second result is true if the opener has exactly one descriptor for the file. If it has
+// several, there is no telling which of them holds the lock.
 func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same []uint32, sure bool) {
 	comparesAll := min(len(fds), len(theirs)) == 1 || len(fds)*len(theirs) <= maxComparisons
 	for _, ours := range fds {

@@ -18,9 +18,8 @@ const (
 	maxOriginFiles = 1024
 )
 
-// noteOrigin caches the source of this process's inherited descriptor fd. The last two arguments
-// are the process that opened the file, and that process's descriptors for it. The source is the
-// descriptor that shares an open file description with fd.
+// noteOrigin caches which descriptor of the opener the process's descriptor fd was inherited from.
+// The candidates, in the theirs parameter, are all of the opener's descriptors for the file.
 func (o *Owner) noteOrigin(file File, fd, opener uint32, theirs []uint32) {
 	i := slices.IndexFunc(theirs, func(their uint32) bool { return sameOpenFile(o.pid, fd, opener, their) })
 	if i < 0 {
@@ -46,10 +45,10 @@ func (t *InheritanceCache) originsOf(file File) []origin {
 	return t.origins[file]
 }
 
-// AddFormerParents makes Lineage also return the non-ancestors from which this process has
-// inherited descriptors. It does not search for them. It only tries the processes that earlier
-// thorough searches (see CompareWithAll) have cached for the same files. Each is added only if it
-// really shares an open file description with this process.
+// AddFormerParents extends Lineage for a detached heir, adding the processes from which it
+// inherited descriptors. To stay cheap, it considers only processes that an earlier search has
+// cached for the same files (see CompareWithAll). A process is added only if it really shares an
+// open file description with the heir.
 func (o *Owner) AddFormerParents() {
 
 	left := fewDescriptors

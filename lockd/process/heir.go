@@ -1,8 +1,8 @@
 package process
 
-// FindHeir returns a process that has inherited d from a process that has exited, or 0 if there is
-// none. The second argument lists the other open files of the same inode. Having one of those open
-// does not make a process an heir.
+// FindHeir returns a process that still has the open file d after its opener has exited, or 0 if
+// there is none. The strangers parameter lists unrelated opens of the same inode, so that their
+// users are not mistaken for heirs.
 //
 // FindHeir inspects every process on the host, which takes milliseconds. It must not be called from
 // the goroutine that reads the FUSE device (see the package comment).

@@ -131,10 +131,9 @@ func Umask(tid uint32) (umask uint32, known bool) {
 	return uint32(mask), err == nil
 }
 
-// Comm returns the name of a thread, or "" if it has exited. If the thread has been renamed to the
-// marker [WatcherThread], Comm returns the name of the process instead. Go reuses threads, so the
-// marker can end up on a thread that requested a lock earlier, and it would then show up as the
-// holder's name.
+// Comm returns the name of a thread, or "" if it has exited. For a thread named [WatcherThread], it
+// returns the name of the process instead. Go reuses threads, so one that has requested a lock may
+// later get that special name, which should not be shown as the holder's.
 func Comm(tid uint32) string {
 	comm := readComm(tid)
 	if comm == WatcherThread {
@@ -154,13 +153,13 @@ func readComm(tid uint32) string {
 }
 
 // Cmdline returns a process's arguments, joined by spaces and truncated to 4096 bytes. It returns
-// "" for a process that has exited, a zombie or a kernel thread. The process controls these bytes,
+// "" for zombies, kernel threads and processes that have exited. The process controls these bytes,
 // so escape them before displaying them.
 //
-// The kernel reads the arguments from the process's memory, which may be mapped from a file on our
-// own mount. Cmdline then blocks until the daemon has served the page, so it must not be called
-// from the goroutine that reads the FUSE device, or with a mutex held. It uses an ordinary system
-// call, so the Go scheduler runs other goroutines meanwhile.
+// Cmdline can block on the daemon itself, because the arguments may be in memory that is mapped
+// from our own mount. It must therefore not be called from the goroutine that reads the FUSE
+// device, or with a mutex held. It avoids raw system calls, so other goroutines keep running while
+// it blocks.
 func Cmdline(pid uint32) string {
 	fd, err := unix.Open("/proc/"+strconv.FormatUint(uint64(pid), 10)+"/cmdline", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {

@@ -12,13 +12,13 @@ import (
 )
 
 // InheritanceCache finds the open files that processes have inherited. Reading a descriptor costs
-// about 3 µs, so the cache reads a process with many descriptors only once. It keeps only the
-// descriptors that the process might have inherited. That rules out any file that was opened after
-// the process started. The zero value works, but caches no descriptors.
+// about 3 µs, so the results are cached for processes that have many. A file that was opened after
+// a process started cannot have been inherited, and is not cached. The zero value works, but caches
+// no descriptors.
 type InheritanceCache struct {
-	// OpenFiles returns the open files that refer to an inode on one of the daemon's mounts, with
-	// the time at which each was opened. If OpenFiles is nil, nothing is cached, and every query
-	// rereads the process's descriptors.
+	// OpenFiles lists the open file descriptions of a file on one of the daemon's mounts, with the
+	// time at which each was opened. The cache needs these times to decide what to keep. If
+	// OpenFiles is nil, nothing is cached, and every query rereads the process's descriptors.
 	OpenFiles func(File) []Descriptor
 
 	lookups atomic.Uint64 // number of descriptors read
@@ -40,9 +40,8 @@ type processFiles struct {
 }
 
 const (
-	// maxComparedFiles limits the comparisons made to rule out that a descriptor was inherited. If
-	// its inode has more open files than this, the descriptor is simply cached as possibly
-	// inherited.
+	// maxComparedFiles limits the work of checking whether a descriptor might be inherited. If the
+	// same file is open more times than this, the cache assumes that it might be.
 	maxComparedFiles = 32
 	// A process with at most this many descriptors is not cached, but reread every time.
 	fewDescriptors = 64
@@ -79,10 +78,11 @@ func (t *InheritanceCache) inheritedFiles(pid uint32, start uint64) (files map[F
 	return p.files, p.isPartial
 }
 
-// isOtherOpenFile reports whether a process certainly does not share the open file d. fds lists the
-// process's descriptors for the same inode. Without this check, two processes that have
-// independently opened the same files would fill the cache with descriptors that were never
-// inherited.
+// isOtherOpenFile reports whether a process is known to have opened d's inode separately, rather
+// than sharing d. fds lists the process's descriptors for that inode.
+//
+// Judging by time alone, a process might have inherited any file that was open when it started.
+// This check keeps such false candidates from filling the cache.
 func (t *InheritanceCache) isOtherOpenFile(pid uint32, start uint64, fds []uint32, d Descriptor) bool {
 	opener := d.holderProcess()
 	if len(fds) != 1 || opener == 0 {

@@ -96,9 +96,10 @@ func openFilesAmong(all ...Descriptor) func(File) []Descriptor {
 	}
 }
 
-// TestHeirAmongManyReaders checks that Owner.Has reads the descriptors of only the first few
-// unrelated processes. After that, Has must still recognize a descriptor that was inherited from
-// the parent and moved to another number.
+// TestHeirAmongManyReaders asks whether one process has inherited a file from each of many others
+// that opened it independently. Owner.Has must read the descriptors of only the first few. It must
+// then still recognize a descriptor that the process inherited from its parent and moved to another
+// number.
 func TestHeirAmongManyReaders(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<"$1"; bash -c 'exec 7<&9 9<&-; echo $$; read x'; true`, path)

@@ -14,9 +14,9 @@ import (
 // of an idle thread. This method needs no descriptor, so it works before the first request, and
 // also after the daemon is replaced.
 
-// WatcherThread is a thread name that marks a `lockfs run` process as only monitoring its command,
-// and doing no work under the lock itself. The process gives this name to an idle thread. It can
-// then be spared when the holder's processes are killed, so that it can report the command's death.
+// WatcherThread is the name that `lockfs run` gives to an idle thread to mark its own process as a
+// mere supervisor. Such a process does no work under the lock. It can be spared when the holder's
+// processes are killed, so that it can report the command's death.
 const WatcherThread = "lockfs-watcher"
 
 const (
@@ -54,8 +54,8 @@ func StartNamedThread(name string) <-chan struct{} {
 	return isNamed
 }
 
-// JobOf returns the job name that the process of thread tid has declared, or "". comm is the
-// thread's name, which is used to skip programs other than lockfs.
+// JobOf returns the job name that a thread's process has published with [DeclareJob], or "". comm
+// is the thread's name. Only lockfs itself declares jobs, so other programs are not inspected.
 func JobOf(tid uint32, comm string) string {
 	if !strings.HasPrefix(comm, "lockfs") && comm != "run-reaper" {
 		return ""

@@ -28,10 +28,12 @@ const creat = -1
 const lowestAddress = 1 << 16
 
 // OpenFlags returns the flags of the open(2) call that a thread is in. The kernel does not pass
-// them to the file system when it looks up a name or creates a file. known is false if the thread
-// is in a different system call, including openat2(2), which passes its flags in memory. It is also
-// false if the thread is not in a system call at all, like an io_uring(7) worker, or if the daemon
-// lacks permission to inspect it.
+// them to the file system when it looks up a name or creates a file. The second result is false in
+// these cases:
+//
+//   - The thread is in another system call. That includes openat2(2), whose flags are in memory.
+//   - The thread is not in any system call, for example because it is an io_uring(7) worker.
+//   - The daemon lacks permission to inspect the thread.
 func OpenFlags(tid uint32) (flags int, known bool) {
 	if tid == 0 {
 		return 0, false
@@ -60,9 +62,10 @@ func parseOpenFlags(arch string, words [][]byte) (flags int, known bool) {
 	return int(uint32(parseHex(words[1+at]))), true
 }
 
-// renameCalls lists the system call numbers of the rename(2) family, by architecture. /proc does
-// not say whether the caller is a 32-bit program, so this table and lookupCalls contain only
-// numbers that cannot be mistaken for a different path operation in the other ABI.
+// renameCalls lists the system call numbers of the rename(2) family, by architecture. 32-bit and
+// 64-bit programs use different numbers, and /proc does not say which kind a thread is running.
+// This table and lookupCalls therefore omit any number that could also mean a different path
+// operation.
 var renameCalls = map[string][]uint64{
 	"amd64": {82, 264, 316 /* 32-bit: */, 38, 302, 353},
 	"arm64": {38, 276 /* 32-bit: */, 329, 382},
@@ -92,8 +95,8 @@ var lookupCalls = map[string][]uint64{
 }
 
 // IsInLookupOnly reports whether a thread is known to be in a system call that only looks up a
-// path, without modifying anything. Such a call holds no kernel directory lock while it checks
-// permissions.
+// path. Such a call holds no kernel directory lock while it checks permissions, so it can safely
+// wait for a cache invalidation there.
 func IsInLookupOnly(tid uint32) bool {
 	return tid != 0 && isLookupOnlyCall(runtime.GOARCH, readCallerSyscall(tid))
 }

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// openerFiles is a cached snapshot of a process's descriptors, grouped by inode. It is kept for a
-// process that opened a lock file.
+// openerFiles caches the descriptors of a lock file's opener, grouped by inode. They are compared
+// with other processes' descriptors to recognize heirs.
 type openerFiles struct {
 	// mu is held while the descriptors are read from /proc, so that concurrent queries share one
 	// read.
@@ -19,14 +19,12 @@ type openerFiles struct {
 	hasMany bool // if false, the descriptors are reread for every query
 }
 
-// openerCacheTTL is how long to cache the descriptors of a process that has opened a lock file.
-// Queries about such a process come in bursts, because there is one query for each of its locks
-// that another process is waiting for.
+// openerCacheTTL is how long to cache the descriptors of a lock file's opener. They are needed in
+// bursts, once for each of the opener's contended locks.
 const openerCacheTTL = 2 * time.Second
 
-// openerDescriptors returns the descriptors for a file in the process that opened it. The caller
-// compares them with the descriptors of a possible heir, which started at heirStart, in clock
-// ticks.
+// openerDescriptors returns the opener's descriptors for a file, for comparison with those of a
+// possible heir. heirStart is the heir's start time, in clock ticks.
 //
 // The result may come from a cache. A process inherits descriptors only when it starts, so a list
 // that was cached after heirStart is recent enough.

@@ -43,8 +43,9 @@ type Owner struct {
 	threads     map[uint32]bool   // whether each thread belongs to the process
 	files       map[File][]uint32 // descriptors of the process by inode; nil: not read yet
 	unmatched   map[File][]uint32 // overrides files with the descriptors not yet matched
-	// inherited caches the results of Has for files that other processes opened. The Opened field
-	// of each key is zeroed, so descriptors that differ only in that field share an entry.
+	// The inherited map caches the results of Has for descriptors that other processes opened. The
+	// Opened field of each key is zeroed, so descriptors that differ only in that field share an
+	// entry.
 	inherited map[Descriptor]bool
 	holders   map[[2]uint32]uint32 // the results of holderProcess, by the threads of the descriptor
 	verified  map[File]bool        // files whose cached descriptors are known to be current
@@ -52,43 +53,41 @@ type Owner struct {
 	// isPartial is set if the files map came from the cache. The map then contains only the
 	// descriptors that the process might have inherited.
 	isPartial bool
-	// isReadAgain is set once the cached descriptors have turned out to be stale and have been
-	// reread. They are reread at most once, even if the process closes more of them later.
+	// isReadAgain is set once the files map has been reread from /proc because the cached copy was
+	// stale. An Owner does this at most once.
 	isReadAgain bool
 	// startTick is when the process started, in clock ticks since boot. It is 0 until it has been
 	// read.
 	startTick uint64
-	// fullScanLimit bounds the thorough search that CompareWithAll enables. The search stops when
-	// the cache's count of descriptors read (its lookups field) reaches this value. It is 0 if
-	// CompareWithAll has not been called.
+	// fullScanLimit is the value of cache.lookups at which the extra work that CompareWithAll
+	// allows must stop. Zero means that CompareWithAll has not been called.
 	fullScanLimit uint64
 }
 
-// Owner returns an Owner for the process that a thread belongs to. requestFile is the file on which
-// the thread is making its request, or zero if the thread has no descriptor for that file yet.
+// Owner returns an Owner, which tells whether open files belong to the given thread's process.
+// requestFile is the file on which the thread is making its request, or zero if the thread has no
+// descriptor for that file yet.
 //
-// Passing requestFile saves work. If the process has just one descriptor for that file, it must be
-// the one used for the request. The process then cannot have inherited any other lock on the file,
-// so no descriptors need to be compared.
+// Passing requestFile saves work. If the process has just one descriptor for that file, the request
+// is using it. The process therefore cannot have inherited another lock on the file.
 func (t *InheritanceCache) Owner(thread uint32, requestFile File) *Owner {
 	return &Owner{cache: t, thread: thread, pid: Tgid(thread), requestFile: requestFile}
 }
 
 // Has reports whether the open file d belongs to the process. That is the case if one of its
 // threads opened d, or if kcmp(2) shows that it inherited d. For most unrelated processes, Has
-// takes less than 1 µs. Once it has inspected a few other processes (fewOpeners), it inspects only
-// those that pass a quick test (isLikelyHeir), unless CompareWithAll was called.
+// takes less than 1 µs.
 //
-// The kernel does not say which processes share a given open file. The process that opened d
-// therefore counts as the holder until the lock is released, even if it has closed its copy. If
-// that process has opened the same name several times, its descriptors cannot be told apart. A
-// child that shares one of them then counts as the holder of all that were open when it started.
-// Start times are imprecise, so this includes any that were opened up to 20 ms later.
+// The kernel does not say which processes share a given open file, so the result is approximate:
 //
-// Has recognizes an heir by comparing its descriptors with those of the threads named in d. Once
-// those threads have exited or closed the file, Has returns false even for their heirs. (The daemon
-// could identify the open file only by copying an heir's descriptor with pidfd_getfd(2). But it
-// would then hold a descriptor on its own mount, and would delay the last close.)
+//   - The opener counts as the holder until the lock is released, even if it has closed its copy.
+//   - If a process opens the same name several times, a child that shares one of those files
+//     appears to share them all. Files opened over 20 ms after the child started are excluded; the
+//     margin allows for imprecise start times.
+//   - Heirs are recognized by comparing their descriptors with the opener's. That fails once
+//     d.Opener and d.FallbackThread have exited or closed the file. (Copying an heir's descriptor
+//     with pidfd_getfd(2) would work, but the daemon would then delay the last close.)
+//   - To save time, Has may miss a detached heir unless CompareWithAll was called; see fewOpeners.
 //
 // The goroutine that reads the FUSE device must not call Has (see the package comment).
 func (o *Owner) Has(d Descriptor) bool {
@@ -114,9 +113,9 @@ func (o *Owner) Has(d Descriptor) bool {
 	return has
 }
 
-// hasInherited reports whether the process has inherited d. It compares the process's descriptors
-// for d's inode with those of the process that opened d. isOnlyOne is true if the latter is known
-// to have just one such descriptor.
+// hasInherited reports whether o's process has inherited d, by comparing its descriptors with those
+// of d's opener. isOnlyOne is true if the opener is known to have just one descriptor for the file.
+// A match then accounts for only one lock.
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
@@ -154,25 +153,24 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	return len(matched) > 0, sure
 }
 
-// fewOpeners limits the work of checking one process against open files that many other processes
-// opened. Owner.Has reads the descriptors of this many openers unconditionally. After that, it
-// reads an opener's descriptors only if a quick test (isLikelyHeir) suggests that the file was
-// inherited.
+// fewOpeners limits the work of finding out which of many locks a process has inherited. To check a
+// lock, Owner.Has reads the descriptors of the process that opened it. After this many processes,
+// it does so only if a quick test (isLikelyHeir) suggests that the lock was inherited.
 const fewOpeners = 8
 
-// maxFullScanLookups limits how many descriptors Owner.Has may read in its exhaustive search after
-// a call to CompareWithAll.
+// maxFullScanLookups is the number of extra descriptors that CompareWithAll allows Owner.Has to
+// read.
 const maxFullScanLookups = 1 << 15
 
-// CompareWithAll makes Has slower but more thorough. Normally Has compares descriptors fully with
-// only a few other processes (fewOpeners). After this call, it can recognize an inherited
-// descriptor even if the heir is detached and has moved the descriptor to another number.
+// CompareWithAll makes Has slower but more thorough. Normally Has takes a shortcut once it has
+// examined the open files of a few other processes (see fewOpeners). The shortcut misses a detached
+// heir that has moved its inherited descriptor to another number. CompareWithAll turns the shortcut
+// off.
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
-// isLikelyHeir is a quick test of whether o's process may have inherited d. It takes a few
-// microseconds. It returns true if the process that opened d is an ancestor of o's process. It also
-// returns true if those two processes share an open file under one of the descriptor numbers in
-// fds.
+// isLikelyHeir guesses, in a few microseconds, whether o's process has inherited d. It returns true
+// if d's opener is an ancestor of the process. It also returns true if one of the descriptor
+// numbers in fds refers to the same open file in both processes.
 func (o *Owner) isLikelyHeir(d Descriptor, fds []uint32) bool {
 	return slices.ContainsFunc(slices.Compact([]uint32{d.Opener, d.FallbackThread}), func(thread uint32) bool {
 		return o.isOfLineage(thread) || slices.ContainsFunc(fds, func(fd uint32) bool { return sameOpenFile(o.pid, fd, thread, fd) })
@@ -188,7 +186,8 @@ func (o *Owner) isOfLineage(thread uint32) bool {
 	return slices.ContainsFunc(o.Lineage(), func(pid uint32) bool { return isInGroup(pid, thread) })
 }
 
-// holderOf is like d.holderProcess, but caches the result for all descriptors with the same opener.
+// holderOf returns a live process that is known to have d, or 0 if there is none. It caches the
+// result for all descriptors with the same opener.
 func (o *Owner) holderOf(d Descriptor) uint32 {
 	threads := [2]uint32{d.Opener, d.FallbackThread}
 	pid, isKnown := o.holders[threads]
@@ -248,10 +247,11 @@ func (o *Owner) HasAllFiles() bool {
 	return !o.isPartial
 }
 
-// Files yields each file that the process has open, along with how many descriptors refer to it. It
-// skips the requestFile that was passed to [InheritanceCache.Owner], unless the process has a
-// second descriptor for that file. If the process has many descriptors, Files yields only the files
-// that the process might have inherited.
+// Files yields the open files through which the process might have inherited a lock, each with its
+// number of descriptors. If the process has few descriptors, that includes nearly all of its files.
+//
+// The file of the current request (see [InheritanceCache.Owner]) is skipped if it has only one
+// descriptor, since the request itself is using that one.
 func (o *Owner) Files() iter.Seq2[File, int] {
 	if o.pid != 0 {
 		o.readFiles()
@@ -280,9 +280,9 @@ func (o *Owner) readFiles() {
 	}
 }
 
-// keepUnmatched records which descriptors of a file still need checking, because they have not been
-// traced to the process that opened them. If only one descriptor of o.requestFile remains, the
-// process must be making its request on that one, so it is not recorded.
+// keepUnmatched records which of the process's descriptors for a file have yet to be identified. It
+// drops the last remaining descriptor of o.requestFile, because that one must belong to the lock
+// request being handled.
 func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	if len(fds) == 1 && file == o.requestFile {
 		fds = nil
@@ -293,8 +293,8 @@ func (o *Owner) keepUnmatched(file File, fds []uint32) {
 	o.unmatched[file] = fds
 }
 
-// unmatchedOf returns the process's descriptors for a file. It omits any that have already been
-// traced to the process that opened them.
+// unmatchedOf returns the process's descriptors for a file, except for those whose origin is
+// already known.
 func (o *Owner) unmatchedOf(file File) []uint32 {
 	if fds, ok := o.unmatched[file]; ok {
 		return fds

@@ -355,9 +355,9 @@ func startTime(t *testing.T, pid uint32) time.Duration {
 	return info.Started
 }
 
-// TestOwnerIgnoresRequestFile checks that Owner ignores the descriptor on which a process makes its
-// request. If the process has no other descriptor for the file, it cannot have inherited another
-// holder's lock, so there is nothing to compare.
+// TestOwnerIgnoresRequestFile checks that the descriptor on which a process makes its request is
+// not treated as possibly inherited. Only a second descriptor for the same file could carry another
+// holder's lock.
 func TestOwnerIgnoresRequestFile(t *testing.T) {
 	path, file := newFile(t)
 	parent := start(t, "bash", `exec 9<>"$1"; ( exec 8<>"$1"; echo $BASHPID; exec sleep 1000 ) & wait`, path)
@@ -411,8 +411,8 @@ func TestCanRelease(t *testing.T) {
 	tests := []struct {
 		name  string
 		shell string
-		// script gets the file as $1 and the FIFO as $2. It prints the PID of each process that the
-		// test should treat as blocked in a request to the daemon.
+		// script gets the path of the lock file as $1, and the path of a FIFO as $2. Each process
+		// that simulates waiting for the daemon prints its PID and then blocks on the FIFO.
 		script string
 		asks   int // number of lines with IDs
 		want   bool
@@ -509,7 +509,7 @@ func TestScanSkipsProcessesWithManyDescriptorsButFindsHeirs(t *testing.T) {
 	}
 }
 
-// TestCanReleaseCountsAllThreads checks that a lock is not stuck while another thread of its
+// TestCanReleaseCountsAllThreads checks that a lock counts as releasable while any thread of its
 // process can make progress. It inspects the test process itself, whose other threads are waiting
 // neither for the daemon nor for a child.
 func TestCanReleaseCountsAllThreads(t *testing.T) {

@@ -12,8 +12,8 @@ import (
 // pathBuffer holds a NUL-terminated /proc path on the caller's stack, to avoid allocation.
 type pathBuffer [48]byte
 
-// format writes the path "/proc/TID" followed by name into the buffer, and returns it as a C
-// string. name must start with a slash and be at most 20 bytes long.
+// format builds the path of a file in /proc/TID, and returns it as a C string that points into p.
+// The name must start with a slash and be at most 20 bytes long.
 func (p *pathBuffer) format(tid uint32, name string) *byte {
 	path := strconv.AppendUint(append(p[:0], "/proc/"...), uint64(tid), 10)
 	p[len(path)+copy(p[len(path):], name)] = 0
@@ -61,8 +61,9 @@ func ReadFileAt(dir int, name string) ([]byte, error) {
 	return readAll(dir, &path[0], make([]byte, 2048))
 }
 
-// readAll implements ReadFileAt, allocating only if the file does not fit in buf. As in readFile,
-// the read is not a raw system call, because it may block.
+// readAll implements ReadFileAt, allocating only if the file does not fit in buf. Reading from
+// /proc may block, and a raw system call that blocks would stall garbage collection, so readAll
+// reads with syscall.Syscall.
 func readAll(dir int, path *byte, buf []byte) ([]byte, error) {
 	fd, err := rawOpen(dir, path)
 	if err != nil {

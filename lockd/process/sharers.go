@@ -29,8 +29,8 @@ func (r Reference) IsAmong(others []Reference) bool {
 	return slices.ContainsFunc(others, func(o Reference) bool { return sameOpenFile(r.PID, r.FD, o.PID, o.FD) })
 }
 
-// IsDisconnected reports whether the descriptor belongs to a FUSE mount whose daemon has exited. If
-// the daemon is still alive, IsDisconnected blocks until it replies.
+// IsDisconnected reports whether the descriptor belongs to a FUSE mount whose daemon has exited. It
+// calls statfs(2), so if the daemon is alive, the call blocks until the daemon replies.
 func (r Reference) IsDisconnected() bool {
 	err := unix.Statfs(fmt.Sprintf("/proc/%d/fd/%d", liveThread(r.PID), r.FD), new(unix.Statfs_t))
 	return errors.Is(err, unix.ENOTCONN) || errors.Is(err, unix.ECONNABORTED)

@@ -6,9 +6,10 @@ import "time"
 func HasOpen(pid uint32, file File) bool { return len(descriptorsOf(pid, file)) > 0 }
 
 // FindSharingAncestors returns the chain of ancestors through which a process may have inherited a
-// descriptor of the given file. The last argument is the time at which the file was opened,
-// measured from boot. The chain stops before the first ancestor that is older than that, or that
-// does not have the file open.
+// descriptor of the given file. The opened parameter is the time of the open, measured from boot.
+//
+// The chain includes only ancestors that could have inherited the descriptor themselves. It stops
+// before the first one that started too early for that, or that does not have the file open.
 func FindSharingAncestors(pid uint32, file File, opened time.Duration) (pids []uint32) {
 	var st stat
 	if opened == 0 || st.read(pid) != nil {

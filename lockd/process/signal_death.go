@@ -11,13 +11,12 @@ const (
 // that thread means that the kernel is closing a killed process's descriptors, and not that the
 // program called close(2). A thread that does not exist or is not visible counts as not killed.
 //
-// Both PF_SIGNALED and the exit code must be checked. A thread that is terminated by another
-// thread's exit_group(2) also has the flag, but its process's exit code contains no signal.
+// The kernel's PF_SIGNALED flag is not enough, because exit_group(2) also sets it on the other
+// threads of a process. The exit code must contain a signal as well.
 //
-// The daemon calls IsDyingOfSignal on every close of a descriptor that holds PW or EX. It allocates
-// nothing, takes a third of a microsecond and never blocks. A dying thread gives up its address
-// space before it closes its descriptors, so a thread that still has one is ruled out without
-// reading /proc.
+// This check runs on every close of a PW or EX lock, so it must be cheap. It allocates nothing,
+// takes a third of a microsecond and never blocks. It reads /proc only for a thread without an
+// address space, because a dying thread gives that up before closing its descriptors.
 func IsDyingOfSignal(tid uint32) bool {
 	if tid == 0 || hasMemory(tid) {
 		return false

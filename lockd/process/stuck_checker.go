@@ -26,19 +26,18 @@ import (
 type StuckRule uint8
 
 const (
-	// Certain needs the most evidence. Every thread that could release the lock must be waiting for
-	// the daemon, a child or a pipe, with no way for the wait to finish. The top of this file has
-	// the details. The process that opened the descriptor must also have no handler for SIGUSR1 or
-	// SIGUSR2, because such a signal could make it release the lock.
+	// Certain is the strictest rule. Every thread that could release the lock must be waiting
+	// indefinitely for the daemon, a child or a pipe; see the top of this file. In addition, the
+	// lock's opener must not handle SIGUSR1 or SIGUSR2, because another program could use those
+	// signals to request a release.
 	Certain StuckRule = iota
-	// Likely accepts that a lock will probably never be released. Unlike Certain, it assumes that
-	// no SIGUSR1 or SIGUSR2 will arrive to wake the holder. It also treats a thread that waits for
-	// a signal as waiting for its children, because that is how dash waits for them.
+	// Likely is a weaker rule than Certain. It assumes that no SIGUSR1 or SIGUSR2 will arrive to
+	// wake the holder. It also treats a thread that waits for a signal as waiting for its children,
+	// because that is how dash waits for them.
 	Likely
-	// OpenerOnly needs the least evidence. It checks only the process that opened the descriptor,
-	// and not its heirs. It makes the same assumptions as Likely, and also assumes that no timer,
-	// such as alarm(2), will wake a process. A parent that waits for its children counts as unable
-	// to make progress if that is true of any one child.
+	// OpenerOnly is the weakest rule. It is like Likely, but checks only the lock's opener and
+	// ignores any heirs. It also assumes that no timer, such as alarm(2), will wake a process. A
+	// parent that waits for its children counts as blocked as soon as one of them is blocked.
 	OpenerOnly
 )
 
@@ -66,19 +65,22 @@ type StuckQuery struct {
 	Since       time.Time // a cached descriptor scan that is older than this is not used
 }
 
-// A StuckChecker determines whether locks can still be released. It caches the descriptors of all
-// processes between queries, because reading them takes milliseconds. The zero value is ready to
-// use. It is not safe for concurrent use.
+// A StuckChecker helps to confirm deadlocks, by checking whether any process could still release a
+// lock. Finding the processes that share a lock means reading everyone's descriptors. That takes
+// milliseconds, so they are cached between queries.
+//
+// The zero value is ready to use. A StuckChecker is not safe for concurrent use.
 type StuckChecker struct{ scan *descriptorScan }
 
 // IsStuck reports whether every lock in q is stuck. A lock is stuck if no process that could
-// release it can make progress. The second result is a hash of the number of times that each
-// inspected thread has gone to sleep.
+// release it can make progress. The second result is a checksum that changes when any of the
+// inspected threads runs.
 //
-// The /proc files are not read atomically, so the caller must confirm the result with a second
-// call. For that call, q.Since must be later than the first call. If both calls return the same
-// hash, none of the threads has run in between, and the result is reliable. The goroutine that
-// reads the FUSE device must not call IsStuck (see the package comment).
+// The /proc files are not read atomically, so the result is reliable only if a second call returns
+// the same checksum. For the second call, set q.Since to the current time, so that no cached
+// descriptors are used.
+//
+// The goroutine that reads the FUSE device must not call IsStuck (see the package comment).
 func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	for s := (stuckCheck{StuckQuery: q, machine: m, releasable: map[any]bool{}}); ; {
 		s.seen, s.sleeps = map[any]bool{}, 0
@@ -98,17 +100,18 @@ func (m *StuckChecker) IsStuck(q StuckQuery) (isStuck bool, sleeps uint64) {
 	}
 }
 
-// stuckCheck is the state of one IsStuck call. Processes can wait for each other in a cycle, so the
-// check starts by assuming that no process can make progress and no lock can be released. It then
-// records the exceptions that it finds. The maps are keyed by PIDs and Descriptors.
+// stuckCheck is the state of one IsStuck call. Processes can wait for each other in a cycle, so a
+// plain recursive check would never finish. Instead, every process and lock is assumed to be stuck
+// until it is shown not to be, and is then added to the releasable map. That map and the seen map
+// are keyed by PIDs and Descriptors.
 type stuckCheck struct {
 	StuckQuery
 	machine          *StuckChecker
 	seen, releasable map[any]bool
 	sleeps           uint64 // a hash of how often each thread has gone to sleep
 
-	// usesScan is set if the result depends on the descriptors of other processes, and usesPipes if
-	// it depends on their pipes.
+	// usesScan is set once the check has used the scan of all processes' descriptors. usesPipes is
+	// set once it has searched that scan for the other end of a pipe.
 	usesScan, usesPipes bool
 }
 
@@ -116,12 +119,11 @@ func all[T any](list []T, holds func(T) bool) bool {
 	return !slices.ContainsFunc(list, func(x T) bool { return !holds(x) })
 }
 
-// evaluateOnce reports whether a process cannot make progress, or a descriptor's lock cannot be
-// released. The key is a PID or a Descriptor. The callback computes the result, and is called at
-// most once per key in each iteration of StuckChecker.IsStuck.
+// evaluateOnce memoizes the isStuck callback for a process or a lock. The key is a PID or a
+// Descriptor, and the callback runs at most once per key in each iteration of StuckChecker.IsStuck.
 //
-// The callback may recurse to a key that is still being evaluated. The result for that key is
-// assumed to be true, and IsStuck iterates again if that turns out to be wrong.
+// The callback may recurse to a key that is still being evaluated. That key is assumed to be stuck,
+// and IsStuck iterates again if the assumption turns out to be wrong.
 func (s *stuckCheck) evaluateOnce(key any, isStuck func() bool) bool {
 	if !s.releasable[key] && !s.seen[key] {
 		s.seen[key] = true
@@ -233,10 +235,12 @@ func hasTimer(pid uint32) bool {
 }
 
 // expectsUserSignal reports whether a process might react to SIGUSR1 or SIGUSR2 from another
-// process. Normally it is enough that the process has a handler. But bash may install handlers for
-// every signal, and runs a trap during a wait only if it is waiting for background jobs. A process
-// that handles every signal must therefore also be waiting, and have a background job: a child that
-// ignores SIGINT.
+// process. Normally it is enough that the process has a handler.
+//
+// Bash is an exception, because it may install handlers for every signal. While it waits for
+// children, it runs traps only if those children are background jobs. A process that handles every
+// signal therefore qualifies only while it is waiting and has a background job. Such a job can be
+// recognized because it ignores SIGINT.
 func expectsUserSignal(pid uint32) bool {
 	var st stat
 	isInBackground := func(child uint32) bool {

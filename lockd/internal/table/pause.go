@@ -29,20 +29,17 @@ func (t *Table) SetPaused(paused bool) {
 	t.processChanges()
 }
 
-// isPausedAt reports whether SetPaused keeps r's queue from granting l's request. The result is
-// always false if r is an ancestor of l's resource. An ancestor grants only an intent, which the
-// requesting process cannot observe.
+// isPausedAt reports whether the request l must keep waiting in r's queue because grants are
+// paused. Intents are never paused, because a process cannot observe them.
 func (t *Table) isPausedAt(l *Lock, r *resource) bool {
 	return t.isPaused && r == l.resource && !NeverWaitsForHolder(l.waiting.mainMode, l.Flags)
 }
 
-// firstUnpausedToRaiseFor is the variant of nextToRaiseFor that applies while grants are paused for
-// a reload. It looks for the first try-lock or NL request, because those are still granted. Such a
-// request has to overtake the paused requests ahead of it, so the second result is true only if
-// both of these hold:
+// firstUnpausedToRaiseFor chooses the request for which to raise r's host lock during a reload.
+// Only try-locks and NL requests are granted then, so it returns the first of those.
 //
-//   - Nothing on this host blocks the request.
-//   - The host lock already covers all the paused requests ahead of it.
+// The second result reports whether that request may overtake the paused ones ahead of it. It may
+// do so only if nothing on this host blocks it, and the paused requests need no stronger host lock.
 func (t *Table) firstUnpausedToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	for e := range r.q.WaitingEntries() {
 		if isPaused := t.isPausedAt(e.Holder, r); !isPaused || !has.Covers(e.Wanted) {

@@ -39,8 +39,8 @@ func (l *Lock) IsPersisting() bool { return l.isPersisting }
 // IsBecomingOrphan reports whether the lock has no process and is about to become an orphan lock.
 func (l *Lock) IsBecomingOrphan() bool { return l.isBecomingOrphan }
 
-// setFlags sets the flags of a held lock. It ignores the Persistent flag in the argument, and
-// instead sets that flag if the lock really is persistent.
+// setFlags sets the flags of a held lock. The Persistent flag is always taken from l.IsPersistent,
+// and not from the argument.
 func (l *Lock) setFlags(flags queue.Flags) {
 	l.Flags = flags &^ queue.Persistent
 	if l.IsPersistent() {
@@ -88,9 +88,8 @@ func (t *Table) startPersisting(l *Lock, oldMode queue.Mode) *statepb.Persist {
 	return op
 }
 
-// proposePersist proposes a command that records l's current mode and token in the state. If g is
-// not nil, the table reports the outcome of that grant in an event after the command has been
-// applied.
+// proposePersist proposes a command that records l's current mode and token in the state. g is the
+// local grant that depends on this command, or nil if there is none.
 func (t *Table) proposePersist(l *Lock, g *unpersistedGrant) *statepb.Persist {
 	op := &statepb.Persist{Ino: l.Ino, Id: l.persistentID, Mode: uint32(l.Mode), Token: l.Token, Holder: &statepb.Holder{Pid: l.PID, Uid: l.UID}}
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Persist{Persist: op}}, grant: g, changesRecord: true})
@@ -142,7 +141,7 @@ func (g *unpersistedGrant) findResult(v *state.View, session uint64) state.Code 
 	return state.Busy
 }
 
-// refusalOf converts the state's error code for a Persist or Adopt command to a Reason.
+// refusalOf returns the Reason for refusing a request whose Persist or Adopt command has failed.
 func refusalOf(code state.Code) Reason {
 	switch code {
 	case state.TooMany:
@@ -171,12 +170,12 @@ func (l *Lock) forgetRecord() {
 	l.Flags &^= queue.Persistent
 }
 
-// MakeOrphan removes the persistent lock l from the table and starts turning it into an orphan. The
-// given substitute holds the lock until the table emits an Orphaned event. The substitute must be a
-// Lock for the same resource that is not in the table yet.
+// MakeOrphan starts turning the persistent lock l into an orphan. A substitute replaces l until the
+// table emits an Orphaned event. The caller provides the substitute, which must be an unused Lock
+// for the same resource.
 //
-// The owner may hold other locks on an ancestor or descendant that would conflict with the orphan.
-// In that case, the event is delayed until those locks are released.
+// One process may lock a directory and a file below it in conflicting modes, but an orphan belongs
+// to no process. The event is therefore delayed until any such conflicting locks are released.
 func (t *Table) MakeOrphan(l, substitute *Lock) {
 	if !l.IsPersistent() {
 		panic("table: MakeOrphan of a lock that is not persistent")
@@ -204,25 +203,24 @@ func (t *Table) replaceWithSubstitute(l, substitute *Lock, isLeaving bool) {
 	t.Release(l)
 }
 
-// orphanBlocker identifies what keeps a lock from becoming an orphan. An orphan is held separately
-// from its former host's locks, so the host must lower any host lock that would conflict with it.
-// An orphanBlocker names a resource whose host lock cannot be lowered that far yet, and the mode
-// that the orphan would have there. The resource is either the lock's own or an ancestor.
+// An orphanBlocker identifies a host lock that keeps a persistent lock from becoming an orphan.
+// Orphans belong to no host, so this host must first lower any host lock that would conflict with
+// the new orphan. An orphanBlocker consists of the resource with the conflict, and the mode that
+// the orphan needs there.
 type orphanBlocker struct {
 	resource *resource
 	mode     queue.Mode
 }
 
-// isActive reports whether the resource still keeps locks from becoming orphans. It does while the
-// same process holds another lock or intent there that would conflict with the orphan's mode. It
-// also does while an Adopt command that affects the resource is pending. In both cases, the host
-// cannot lower its host lock to make way for the orphan.
+// isActive reports whether it is still too early to create an orphan that needs o.mode on
+// o.resource. The host lock there cannot be lowered while a local lock or intent conflicts with
+// that mode, or while an adoption is pending.
 func (o orphanBlocker) isActive() bool {
 	return o.resource.q.HasOverlap(o.mode) || o.resource.adoptions > 0
 }
 
-// findOrphanBlocker looks for a host lock that would conflict with l as an orphan, and that cannot
-// be lowered yet. It checks l's resource first, and then each ancestor up to the root.
+// findOrphanBlocker returns the first host lock that keeps l from becoming an orphan, if any. It
+// checks l's resource, and then each ancestor up to the root.
 func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	for r, mode := range l.resource.modesOnPath(l.Mode) {
 		if o := (orphanBlocker{r, mode}); o.isActive() {
@@ -232,9 +230,8 @@ func (l *Lock) findOrphanBlocker() (_ orphanBlocker, ok bool) {
 	return orphanBlocker{}, false
 }
 
-// proposePendingOrphans proposes the commands that turn the locks in pendingOrphans into orphans. A
-// lock has to wait if the orphan would conflict with a host lock that cannot be lowered yet. Such a
-// lock is moved to blockedOrphans.
+// proposePendingOrphans proposes to turn each lock in t.pendingOrphans into an orphan. A lock that
+// cannot become an orphan yet (see orphanBlocker) is moved to t.blockedOrphans instead.
 func (t *Table) proposePendingOrphans() {
 	for i := 0; i < len(t.pendingOrphans); i++ { // orphaning one lock may append others
 		l := t.pendingOrphans[i]
@@ -270,9 +267,8 @@ func (t *Table) blockOrphan(l *Lock, o orphanBlocker) {
 	t.blockedOrphans[o] = append(list, l)
 }
 
-// recheckOrphanBlockers checks whether r's host lock can be lowered to make way for locks that are
-// waiting to become orphans. If so, it moves those locks from blockedOrphans back to
-// pendingOrphans.
+// recheckOrphanBlockers retries the persistent locks that could not become orphans because of a
+// conflict on r. If the conflict is gone, it queues them again for proposePendingOrphans.
 func (t *Table) recheckOrphanBlockers(r *resource) {
 	for mode := queue.NL; mode <= queue.EX && len(t.blockedOrphans) > 0; mode++ {
 		if o := (orphanBlocker{r, mode}); !o.isActive() {

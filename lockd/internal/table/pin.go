@@ -67,7 +67,7 @@ func (t *Table) stopGrants(r *resource) {
 	}
 }
 
-// markTreeDirty marks r and all its descendants dirty, so that their host locks are reconciled.
+// markTreeDirty makes processChanges reconsider the host locks of r and all its descendants.
 func (t *Table) markTreeDirty(r *resource) {
 	t.markDirty(r)
 	for c := r.firstChild; c != nil; c = c.nextSibling {

@@ -7,12 +7,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A ProcessIndex keeps requests and releases fast even for a process with a million locks. It
-// contains the process's held locks, and counts their intents at each directory.
+// A ProcessIndex is an index of the locks that one process holds. It keeps requests and releases
+// fast even if the process has a million locks.
 //
-// A request is not blocked by the intents of its own process, so the table needs to know how many
-// there are. Passing the index in [OwnLocks] provides those counts without listing the individual
-// locks.
+// A request is not blocked by the intents of its own process, so the table must know how many of
+// those each directory has. Passing an index in [OwnLocks] provides these counts without listing
+// every lock.
 //
 // A lock stays in its index until it is released. The zero value is an empty index.
 type ProcessIndex struct {
@@ -33,8 +33,8 @@ type indexPosition struct {
 	index int
 }
 
-// indexTaskKey selects either all locks in a ProcessIndex, or only those of one task. A task is a
-// part of a process, such as a goroutine; see Lock.Task.
+// An indexTaskKey identifies a whole process, or one task (such as a goroutine) within it. The
+// process is represented by the index of its locks.
 type indexTaskKey struct {
 	owner *ProcessIndex
 	task  uint64 // Lock.Task, or allTasks
@@ -42,12 +42,13 @@ type indexTaskKey struct {
 
 const allTasks = math.MaxUint64
 
-// intentCounts holds the numbers of CR and CW intents at one directory, for the locks in each
-// ProcessIndex. It has a total for each process, and a subtotal for each value of Lock.Task.
+// intentCounts says how many CR and CW intents each process has on one directory. It also has an
+// entry for each task, such as a goroutine, within a process. Only locks in a ProcessIndex are
+// counted.
 type intentCounts map[indexTaskKey][2]uint32
 
-// Size returns the number of locks in the index, plus the number of per-directory intent counts
-// that are kept for them. An empty index has size 0.
+// Size returns the number of entries in the index, as a measure of its memory use. Each lock is one
+// entry, and so is each counter of intents. An empty index has size 0.
 func (y *ProcessIndex) Size() int { return y.lockCount + y.intentEntryCount }
 
 // ProcessIndexOf returns the index that contains l, or nil.
@@ -60,11 +61,11 @@ func (t *Table) AddToProcessIndex(y *ProcessIndex, l *Lock) {
 	t.processChanges()
 }
 
-// indexLock adds the lock l, in its current mode, to the given index.
+// indexLock adds the lock l, in its current mode, to the index y.
 //
-// A waiting request ignores the intents of its own process. It gets their number from two sources:
-// its ownLocks list and the index. If l is in such a list, its intents must never be counted by
-// both. indexLock therefore removes them from the list's count before it adds them to the index.
+// A waiting request ignores the intents of its own process, and may already be ignoring l's.
+// Counting them again through the index would make it ignore too many. indexLock therefore updates
+// such requests before it adds l's intents to the index.
 func (t *Table) indexLock(y *ProcessIndex, l *Lock) {
 	if y.locks == nil {
 		y.locks = make(map[resourceMode][]*Lock)
@@ -110,15 +111,15 @@ func (t *Table) unindexLock(l *Lock) *ProcessIndex {
 	return y
 }
 
-// countIndexedLock updates the number of intents that the given index records at each ancestor of
-// l's resource. It adds l's intents if sign is 1, and subtracts them if sign is -1.
+// countIndexedLock adds l's intents to the counts of the index y if sign is 1, and subtracts them
+// if sign is -1.
 func (t *Table) countIndexedLock(y *ProcessIndex, l *Lock, sign int) {
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, allTasks}, intentsOf(l.Mode), sign)
 	t.countIndexedIntents(l.resource.parent, indexTaskKey{y, uint64(l.Task)}, intentsOf(l.Mode), sign)
 }
 
-// countIndexedIntents updates the intent counts that are stored under the given key, at dir and all
-// its ancestors. It adds the given intents if sign is 1, and subtracts them if sign is -1.
+// countIndexedIntents updates how many intents one process or task has on dir and on each of its
+// ancestors. It adds the given intents if sign is 1, and subtracts them if sign is -1.
 func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2]uint32, sign int) {
 	for ; dir != nil && intents != [2]uint32{}; dir = dir.parent {
 		counts := t.indexedIntents[dir]
@@ -138,9 +139,9 @@ func (t *Table) countIndexedIntents(dir *resource, part indexTaskKey, intents [2
 	}
 }
 
-// countIndexedWithin updates the intent counts at r's ancestors when r is moved. It covers every
-// lock at or below r that is in a ProcessIndex. Their intents are added if sign is 1, and
-// subtracted if sign is -1.
+// countIndexedWithin keeps every ProcessIndex correct when r moves to another directory. The locks
+// at or below r have intents on r's ancestors. Call it with sign -1 to subtract those intents
+// before the move, and with sign 1 to add them afterward.
 func (t *Table) countIndexedWithin(r *resource, sign int) {
 	for part, intents := range t.indexedIntents[r] {
 		t.countIndexedIntents(r.parent, part, intents, sign)
@@ -155,9 +156,9 @@ func (t *Table) countIndexedWithin(r *resource, sign int) {
 	}
 }
 
-// recheckQueuesAbove re-evaluates the requests waiting at r's ancestors. Call it after adding locks
-// at or below r to the counts of a [ProcessIndex]. That process's requests can then ignore the
-// intents of those locks, and so may become grantable.
+// recheckQueuesAbove re-evaluates the requests that are waiting on r's ancestors. Call it when
+// locks at or below r have been added to a [ProcessIndex]. Their intents then stop blocking
+// requests from the same process.
 func (t *Table) recheckQueuesAbove(r *resource) {
 	for a := r.parent; a != nil; a = a.parent {
 		if a.q.WaiterCount() > 0 {
@@ -167,13 +168,11 @@ func (t *Table) recheckQueuesAbove(r *resource) {
 	}
 }
 
-// indexedIntentsAt returns how many CR and CW intents at r the request l may ignore because they
-// belong to its own process. It counts only the locks in the [ProcessIndex] that was passed with
-// the request.
+// indexedIntentsAt counts the CR and CW intents on r that do not block l because they belong to l's
+// own process. It considers only the locks in the request's [ProcessIndex].
 //
-// A process may be divided into tasks, such as goroutines; see Lock.Task. If a task requests a
-// directory, it must still wait for other tasks' conflicting locks below that directory. The
-// intents of those locks are therefore left out.
+// Different tasks of a process, such as goroutines, can still block each other. If one task wants
+// to lock a directory, the count excludes other tasks' conflicting locks below that directory.
 func (t *Table) indexedIntentsAt(l *Lock, r *resource) (n [2]uint32) {
 	y := l.processIndex()
 	if y == nil {
@@ -199,24 +198,23 @@ func (t *Table) isIndexedFor(l, o *Lock) bool {
 	return l.processIndex() != nil && l.processIndex() == t.ProcessIndexOf(o)
 }
 
-// OmitIndexed shortens a list of the locks that could conflict with l's request, in place. The
-// caller must pass the index y along with the result in [OwnLocks].
+// OmitIndexed prepares a list of locks for use in [OwnLocks] together with the index y. The list
+// holds locks that could conflict with l's request, and is modified in place.
 //
-// OmitIndexed drops the held locks that are in the index, because the table can count their intents
-// from the index alone. It then adds any locks from the index that the table needs individually
-// (see IndexedOnPath). The list therefore need not include locks that are in the index, unless they
-// are waiting.
+// The table can count intents from the index alone, so most indexed locks are dropped from the
+// list. The few that the table needs individually (see IndexedOnPath) are included, even if the
+// caller did not list them. Waiting requests are never dropped, and the caller must list them
+// itself.
 func (t *Table) OmitIndexed(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags, rivals []*Lock) []*Lock {
 	rivals = slices.DeleteFunc(rivals, func(o *Lock) bool { return !o.IsWaiting() && t.ProcessIndexOf(o) == y })
 	return append(rivals, t.PotentialConflictsAmong(l, mode, slices.Values[[]*Lock](nil), t.IndexedOnPath(y, l, mode, flags))...)
 }
 
-// IndexedOnPath returns the locks in the index y that are held on l's resource or its ancestors.
-// When a request comes with an index, the table uses the index only to count the process's intents.
-// The caller may therefore have to list these locks in OwnLocks.Locks as well.
+// IndexedOnPath returns the locks in y that are on l's resource or one of its ancestors. An index
+// tells the table only about intents, so a request may need these locks in OwnLocks.Locks as well.
 //
-// If many locks have the same resource and mode, only a few of them are returned. However, the
-// result includes every lock on an ancestor that would block the request.
+// If many locks have the same resource and mode, only a sample is returned. However, a lock on an
+// ancestor is always included if it conflicts with a request for l in the given mode.
 func (t *Table) IndexedOnPath(y *ProcessIndex, l *Lock, mode queue.Mode, flags queue.Flags) (locks []*Lock) {
 	intent := mode.Intent()
 	if flags&queue.AltCW != 0 {

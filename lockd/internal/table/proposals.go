@@ -22,8 +22,8 @@ type pendingCommand struct {
 // hostLock.pendingLowers.
 type commandStep struct {
 	resource *resource
-	// lock is the request for which the pending command raises the host lock. It is nil if the
-	// command only lowers the host lock, or was proposed before a reload.
+	// lock is the local request that this step was proposed for. It is nil if the command only
+	// lowers the host lock, or was proposed before a reload.
 	lock          *Lock
 	isRaise       bool
 	isNullRequest bool // it requests NL in addition to a waiting raise
@@ -36,9 +36,9 @@ func (t *Table) propose(pending pendingCommand) {
 	t.output.Proposals = append(t.output.Proposals, pending.command)
 }
 
-// proposeRaise proposes to raise r's host lock for the given waiting request. The first mode
-// argument is the mode that local locks are using, and the second is the target mode. If r is an
-// ancestor of the requested resource, the same command also raises the host locks further down the
+// proposeRaise asks the cluster for a stronger host lock on r, on behalf of a waiting request. The
+// use parameter is the combined mode of the local locks, and need is the mode to ask for. If the
+// request is for something below r, the same command may also raise host locks further down the
 // tree.
 func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry[*Lock]) {
 	l := head.Holder
@@ -53,9 +53,9 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	}
 }
 
-// addNextSteps extends an Acquire command so that it also raises the host locks that l will need on
-// r's descendants. This saves round trips. It stops at the first resource where a local lock or
-// waiter would block l.
+// addNextSteps saves round trips when l requests a resource below the directory r. It extends an
+// Acquire command to raise the host locks on the rest of the path as well. The command goes no
+// further than the first resource where a local lock or request would block l.
 func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 	below := false
 	for _, s := range t.requestPath(l) {
@@ -86,8 +86,8 @@ func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 }
 
-// proposeCancel proposes to withdraw the host's queued request to raise r's host lock. It is called
-// when no local request needs the stronger mode.
+// proposeCancel asks the cluster to cancel this host's waiting request for r. It is called when no
+// local request needs a stronger host lock.
 func (t *Table) proposeCancel(r *resource) {
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Cancel{Cancel: &statepb.Cancel{Ino: r.ino}}}})
 }
@@ -99,9 +99,10 @@ type acquireBuilder struct {
 	steps   []commandStep
 }
 
-// addStep extends the command so that it raises r's host lock on behalf of the request l. The first
-// mode argument is the mode that local locks are using, and the second is the target mode. addStep
-// also marks r's host lock as being raised.
+// addStep makes the Acquire command under construction raise r's host lock for the request l. It
+// also marks that host lock as being raised. The use parameter is the combined mode of the local
+// locks, and want is the mode to ask for. If convert is true, the state treats the step as a
+// conversion.
 func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, convert bool) {
 	flags := l.Flags & queue.IntentMask
 	if r == l.resource {
@@ -174,8 +175,8 @@ func (t *Table) applyResult(c state.Change) {
 	t.processChanges()
 }
 
-// failRefusedRequest fails the request l after the state has refused to raise r's host lock for it.
-// l may be nil after a reload.
+// failRefusedRequest passes the state's refusal to raise r's host lock on to the local request l.
+// It does nothing if l is nil, which can happen after a reload.
 func (t *Table) failRefusedRequest(l *Lock, r *resource, code state.Code) {
 	if l == nil || l.waitResource() == nil || l.resource != r && !l.resource.isBelow(r) {
 		return

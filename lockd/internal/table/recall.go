@@ -9,7 +9,7 @@ import (
 // This file records recalls and responds to other hosts' try-locks. cached_lock_release.go decides
 // what the host gives up for a recall.
 
-// recallState tracks the recalls of a host lock, and how much other hosts compete for it.
+// recallState tracks the recalls of a host lock, and how contended the lock is.
 type recallState struct {
 	mode          queue.Mode // mode that another host is waiting for; None if there is none
 	cohortEnded   bool       // the cohort has used up its grants or its time
@@ -17,9 +17,8 @@ type recallState struct {
 	bounces       uint8      // recalls without a second local use, see maxBounces
 	isListed      bool       // the resource is in Table.recalledResources
 
-	// removable is set if this host has told the cluster, with SetRemovable, that its locks do not
-	// prevent unlinking the file. The host must revoke that permission before it grants another
-	// lock on the file.
+	// removable is set if this host has permitted other hosts to unlink the file even though it is
+	// locked here. The host must revoke the permission before it grants another lock on the file.
 	removable           bool
 	isRevokingRemovable bool  // the latest SetRemovable revokes the permission
 	pendingRemovable    uint8 // number of SetRemovable commands in flight
@@ -37,7 +36,7 @@ type recallDetails struct {
 	notifiedModes [queue.EX + 1]bool // requested modes of which the blocking locks were notified
 }
 
-// tryLockRecall is a recall caused by another host's try-lock, which needs a prompt response.
+// A tryLockRecall is a recall caused by another host's try-lock. This host must respond promptly.
 type tryLockRecall struct {
 	waiter      uint64 // the session that is waiting for the response
 	wanted      queue.Mode
@@ -56,7 +55,7 @@ func (s *recallState) ensureDetails() *recallDetails {
 	return s.details
 }
 
-// tryLocks returns the remote try-locks that still need a response.
+// tryLocks returns the try-locks from other hosts that this host has yet to respond to.
 func (s *recallState) tryLocks() []tryLockRecall {
 	if s.details == nil {
 		return nil
@@ -64,8 +63,9 @@ func (s *recallState) tryLocks() []tryLockRecall {
 	return s.details.tryLocks
 }
 
-// dueMode returns the mode of the remote request that new local requests must yield to. It is None
-// if there is no recall or the cohort is still being served.
+// dueMode returns the mode that another host has requested, once it is that host's turn. New local
+// requests must then yield. The result is None if there is no recall, or if the cohort is still
+// being served.
 func (s *recallState) dueMode() queue.Mode {
 	if s.cohortEnded {
 		return s.mode
@@ -84,10 +84,11 @@ func (s *recallState) clearTryLocks() {
 	}
 }
 
-// applyRecall records that the host lock is blocking a request on another host. The record stays
-// until the state cancels or replaces the recall, or the host lock is released entirely. In
-// particular, it stays when the host lock is raised. This host may have overtaken the remote
-// request in the state's queue, and the state does not repeat the recall in that case.
+// applyRecall records that this host's lock is blocking a request on another host. The record lasts
+// until the state cancels or replaces the recall, or until the host lock is released.
+//
+// Raising the host lock must not clear the record. The other host may still be waiting afterward,
+// and the state does not repeat the recall.
 func (t *Table) applyRecall(c state.Change) {
 	r := t.resources[c.Ino]
 	if r == nil || r.host.mode == queue.None {
@@ -149,12 +150,12 @@ func (t *Table) clearRecall(r *resource) {
 	}
 }
 
-// overtakesRecall reports whether raising r's host lock to the given mode overtakes the remote
-// request that recalled it. That is the case if the host lock is raised for a local holder that
-// already blocks the remote request.
+// overtakesRecall reports whether raising r's host lock to the given mode jumps ahead of another
+// host's waiting request. That happens when the stronger mode is for a local holder that already
+// blocks the other host.
 //
-// The host must not start a new cohort then. Otherwise each conversion would let another local
-// process get the lock and convert it in turn, and the remote request would starve.
+// Such a raise must not start a new cohort. Otherwise local processes could starve the other host
+// by taking turns to acquire and convert the lock.
 func (r *resource) overtakesRecall(mode queue.Mode) bool {
 	l := r.host.raiseWaiter
 	isInAdvance := r.host.raiseIsConversion && l != nil && l.waitResource() != r

@@ -21,9 +21,8 @@ func (r *resource) outlivesName() bool {
 	return r.adoptions == 0
 }
 
-// permitRemoval proposes a SetRemovable command, which lets other hosts unlink r's file even though
-// this host has a lock on it. It is the response to a recall for an unlink if all local locks would
-// survive the unlink.
+// permitRemoval lets other hosts unlink r's file even though it is locked here. It is called when
+// another host wants to unlink the file and every local lock allows that (see Lock.OutlivesName).
 func (t *Table) permitRemoval(r *resource) {
 	if r.recall.removable && !r.recall.isRevokingRemovable && r.recall.pendingRemovable > 0 {
 		return // already proposed
@@ -33,9 +32,8 @@ func (t *Table) permitRemoval(r *resource) {
 	t.markDirty(r)
 }
 
-// revokeRemovable withdraws the permission that permitRemoval gave other hosts to unlink r's file.
-// The table grants nothing on the file while that permission is in effect. The permission is
-// withdrawn only if a local request could otherwise be granted.
+// revokeRemovable undoes permitRemoval if a local request is ready to be granted. The table cannot
+// grant any lock on r while other hosts have permission to unlink the file.
 func (t *Table) revokeRemovable(r *resource) {
 	if !r.recall.removable || r.recall.pendingRemovable > 0 {
 		return
@@ -57,19 +55,18 @@ func (t *Table) proposeRemovable(r *resource, removable bool) {
 	})
 }
 
-// noteRemovable records that a SetRemovable command was proposed. The command either permits other
-// hosts to unlink the file, or revokes that permission.
+// noteRemovable records that this host has proposed to give or revoke permission to unlink the
+// file.
 //
-// Local grants stop as soon as the permission is proposed, because a new lock might have to prevent
-// the unlink. They resume only when a command that revokes the permission has been applied.
+// Proposing to give permission stops local grants immediately, because the next lock might be one
+// that forbids unlinking. Grants resume only once a revocation has been applied.
 func (s *recallState) noteRemovable(removable bool) {
 	s.removable, s.isRevokingRemovable = true, !removable
 	s.pendingRemovable++
 }
 
-// handleRemovableResult records the result of a SetRemovable command. Local grants are suspended
-// while other hosts may unlink the file. They resume if this was the last pending SetRemovable and
-// it revoked the permission to unlink.
+// handleRemovableResult records that a SetRemovable command has finished. Local grants resume once
+// no such command is pending, provided that the last one revoked the permission to unlink the file.
 func (s *recallState) handleRemovableResult() {
 	s.pendingRemovable--
 	if s.pendingRemovable == 0 && s.isRevokingRemovable {

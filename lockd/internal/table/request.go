@@ -15,9 +15,11 @@ type passedLock struct {
 	resource *resource
 }
 
-// Request requests a new lock, which may have to wait. The result is a Granted or Refused event in
-// the next TakeOutput or a later one. With NoQueue or Try in flags, the request waits only for
-// other hosts to give up cached locks, and for at most Config.TryLockTimeout.
+// Request requests a new lock, which may have to wait. TakeOutput eventually returns the result as
+// a Granted or Refused event.
+//
+// A try-lock (the NoQueue or Try flag) waits only until other hosts have released their cached
+// locks. Config.TryLockTimeout limits that wait.
 func (t *Table) Request(l *Lock, mode queue.Mode, flags queue.Flags, own OwnLocks) {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: request of inode %d: the lock is in use", l.Ino))
@@ -54,9 +56,9 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 	return l.Mode != queue.None
 }
 
-// LetOvertake requeues a waiting request for a new lock as if its owner already held a lock on the
-// resource. The request moves to the head of the queue, and also goes ahead of any other host's
-// request that has recalled the host lock.
+// LetOvertake moves the waiting request l to the head of its queue, as if its owner already held a
+// lock on the resource. The request also goes ahead of any host that has recalled the host lock. l
+// must not be a conversion.
 func (t *Table) LetOvertake(l *Lock) {
 	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
 	t.withdrawRequest(l)
@@ -84,7 +86,7 @@ func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Ow
 }
 
 // startAttempt tries to acquire l in the given mode, which is either the requested mode or a
-// fallback (see queue.AltPR). If the last argument is true, the attempt is a try-lock.
+// fallback (see queue.AltPR). If try is true, the attempt is a try-lock.
 func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	l.Wanted, l.waiting.isTryLock = mode, try
 	if try {

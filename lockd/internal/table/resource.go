@@ -5,9 +5,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// resource is the local state of one file or directory: the queue of local locks, the host lock,
-// and its place in the tree. There is one for every locked or cached file, so it is laid out as a
-// single allocation without padding.
+// resource is the local state of one file or directory. It contains the queue of local locks, the
+// host lock, and links to the parent and children. Every locked or cached file needs one, so it is
+// laid out as a single allocation without padding.
 type resource struct {
 	ino uint64
 	q   queue.Queue[*Lock]

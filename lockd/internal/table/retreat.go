@@ -18,16 +18,15 @@ import (
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
 // cohort has ended.
 
-// wouldRetreat reports whether a request that is waiting below the directory r would retreat to
-// make way for a conversion at r. To retreat is to give up the intents at and below r, and to wait
-// in r's queue instead. If the conversion argument is nil, the request would be making way for
-// another host.
+// wouldRetreat reports whether a waiting request would retreat to make way for a conversion on the
+// directory r. A request retreats by giving up its intents on r and below, and waiting in r's queue
+// instead. A nil conversion stands for a request from another host.
 //
 // A request does not retreat in any of these cases:
 //
 //   - The conversion belongs to the same process.
-//   - The request converts a lock that already has an intent at r.
-//   - The request's process already holds a lock on r, or a lock with an intent at r.
+//   - The request converts a lock that already has an intent on r.
+//   - The request's process already holds a lock on r, or a lock with an intent on r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
 		return false
@@ -35,9 +34,9 @@ func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool 
 	return !t.convertsAt(request, r)
 }
 
-// countRetreatingIntents returns how many of the CR and CW intents at r would be given up to make
-// way for the given conversion. A nil conversion stands for another host's request. Only waiting
-// requests give up their intents; see wouldRetreat.
+// countRetreatingIntents counts the intents on r that waiting requests would give up in favor of
+// the given conversion (see wouldRetreat). A nil conversion stands for another host's request. The
+// result holds the numbers of CR and CW intents, in that order.
 func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint32) {
 	for _, request := range t.waitsWithIntentAt(r) {
 		if t.wouldRetreat(request, r, conversion) {
@@ -49,9 +48,12 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 	return n
 }
 
-// retreatForConversion makes way for a conversion at the head of r's queue, and reports whether it
-// moved any request. It acts only if the conversion is blocked solely by the intents of requests
-// that are waiting below r. Those requests give up their intents and wait in r's queue instead.
+// retreatForConversion unblocks a conversion at the head of the directory r's queue, and reports
+// whether it did. This is possible only if the conversion is blocked solely by the intents of
+// requests that are waiting in r's subtree. Those requests give up their intents and wait in r's
+// queue instead.
+//
+// The waiting parameter is false if r's queue is empty.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
 	if !waiting || !head.Convert {
 		return false
@@ -79,10 +81,9 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
-// retreatForHost makes way for another host's request for r in the given mode, and reports whether
-// it moved any local request. It acts only if the other host is blocked solely by the intents of
-// requests that are waiting below r. Those requests give up their intents and wait in r's queue
-// instead.
+// retreatForHost unblocks another host that wants to lock the directory r, and reports whether it
+// did. This is possible only if that host is blocked solely by the intents of local requests that
+// are waiting in r's subtree. Those requests give up their intents and wait in r's queue instead.
 func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	for range r.q.ConflictingHolders(wanted) {
 		return false
@@ -107,11 +108,11 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 	return t.retreatAll(r, nil, blocking)
 }
 
-// retreatAll frees the directory r of intents that block a conversion or another host. It does so
-// by moving requests that are waiting below r into r's own queue, and reports whether it moved any.
+// retreatAll makes requests that are waiting in r's subtree give up their intents and wait in r's
+// queue instead. It reports whether any request moved.
 //
-// The array says which intent modes are in the way: first CR, then CW. A request is moved if it has
-// such an intent at r and is not exempt (see wouldRetreat).
+// blocking[0] selects the requests with a CR intent on r, and blocking[1] those with a CW intent.
+// Some requests are exempt; see wouldRetreat.
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
@@ -173,10 +174,11 @@ func (t *Table) retreatTo(request *Lock, r *resource) {
 	}
 }
 
-// waitAfterRetreat adds a request to the queue of the directory r, after retreatTo has released the
-// request's intents. The request waits behind the conversions, even if its process already has a
-// lock or intent at r. The table may not know yet which locks at r belong to that process, so it
-// emits a Waiting event to ask its caller.
+// waitAfterRetreat queues a request on the directory r, after retreatTo has released its intents.
+// The request goes behind all conversions, even if its process already has a lock or intent on r.
+//
+// The table may not know yet which locks on r belong to that process. It emits a Waiting event, so
+// that the host finds out.
 func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace

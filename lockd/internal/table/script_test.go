@@ -624,7 +624,7 @@ func (w *world) show(args []string) {
 	}
 }
 
-// parseFlag returns the flag whose String is name.
+// parseFlag is the inverse of queue.Flags.String for a single flag.
 func parseFlag(name string) (f queue.Flags, ok bool) {
 	for f = 1; f != 0 && f.String() != name; f <<= 1 {
 	}

@@ -8,10 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// StartSession starts a session with the given ID, and requests the host locks that waiting
-// requests need. tokenBase is the result of View.TokenBase, which is added to the high part of each
-// fencing token (see token.go). The lease has no expiry time until [Table.RenewLease] is first
-// called.
+// StartSession starts a session with the given ID, and requests host locks for any local requests
+// that are waiting. tokenBase is the cluster's offset for fencing tokens (see View.TokenBase). The
+// lease has no expiry time until [Table.RenewLease] is first called.
 func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase

@@ -14,7 +14,8 @@ type Table struct {
 	allResources intrusive.List[resource] // in order of creation
 	idle         intrusive.List[resource] // unused resources, least recently used first
 	idleCount    int
-	// idle resources last used before this time are due for release; see ReleaseIdle
+	// releaseIdleBefore is a cutoff time. A cached lock that has not been used since then is due
+	// for release; see ReleaseIdle.
 	releaseIdleBefore int64
 
 	waitingLocks    intrusive.List[Lock] // in order of arrival
@@ -62,8 +63,8 @@ type Table struct {
 
 	pendingCommands []pendingCommand // proposed commands that await their result, in order
 	passedLocks     []passedLock     // granted by a queue, but not yet advanced along their path
-	// passCount is the size of the current batch of grants. It counts the waiters that have been
-	// granted a lock or an intent since the last TakeOutput or GrantDeferred.
+	// passCount is the number of times that a queue has let a waiting request pass in the current
+	// batch of grants. TakeOutput and GrantDeferred each start a new batch.
 	passCount      int
 	deferredQueues []*resource // see deferred_grants.go
 	notices        deferredNotices
@@ -148,9 +149,9 @@ func (t *Table) emit(e Event) {
 	t.output.Events = append(t.output.Events, e)
 }
 
-// noteGrants records the requests that r's queue has just granted. A request that was granted only
-// an intent must still go through the queues below r, so advancePassedLocks later continues each
-// request.
+// noteGrants records the requests that r's queue has just granted, for advancePassedLocks to
+// process later. Some may have been granted only an intent, and must still go through the queues
+// below r.
 func (t *Table) noteGrants(r *resource, grants []queue.Grant[*Lock]) {
 	for _, g := range grants {
 		t.passedLocks = append(t.passedLocks, passedLock{g.Holder, r})
@@ -170,9 +171,9 @@ func (t *Table) markDirty(r *resource) {
 	}
 }
 
-// processChanges carries out all consequences of the last call to the table. First it continues the
-// requests that have just been granted a lock or an intent, in order. Only then does it adjust the
-// host lock of each dirty resource to what the local queue needs.
+// processChanges finishes the work that a change to the table has caused. First it advances the
+// requests that a queue has just granted, in order. Only then does it adjust the host locks of the
+// resources that were passed to markDirty.
 func (t *Table) processChanges() {
 	if t.isReloading {
 		// No host lock is reconciled during a reload, but requests that a queue has granted must
@@ -203,9 +204,9 @@ func (t *Table) processChanges() {
 	t.dirtyResources = t.dirtyResources[:0]
 }
 
-// advancePassedLocks continues each request that has just passed (been granted by) one queue. A
-// request goes through the queue of every directory from the root down, and then through that of
-// its own resource. It stops when it has to wait again or has its lock.
+// advancePassedLocks advances each request that a queue has just granted. A request goes through
+// the queue of every directory from the root down, and finally through the queue of its own
+// resource. Each request advances until it has its lock or must wait again.
 func (t *Table) advancePassedLocks() {
 	if len(t.passedLocks) == 0 {
 		return

@@ -1,12 +1,13 @@
 package table
 
-// Tick sets the current time and runs the table's time-based work. The time is in nanoseconds, on a
+// Tick sets the current time and runs the table's periodic work. The time is in nanoseconds, on a
 // clock that keeps running while the machine is suspended.
 //
-// Tick checks whether the lease has expired, and likewise any cohorts, try-locks and cached locks.
-// It also responds to other hosts' try-locks. Those responses are delayed until a tick because a
-// close may still be on its way from the kernel. See lockd/session_loss.go for how the host handles
-// the end of its session.
+// Tick enforces the time limits of the lease, cohorts, try-locks and cached locks. See
+// lockd/session_loss.go for how the host handles the end of its session.
+//
+// Tick also responds to other hosts' try-locks. An immediate response could report a lock as in use
+// after its holder has closed it, because the kernel delivers closes asynchronously.
 func (t *Table) Tick(now int64) {
 	t.SetTime(now)
 	t.checkLease()

@@ -37,17 +37,17 @@ func (t *Table) assignToken(l *Lock, mode queue.Mode) {
 	}
 }
 
-// currentToken returns the token of the last grant of PW or EX at r.
+// currentToken returns the fencing token of r's most recent PW or EX grant.
 func (t *Table) currentToken(r *resource) uint64 {
 	return (t.tokenBase+r.host.grantSeq)<<state.TokenCountBits | uint64(r.host.tokenCount)
 }
 
-// recordRaise starts a new range of fencing tokens after the state has raised the host lock. It
-// resets the token and grant counters. grantSeq is the sequence number of the raise.
+// recordRaise starts a new range of fencing tokens after the state has raised the host lock.
+// grantSeq is the sequence number of the raise.
 //
-// RequireLoggedGrant needs a raise that is applied after all commands that were pending when it was
-// called. If this raise may have come too early for that, its tokens are marked as used up, so that
-// the next grant needs another raise.
+// RequireLoggedGrant distrusts raises that are already under way, because they may precede an
+// abandoned write in the log. Such a raise gets no usable tokens, so the next grant needs another
+// raise.
 func (h *hostLock) recordRaise(grantSeq uint64) {
 	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
 	if h.ignoredRaises > 0 {
@@ -64,8 +64,11 @@ func (t *Table) isTokenCountFull(r *resource, mode queue.Mode) bool {
 }
 
 // RequireLoggedGrant forces the next grant on l's resource to go through the log, after all
-// commands proposed so far. It does so by treating the host lock's fencing tokens as used up. Call
-// it after abandoning a write to the value, because that write may still be applied.
+// commands proposed so far. Call it after abandoning a write to the value. That write may still be
+// applied, and must not change the value under the next holder.
+//
+// It works by marking the host lock's fencing tokens as used up, since only the log can supply new
+// ones.
 func (t *Table) RequireLoggedGrant(l *Lock) {
 	r := l.resource
 	if r == nil {

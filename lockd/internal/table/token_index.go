@@ -6,10 +6,9 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // tokenIndex.
 const fewHolders = 64
 
-// tokenIndex finds locks by token on resources with many holders. A lock is indexed only if its
-// resource had more than fewHolders holders when it was granted, so ordinary locks cost nothing
-// here. A lock that is not indexed is always near the front of the holder list, where a scan of
-// fewHolders entries finds it.
+// tokenIndex finds locks by token on resources with many holders. A lock is indexed only if it is
+// granted while its resource has more than fewHolders holders, so ordinary locks cost nothing here.
+// To find the other locks, HasLock scans a resource's first fewHolders holders.
 type tokenIndex map[tokenKey]map[*Lock]struct{}
 
 type tokenKey struct {

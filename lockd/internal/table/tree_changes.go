@@ -128,8 +128,8 @@ func (t *Table) moveSubtree(r *resource, to *resource) {
 // moveHeldLocks moves r into the given directory, and transfers the intents of its locks from the
 // old ancestors to the new ones. No request may be waiting at or below r.
 //
-// Usually only the intent counts need updating. The locks are visited one by one only if a request
-// is waiting on an old or new ancestor, or if some lock is waiting to become an orphan.
+// Intents are only counted, so the locks usually need not be visited one by one. That is necessary
+// only if a request is waiting on an old or new ancestor, or if t.blockedOrphans is not empty.
 func (t *Table) moveHeldLocks(r, to *resource) {
 	var counts [2]uint32
 	intent := queue.None
@@ -197,10 +197,9 @@ func (r *resource) isWantedOnPath() bool {
 	return false
 }
 
-// dropUncovered revokes the locks at and below a moved resource if they cannot get intents on their
-// new ancestors. That would be the case if an ancestor had a conflicting local lock, or too weak a
-// host lock. In practice nothing is revoked, because a process locks the destination directory
-// before it moves locked files.
+// dropUncovered is a safety net for renames. It revokes the locks at and below r if a new ancestor
+// has a conflicting local lock or an insufficient host lock. That should not happen, because a
+// process locks the destination directory before it moves locked files.
 func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	uncovered := false
 	for a := r.parent; a != nil; a = a.parent {
@@ -217,10 +216,10 @@ func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 	}
 }
 
-// announceNewConflicts emits a Waiting event for each request that a move of locks may have
-// blocked. These are the requests waiting on directories that have just become ancestors of the
-// locks. The event makes the host check whether the moved locks belong to the requesting process,
-// in which case they must not block the request.
+// announceNewConflicts emits a Waiting event for each request that a rename may have blocked.
+// Renaming a locked file places intents on its new ancestors, where requests may be waiting. The
+// event makes the host check who owns the file's locks, because a process's own intents must not
+// block its requests.
 func (t *Table) announceNewConflicts(from, to *resource) {
 	var waiting []*Lock
 	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
@@ -243,8 +242,8 @@ func (r *resource) conflictsWithIntent(intent queue.Mode) bool {
 }
 
 // recheckOwnersWaitsOf re-evaluates the waiting requests of the processes that hold the given
-// locks. It is needed when the locks move, because that changes which intents those requests may
-// ignore.
+// locks. A request ignores the intents of its own process, and a rename moves those intents to
+// other directories.
 func (t *Table) recheckOwnersWaitsOf(held []*Lock) {
 	for _, l := range held {
 		t.recheckOwnersWaits(l)

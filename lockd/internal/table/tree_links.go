@@ -14,8 +14,8 @@ type treeLinks struct {
 	nextSibling *resource
 	pins        uint32 // see Pin
 	adoptions   uint16 // in flight at or below this resource; see Adopt
-	// The directory's files are deleted when their last lock is released, so their host locks are
-	// not cached.
+	// ephemeral is set for a directory whose files are deleted when their last lock is released.
+	// The host locks of such files are not cached.
 	ephemeral bool
 }
 

@@ -14,7 +14,8 @@ import (
 // table proposes AskInUse for such a try-lock instead, and refuses the try-lock when another host
 // responds that the lock is in use. Without a response, it is refused after Config.TryLockTimeout.
 
-// inUseQueryState tracks the progress of the AskInUse command for a try-lock.
+// inUseQueryState tracks a try-lock's query about whether another host is using the resource. See
+// askInUse.
 type inUseQueryState uint8
 
 const (
@@ -34,9 +35,11 @@ func (l *Lock) isTryLockBehindRaise() bool {
 	return head.Holder != l && r.host.raiseMode != queue.None && !r.host.raiseIsTryLock && r.host.pendingRaises == 0
 }
 
-// askInUse asks the cluster whether another host is using the resource that the try-lock l wants. A
-// try-lock normally learns this by trying to raise the host lock. askInUse therefore asks only if
-// an earlier request's pending raise makes that impossible, and it asks only once.
+// askInUse asks the cluster whether another host is using the resource that the try-lock l wants.
+// It asks at most once per try-lock.
+//
+// Most try-locks need no such query, because they find out by trying to raise the host lock. A
+// try-lock cannot do that while an earlier request is waiting for a raise.
 func (t *Table) askInUse(l *Lock) {
 	if l.waiting.inUseQuery == queryNotProposed && l.isTryLockBehindRaise() && t.cfg.Tree.HasAskInUse() {
 		l.waiting.inUseQuery = queryProposed
@@ -57,16 +60,16 @@ func (t *Table) applyInUseQueryResult(l *Lock, ino uint64, isBusy bool) {
 	}
 }
 
-// refuseQueriedTryLocks is called when another host responds that it is using r. It refuses the
-// try-locks that were waiting for such a response (see askInUse).
+// refuseQueriedTryLocks refuses the try-locks that have asked whether r is in use (see askInUse).
+// It is called when another host replies that it is using r.
 func (t *Table) refuseQueriedTryLocks(r *resource) {
 	tries := sortByRank(slices.Collect(maps.Keys(t.tryLocks[r])))
 	t.refuseTryLocks(tries, func(l *Lock) bool { return l.waiting.inUseQuery == queryApplied && l.isTryLockBehindRaise() })
 }
 
-// checkTryLocks refuses the try-locks that have timed out. For the others, it asks the cluster
-// whether the lock is in use, if that is still necessary (see askInUse). Such a query is postponed
-// while a proposal to raise the host lock is in flight.
+// checkTryLocks refuses the try-locks that have waited Config.TryLockTimeout for other hosts. It
+// retries askInUse for the rest, because that query is postponed while a proposal to raise the host
+// lock is in flight.
 func (t *Table) checkTryLocks() {
 	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline })
 	for _, l := range t.allTryLocks() {

@@ -22,18 +22,18 @@ import (
 
 // The table periodically scans for host locks that are stronger than needed, and lowers them.
 //
-// loweringsPerTimeout is the number of scans per cache timeout, using the shortest timeout. It is
-// small so that each scan finds many locks, which a busy host can then lower in a few log entries.
+// loweringsPerTimeout is how many scans run during the shortest cache timeout. It is small so that
+// each scan finds many locks, which a busy host can then lower in a few log entries.
 //
-// lowerChecksPerTick limits the resources that one Tick checks, because the table can do nothing
-// else during a Tick.
+// lowerChecksPerTick is the maximum number of host locks that one Tick checks. The table can do
+// nothing else during a Tick.
 const (
 	loweringsPerTimeout = 4
 	lowerChecksPerTick  = 4096
 )
 
-// noteUnusedMode adds r to Table.unusedModes if its host lock is stronger than the mode in use. It
-// is on the hot path, so it leaves the lowering to lowerUnusedModes.
+// noteUnusedMode adds r to Table.unusedModes if its host lock is stronger than the local locks
+// need. This is a hot path, so the host lock is only lowered later, by lowerUnusedModes.
 func (t *Table) noteUnusedMode(r *resource) {
 	t.lastModeChange = t.now
 	if !r.host.inUnusedModes && r.hasUnusedMode() {
@@ -45,16 +45,16 @@ func (t *Table) noteUnusedMode(r *resource) {
 // hasUnusedMode reports whether the host lock is stronger than the mode in use.
 func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.effectiveMode()) }
 
-// isLoweringDueSoon reports whether a host lock may soon have to be lowered because its mode is not
-// in use. That is the case while a scan for such locks is in progress. It is also the case until a
-// scan has started at least Config.ShortIdleTimeout after a mode last became unused.
+// isLoweringDueSoon reports whether lowerUnusedModes may soon have a host lock to lower. That is
+// the case during a scan. It is also the case if the last scan came too early for some unused mode
+// to have reached Config.ShortIdleTimeout.
 func (t *Table) isLoweringDueSoon() bool {
 	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
 }
 
 // lowerUnusedModes lowers the host locks whose mode has been unused for long enough. Each Tick
-// handles one batch. The batch stops once minReleaseBatch commands are pending, so that a flood of
-// commands cannot delay session renewals.
+// handles one batch. The number of pending commands is limited, so that a flood of them cannot
+// delay session renewals.
 func (t *Table) lowerUnusedModes() {
 	period := max(int64(min(t.cfg.ShortIdleTimeout, t.cfg.UnusedWriteTimeout))/loweringsPerTimeout, 1)
 	if t.lowerChecksLeft == 0 && t.now/period > t.lastLowering/period {
@@ -93,9 +93,8 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 	return keep
 }
 
-// cacheTime returns how long a lock mode should stay cached on r after its last use. m records how
-// that mode has been used. hostMode is the mode that the host lock would need in order to keep it
-// cached.
+// cacheTime returns how long a lock mode stays cached on r after its last use. m is that mode's
+// usage history. hostMode is the mode that the host lock will have if caching continues.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
 	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
@@ -107,9 +106,8 @@ func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Du
 	return d
 }
 
-// isHostLockChanging reports whether r's host lock is about to be changed by another operation, or
-// is wanted by a waiting local request. In either case, the scan for unused modes should not lower
-// it.
+// isHostLockChanging reports whether r's host lock is about to change, or a local request is
+// waiting for r. In either case, lowerUnusedModes leaves the host lock alone.
 func (r *resource) isHostLockChanging() bool {
 	return r.host.raiseMode != queue.None || r.host.pendingLowers > 0 || r.pins > 0 || r.adoptions > 0 ||
 		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0

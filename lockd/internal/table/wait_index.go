@@ -65,9 +65,8 @@ func (t *Table) waitsWithIntentAt(r *resource) (waits []*Lock) {
 	return sortByRank(waits)
 }
 
-// removeOwnLockUser deletes l from the set of requests that list o as a lock of their own process.
-// Call it after removing o from l.ownLocks, to keep the reverse index Table.ownLockUsers
-// consistent.
+// removeOwnLockUser updates the reverse index Table.ownLockUsers after the lock o has been removed
+// from l.ownLocks.
 func (t *Table) removeOwnLockUser(o, l *Lock) {
 	delete(t.ownLockUsers[o], l)
 	if len(t.ownLockUsers[o]) == 0 {
@@ -75,8 +74,8 @@ func (t *Table) removeOwnLockUser(o, l *Lock) {
 	}
 }
 
-// waitingOwnLockUsers returns the waiting requests that are known to belong to the same process as
-// the lock o, in order of arrival.
+// waitingOwnLockUsers returns the waiting requests that have the lock o in their [OwnLocks] list,
+// in order of arrival.
 func (t *Table) waitingOwnLockUsers(o *Lock) (locks []*Lock) {
 	if len(t.ownLockUsers) == 0 {
 		return nil
@@ -99,10 +98,10 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 	countWaitIntents(t.waitIntents, l, 1)
 }
 
-// countWaitIntents adds the intents of the waiting request l to the per-directory counts, or
-// subtracts them. The last argument is 1 to add and -1 to subtract. A request holds an intent on
-// each directory above the resource where it is waiting. A conversion is skipped if its lock
-// already has an intent.
+// countWaitIntents adds the intents of the waiting request l to per-directory counts if by is 1,
+// and subtracts them if by is -1. A request that is queued on a resource has an intent on every
+// directory above it. A conversion does not count if the lock that it converts already has an
+// intent.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
 	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {

@@ -2,10 +2,9 @@ package table
 
 import "github.com/lockfs/lockfs/lockd/queue"
 
-// WriteCounts records which resources a local process holds in CW, PW or EX, that is, those whose
-// host lock cannot be lowered to PR. A [Table] maintains it in memory that the caller provides and
-// that may outlive the daemon. After a crash, the next daemon can then tell which locks were merely
-// cached.
+// WriteCounts records which resources are locked in CW, PW or EX by any process on this host. A
+// [Table] maintains it in memory that the caller provides and that may outlive the daemon. After a
+// crash, the next daemon can then tell the locks that were in use from those that were only cached.
 //
 // Inode numbers are hashed into a fixed array of counters, so false positives are possible, but a
 // held resource is never missed.
@@ -14,7 +13,7 @@ type WriteCounts struct {
 	counts  [1 << 13]uint32
 }
 
-// MayBeHeld reports whether a process may hold ino in CW, PW or EX.
+// MayBeHeld reports whether the given inode might be locked in CW, PW or EX by a local process.
 func (w *WriteCounts) MayBeHeld(ino uint64) bool { return w.counts[ino%uint64(len(w.counts))] != 0 }
 
 // updateWriteCounts updates Config.WriteCounts for a lock on ino whose mode changes.
@@ -31,10 +30,9 @@ func (t *Table) updateWriteCounts(ino uint64, from, to queue.Mode) {
 	}
 }
 
-// resetWriteCounts clears the counts of write locks when a session starts or ends; session is 0 if
-// it has ended. The counts survive a crash, and the next daemon uses them to tell which locks were
-// merely cached. The stored session ID is therefore zeroed first, so that half-cleared counts never
-// look valid.
+// resetWriteCounts clears Config.WriteCounts and labels it with the given session, or with 0 if the
+// session has ended. The next daemon reads the counts after a crash. The old label is removed
+// first, so that a crash halfway through cannot leave counts that look valid.
 func (t *Table) resetWriteCounts(session uint64) {
 	w := t.cfg.WriteCounts
 	if w == nil {
