@@ -82,8 +82,8 @@ func (a *testCA) issue(t *testing.T, at string) *tls.Config {
 	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, RootCAs: pool}
 }
 
-// TestDamagedTrafficCostsOnlyItsConnection flips bits in the TLS traffic between hosts, and
-// truncates it. No host may stop, and every host must receive each entry intact.
+// TestDamagedTrafficCostsOnlyItsConnection corrupts and truncates the TLS traffic between hosts.
+// Every host must keep running, and must receive each entry intact.
 func TestDamagedTrafficCostsOnlyItsConnection(t *testing.T) {
 	authority := newTestCA(t)
 	var toDamage atomic.Int32

@@ -74,9 +74,9 @@ func (r *absenceReviewer) review() (again bool) {
 	return len(r.absentSince) > 0 || removals > 0
 }
 
-// removeIfAbsentLocked removes a disposable host (Config.Transient) that has no session. It keeps
-// the host if there are orphan locks that the host may come back to reclaim. The caller must have
-// called startMemberChange.
+// removeIfAbsentLocked removes a transient host (see Config.Transient) if it is absent, meaning
+// that it has no session. A host that still has locks to reclaim is kept, because it may come back
+// for them. The caller must have called startMemberChange.
 func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
 	view := m.replica.view()
 	h, _ := view.Host(id)
@@ -90,9 +90,9 @@ func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error)
 	return true, nil
 }
 
-// freeName frees the requested name if it belongs to a disposable host (Config.Transient), by
-// removing that host. It returns a refusal if that host is still running, or still has a session or
-// locks to reclaim. The caller must have called startMemberChange.
+// freeName lets a joining host take the name of a transient host (see Config.Transient), by
+// removing the transient host. It refuses if the transient host is still running, has a session, or
+// has locks that it could reclaim. The caller must have called startMemberChange.
 func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	view := m.replica.view()
 	h, _ := view.HostByName(req.Name)

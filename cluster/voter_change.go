@@ -75,9 +75,9 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a new leader stays in charge even if it is not supposed to be a voter.
-// The previous leader may have stepped down in order to leave the cluster. Without this delay, the
-// new leader could hand leadership straight back before the departing host had asked to be removed.
+// minLeadership is how long a new leader waits before it voluntarily passes leadership on. The
+// previous leader may have stepped down in order to leave the cluster. It needs time to ask for its
+// removal, or leadership could pass straight back to it.
 const minLeadership = 2 * time.Second
 
 // demote turns a voter into a nonvoter, provided that the remaining live voters form a quorum. If
@@ -132,9 +132,9 @@ func (m *membership) demoteLocked(id raft.ServerID) error {
 // transfer.
 const writerTimeout = 2 * time.Second
 
-// explainMissingWriters chooses the error to report when too few followers have stored the test
-// entry that AwaitWriters appends. It returns replication.ErrNoLeader if this host has lost
-// leadership, and the given error otherwise.
+// explainMissingWriters chooses the error to report after AwaitWriters has found that too few
+// followers are storing entries. It returns replication.ErrNoLeader if this host has lost
+// leadership, and err otherwise.
 func (m *membership) explainMissingWriters(err error) error {
 	if m.replica.raft.State() != raft.Leader {
 		return replication.ErrNoLeader

@@ -75,8 +75,8 @@ func TestVoteChoice(t *testing.T) {
 	}
 }
 
-// TestGoneVotersAreDemotedIfThatHelps checks that failed or stopped voters without a replacement
-// are demoted only if the cluster then tolerates more failures.
+// TestGoneVotersAreDemotedIfThatHelps checks when the leader demotes voters that are down and
+// cannot be replaced. It must do so only if that reduces the quorum size.
 func TestGoneVotersAreDemotedIfThatHelps(t *testing.T) {
 	for _, test := range []struct{ voters, gone, want int }{
 		{1, 0, 1}, {2, 1, 2}, {3, 1, 3}, {4, 0, 4}, {4, 1, 3}, {5, 1, 5}, {5, 2, 3}, {6, 1, 5}, {6, 2, 5}, {7, 1, 7}, {7, 2, 5}, {7, 3, 5},

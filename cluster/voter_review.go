@@ -15,8 +15,8 @@ import (
 // the voters is pending. The leader also reconsiders whenever a host's status changes.
 const reviewPeriod = time.Second
 
-// goneAfter is how long a voter must be unreachable by gossip and without a session before the
-// leader may demote it.
+// goneAfter is how long a voter must be gone before the leader may demote it. A voter is gone if it
+// has no session and gossip cannot reach it.
 const goneAfter = 60 * time.Second
 
 // A voteReviewer runs on the leader and decides which hosts are voters. A host starts with a fresh
@@ -24,19 +24,17 @@ const goneAfter = 60 * time.Second
 //
 //   - If there are fewer voters than Config.Voters, a live host that has caught up is promoted,
 //     after its log has moved to disk (log_to_disk.go).
-//   - If a voter has been gone (unreachable by gossip and without a session) for goneAfter, a live
-//     host that has caught up replaces it. The old voter remains a member, and catches up when it
-//     returns.
-//   - If no replacement is available, a voter that is gone is still demoted, provided that the
-//     cluster then tolerates more failures (isWorthShrinking).
-//   - Hosts with VotePrefer are chosen first, then those in zones with few voters. A nonvoter
-//     replaces a voter if it ranks strictly higher in this order.
+//   - A voter is gone if it has no session and gossip cannot reach it. After goneAfter, a live host
+//     that has caught up replaces it. The old voter remains a member.
+//   - If no replacement is available, a voter that is gone is still demoted, provided that this
+//     reduces the quorum size (isWorthShrinking).
+//   - Hosts with VotePrefer rank highest, then those in zones with few voters. A voter is replaced
+//     by a nonvoter that outranks it.
 //   - A host with VoteNever is a voter only while no other host can be one.
 //   - If there are too many voters, because the setting was lowered or a replaced voter returned,
 //     one is demoted, preferably an absent one.
-//   - A host that is in the Raft configuration but has been missing from the host list for
-//     goneAfter is removed from the configuration. This happens if an earlier leader did not finish
-//     a removal, and the current leader missed that removal by starting from a later snapshot.
+//   - A host that has been missing from the state's host list for goneAfter is removed from the
+//     Raft configuration too. This completes a removal that an earlier leader left unfinished.
 //   - If the voters need no change, the spares are reviewed (spares.go).
 type voteReviewer struct {
 	membership    *membership
@@ -164,8 +162,8 @@ func (c *census) listMembers(servers []raft.Server) (list []memberInfo) {
 	return list
 }
 
-// report records the result of a change to the voters or spares. It logs an error only once changes
-// have been failing for warnAfter, because brief failures are normal while a host catches up.
+// report records the result of a change to the voters or spares. Brief failures are normal while a
+// host catches up, so report logs nothing until the failures have lasted for warnAfter.
 func (v *voteReviewer) report(msg string, err error) {
 	switch {
 	case err == nil:

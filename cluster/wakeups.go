@@ -10,8 +10,8 @@ type wakeups struct {
 	linkChanged   chan raft.Observation
 	peersChanged  chan struct{} // for announce: gossip or the list of hosts changed
 	reviewMembers chan struct{} // for watchMembers: the members or their sessions changed
-	// followersChanged wakes the watchMembers goroutine after a change to a host that receives the
-	// log through a relay, or to that host's session.
+	// followersChanged wakes the watchMembers goroutine when the record or session of a relayed
+	// host changes. A relayed host is one that receives the log through a relay.
 	followersChanged chan struct{}
 	// reannounce wakes the goroutine that announces this host to the leader. It is signaled when
 	// the leader's record of this host may be out of date.

@@ -17,9 +17,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file verifies existing snapshots at startup. raft.FileSnapshotStore writes each one as a
-// directory named TERM-INDEX-MILLISECONDS, with a .tmp suffix until it is complete. The directory
-// contains these files.
+// Names of the files in a snapshot's directory. raft.FileSnapshotStore names that directory
+// TERM-INDEX-MILLISECONDS, with a .tmp suffix until the snapshot is complete.
 const (
 	snapMeta  = "meta.json"
 	snapState = "state.bin"
@@ -41,12 +40,12 @@ type snapshotName struct {
 	name            string
 }
 
-// newestSnapshot verifies and returns the latest snapshot, or nil if there is none. Older snapshots
-// may exist if a crash prevented their removal. It is an error if the latest one is unreadable,
-// because raft would fall back to an older one, and so lose acknowledged entries.
+// newestSnapshot verifies and returns the latest snapshot, or nil if there is none. A crash may
+// have left older snapshots behind, but falling back to one would lose acknowledged entries. An
+// unreadable latest snapshot is therefore an error.
 //
-// The view is the state handed over in a reload, or nil. If it already includes the snapshot, only
-// the snapshot's metadata is read.
+// During a reload, the caller passes the previous daemon's state. If that state is at least as
+// recent as the snapshot, only the snapshot's metadata is read.
 func newestSnapshot(dir string, continued *state.View) (*Snapshot, error) {
 	names, err := listSnapshots(dir)
 	if err != nil || len(names) == 0 {

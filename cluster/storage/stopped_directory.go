@@ -61,8 +61,8 @@ func RemovedText(dir string) string {
 	return c.Identity.RemovedText()
 }
 
-// SetAside moves a data directory's contents into a new subdirectory, old-TIME, as a reset does. It
-// returns the subdirectory's path, or "" if there was nothing to move.
+// SetAside moves a data directory's contents into a new subdirectory named old-TIME. It returns the
+// subdirectory's path, or "" if there was nothing to move.
 func SetAside(dir string) (former string, err error) {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {
@@ -72,9 +72,8 @@ func SetAside(dir string) (former string, err error) {
 	return d.MoveAside()
 }
 
-// UndoSetAside moves a data directory's former contents back into place. The second argument is the
-// subdirectory that SetAside moved them to. Anything stored in the data directory since then is
-// deleted.
+// UndoSetAside restores a data directory from the subdirectory that [SetAside] returned. It deletes
+// anything that was stored in the data directory after the call to SetAside.
 func UndoSetAside(dir, former string) error {
 	d, err := Lock(dir, LockOptions{Reset: true})
 	if err != nil {

@@ -257,7 +257,7 @@ func (s *Store) putVote(term uint64, candidate []byte) error {
 	return nil
 }
 
-// segments returns the list of the log's segments, or its zero value if the log was never opened.
+// segments returns the list of the log's segments. The list is empty if the log was never opened.
 func (s *Store) segments() (types.PersistentState, error) {
 	var list types.PersistentState
 	b, err := s.get(bucketLog, keySegments)

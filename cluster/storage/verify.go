@@ -49,14 +49,13 @@ type Contents struct {
 // is wrong and how to fix it.
 func Verify(dir string) (*Contents, error) { return verify(dir, nil) }
 
-// VerifyInUse checks a data directory before a reload, given the state of the daemon that is still
-// using it.
+// VerifyInUse checks a data directory before a reload, while the old daemon is still using it.
 //
 // A file that changes while it is being read can look corrupt, but in a different way each time.
 // VerifyInUse therefore retries, and fails only if it gets the same error several times in a row.
 //
-// If the given state already includes the snapshot, VerifyInUse reads only the snapshot's metadata.
-// A reload therefore does not detect corruption in the snapshot's data.
+// The view is the old daemon's state. If it is at least as recent as the latest snapshot on disk,
+// VerifyInUse checks only that snapshot's metadata, and so misses any corruption in its data.
 func VerifyInUse(dir string, view *state.View) error {
 	const attempts, repeats = 10, 3
 	last, count := "", 0
@@ -80,10 +79,11 @@ func VerifyInUse(dir string, view *state.View) error {
 // changeTime is long enough for a daemon to finish an update that spans several files.
 const changeTime = 200 * time.Millisecond
 
-// verify verifies a data directory. The continued argument is the state handed over in a reload, or
-// nil. Lock requests are paused during a reload, so to save time, verify then skips the snapshot
-// and log that the previous daemon was using. Their checksums are still verified whenever they are
-// read.
+// verify checks a data directory and returns its contents.
+//
+// During a reload, the caller passes the previous daemon's state; otherwise it passes nil. A reload
+// pauses lock requests, so it saves time by skipping the snapshot and log that the previous daemon
+// was using. Their checksums are still verified whenever they are read.
 func verify(dir string, continued *state.View) (*Contents, error) {
 	c := &Contents{values: map[string][]byte{}, handedOverState: continued}
 	for _, step := range []struct {
@@ -296,9 +296,9 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 	return nil
 }
 
-// checkUnlistedFiles checks that it is safe for raft-wal to delete the segment files that lockfs.db
-// does not list. Deleting them is safe if a crash occurred between updating the list and updating
-// the files. But if lockfs.db is older than the log, deleting them would lose entries.
+// checkUnlistedFiles checks the log's segment files that lockfs.db does not list, because raft-wal
+// will delete them. Such a file is harmless if it was merely left behind by a crash. But if
+// lockfs.db is an outdated copy, the file may contain entries that must not be lost.
 func (c *Contents) checkUnlistedFiles(dir string) error {
 	list, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -30,8 +30,8 @@ type VoteStore struct {
 
 var _ raft.StableStore = (*VoteStore)(nil)
 
-// NewVoteStore returns raft's StableStore for the host with the given server ID. The given address
-// is the value by which raft identifies this host when it votes for itself.
+// NewVoteStore returns raft's StableStore for this host, given the host's server ID and address.
+// The address must be encoded as it is when raft records the host's vote for itself.
 //
 // The store retries failed writes until the stop channel is closed. After that, a failed write
 // terminates the calling raft goroutine.
@@ -50,8 +50,9 @@ func (v *VoteStore) SetUint64(key []byte, value uint64) error {
 	return v.retry(func() error { return v.Store.SetUint64(key, value) })
 }
 
-// Set stores a value. A vote is stored atomically with its term. A second vote in the same term is
-// refused, so raft does not cast it.
+// Set implements raft.StableStore. When raft calls it to record a vote, Set stores the candidate
+// and the term atomically. It returns an error if this host has already voted in that term, which
+// prevents raft from voting twice.
 func (v *VoteStore) Set(key, value []byte) error {
 	if string(key) != keyVoteCandidate {
 		return v.retry(func() error { return v.Store.Set(key, value) })

@@ -36,7 +36,7 @@ func daysFlag(fs *pflag.FlagSet, usual cert.Days) *int {
 	return fs.Int("days", int(usual), "make the certificate valid for `N` days")
 }
 
-// checkDays validates the value of --days. op names the command in the error.
+// checkDays validates the value of --days.
 func checkDays(op string, n int) (cert.Days, error) {
 	if n < 1 || n > int(cert.MaxDays) {
 		return 0, exit.Usagef(op, "--days %d: expected 1 to %d", n, cert.MaxDays)

@@ -89,7 +89,8 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	return nil
 }
 
-// commitError converts an error from ioc.Commit into a message with advice and an exit code.
+// commitError converts an error from ioc.Commit into an error for the user. It adds advice and
+// chooses the exit code.
 func commitError(dir string, err error) error {
 	e := exit.Of("commit", dir, err)
 	file, isOfFile := errors.AsType[*ioc.FileError](err)

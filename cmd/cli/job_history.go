@@ -66,9 +66,9 @@ func printJobHistory(w io.Writer, m control.Mount, path string, jobs []control.F
 	return errors.Join(append(errs, output.Table(w, rows))...)
 }
 
-// readRuns returns a job's history, including its latest run. The given fields are the job's entry
-// in .lockfs/jobs. They are needed because only the daemon knows whether a run with no recorded end
-// is still in progress.
+// readRuns returns a job's history, including its latest run. The caller passes the daemon's entry
+// for the job from .lockfs/jobs. If the latest run has no recorded end, only that entry shows
+// whether the run is still in progress.
 func readRuns(file string, listed control.Fields) (job.History, error) {
 	// The record is read last, so that it is never older than the history.
 	text, historyErr := readJobAttribute(file, job.HistoryAttribute)

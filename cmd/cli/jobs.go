@@ -107,9 +107,9 @@ To retire a job, remove its file.`,
 
 func needsAttention(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }
 
-// checkJobsVisible returns an error if path does not exist, or if its permissions hide all jobs at
-// or below it. Without this check, `lockfs jobs --check` would succeed for a monitoring user who
-// cannot see any job.
+// checkJobsVisible returns an error if path does not exist, or if the user lacks permission to see
+// the jobs there. Otherwise `lockfs jobs --check` would see no jobs, and would report success even
+// if some had failed.
 func checkJobsVisible(m control.Mount, path string) error {
 	isDir, err := m.IsDir(path)
 	if err != nil {

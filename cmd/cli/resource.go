@@ -80,10 +80,12 @@ func (r resource) holders() ([]control.Lock, error) {
 	return r.ownLocks(held), err
 }
 
-// ownLocks returns those of the given locks that are on this resource. The locks on a directory DIR
-// are listed under the name DIR/.lock, and so are the locks on a regular file of that name.
-// ownLocks tells them apart by whether a lock's path field is DIR. It cannot test for the file's
-// path instead, because that field may name another hard link to the file.
+// ownLocks filters a listing down to the locks that are on this resource. The listing for DIR/.lock
+// is ambiguous: it contains the locks on the directory DIR, and those on any regular file named
+// DIR/.lock.
+//
+// A lock is on the directory if its path field is DIR. A file's locks have no such test, because
+// their path field may name another hard link.
 func (r resource) ownLocks(locks []control.Lock) []control.Lock {
 	dir := filepath.Dir("/" + r.listing())
 	return slices.DeleteFunc(locks, func(l control.Lock) bool { return (l.Fields.Get("path") == dir) != r.isDir })

@@ -163,10 +163,11 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// findHolders returns the locks that are held on the resource and satisfy the isMeant callback. A
-// listing can miss a lock that is passing to another process, so findHolders lists the locks a
-// second time if it finds none. The listing is also empty if the file system is not mounted, so
-// findHolders then checks that the daemon is running.
+// findHolders returns the locks that are held on the resource and for which isMeant returns true.
+//
+// An empty listing can be misleading. The file system may have been unmounted, or a lock may have
+// been between two holders. If findHolders finds nothing, it therefore checks that the daemon is
+// running, and lists the locks once more.
 func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, error) {
 	for range 2 {
 		held, err := r.holders()
@@ -185,14 +186,13 @@ func (r resource) findHolders(isMeant func(control.Lock) bool) ([]control.Lock, 
 	return nil, nil
 }
 
-// locksToRetry returns the currently held locks that revokeLocks must try to revoke again. It
-// considers only the processes in the map, which holds the locks that the previous attempt could
-// not find in .lockfs/held.
+// locksToRetry picks the held locks that revokeLocks must try to revoke again. The tried argument
+// lists the locks of the previous attempt. The missed argument lists, by process, those that had
+// vanished from .lockfs/held.
 //
-// A lock that was acquired after the previous attempt must not be revoked. locksToRetry therefore
-// omits a lock that is newer than every lock of its process in that attempt. The exception is a
-// lock whose mode differs from that of the missing one, because it counts as the same lock after a
-// conversion.
+// Only processes with a missed lock are considered. Any lock that they have acquired since then is
+// left alone. However, a lock in a different mode is assumed to be the missed lock after a
+// conversion, and is retried.
 func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) []control.Lock {
 	newest := make(map[string]time.Time)
 	for _, l := range tried {
@@ -253,9 +253,11 @@ func revokeLock(log io.Writer, revoke func(control.Lock) error, l control.Lock) 
 }
 
 // revokeUntilGone keeps revoking a lock until it is gone. It looks the lock up each time, because
-// the name of the lock's entry can change. Revoking a keyed lock only asks its holder to release
-// it. If that holder is unreachable or takes longer than revokeTimeout, revokeUntilGone fails,
-// unless the force argument is true, in which case it removes the lock.
+// the lock's name in .lockfs/held can change.
+//
+// Revoking a keyed lock only asks its holder to release it. The holder may be unreachable, or may
+// take longer than revokeTimeout. In that case revokeUntilGone removes the lock if force is set,
+// and fails otherwise.
 func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l control.Lock, force bool) error {
 	for begin, hasReported := time.Now(), false; ; time.Sleep(revokeInterval) {
 		held, err := r.findHolders(l.IsSameLock)

@@ -27,8 +27,8 @@ type chainPrinter struct {
 	out *bufio.Writer
 	now time.Time
 
-	// waitsOf indexes waiting requests by process (HOST:PID). A request also appears under each
-	// process whose locks the requester has inherited.
+	// waitsOf maps a process (HOST:PID) to the waiting requests that may keep it from releasing its
+	// locks. These are its own requests, and those of processes that have inherited its locks.
 	waitsOf map[string][]control.Lock
 	// holders is the set of processes that hold a lock on the resource, or on a path above or below
 	// it.
@@ -80,9 +80,9 @@ func processName(party string) string {
 	return name
 }
 
-// printBlockers prints what blocks a waiting request. The caller must pass the requests in queue
-// order. Any requests ahead of this one have therefore been printed already, so only the first of
-// them is named again.
+// printBlockers prints what blocks a waiting request. It must be called for each request in queue
+// order. To avoid repeating itself, it names only the first of the requests that are ahead in the
+// queue.
 func (p *chainPrinter) printBlockers(l control.Lock) {
 	var blockers, ahead []string
 	for _, by := range l.BlockedBy() {

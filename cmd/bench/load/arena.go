@@ -20,12 +20,12 @@ type arena struct {
 	releasedAt atomic.Int64 // clock() when the last release started
 	grantCount atomic.Int64 // incremented non-atomically, so only correct under the lock
 
-	// outage holds the clock readings from just before and just after the leader was killed
-	// (workload W5). The second reading is stored last.
+	// outage holds the times just before and just after the benchmark killed the leader. Once
+	// outage[1] is nonzero, both are valid.
 	outage [2]atomic.Int64
-	// firstNewLock is the clock reading when the cluster recovered, in the leader failure workload
-	// (W5). Recovery is the first grant of a never-used lock that was requested after the leader
-	// was killed.
+	// firstNewLock is the time at which the cluster recovered after the benchmark killed the
+	// leader. The cluster has recovered once it grants a new lock that was requested after the
+	// leader died.
 	firstNewLock atomic.Int64
 }
 

@@ -6,8 +6,9 @@ type Dial func(address string) (Client, error)
 
 // A Client is one process's connection to a lock service.
 type Client interface {
-	// Lock returns a handle for the named lock, which need not be new. Lock itself does any setup
-	// that the service requires, so that the time spent in Acquire covers only locking.
+	// Lock returns a handle for the named lock, whether or not that lock has been used before. It
+	// does any setup that the service requires, so that the time spent in Acquire covers only
+	// locking.
 	Lock(name string) (Lock, error)
 	// Fresh returns a handle for a lock that has never been used, and leaves any setup to Acquire.
 	Fresh(name string) (Lock, error)

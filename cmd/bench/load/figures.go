@@ -42,8 +42,8 @@ type HandOff struct {
 
 // Outage describes the disruption that clients see when the leader dies.
 type Outage struct {
-	// NewLock is how long after the leader's death the cluster grants never-used locks again. It is
-	// the time taken by the slowest client that requests such locks.
+	// NewLock is the time from the leader's death until the cluster can grant new locks. Several
+	// clients measure this, and the longest time is reported.
 	NewLock  time.Duration `json:"new_lock_ns"`
 	WarmGap  time.Duration `json:"warm_gap_ns"` // longest time without a grant of a cached lock
 	Failures int           `json:"failures"`    // failed calls

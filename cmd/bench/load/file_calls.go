@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onFile sets up a workload in which each worker repeats one operation on its own 64-byte file. To
-// obtain the operation, onFile passes the callback the file's path and an open descriptor that
+// onFile sets up a workload in which each worker repeats one operation on its own 64-byte file. The
+// callback must return that operation. It receives the file's path and an open descriptor that
 // holds no lock.
 func (t *workerRound) onFile(call func(path *byte, fd uintptr) func() unix.Errno) (workloadSteps, error) {
 	c, ok := t.client.(*fileClient)

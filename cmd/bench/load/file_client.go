@@ -29,15 +29,16 @@ func Files(address string) (Client, error) {
 	return nil, fmt.Errorf("%q: expected open:DIR or flock:DIR", address)
 }
 
-// PrepareProcess tunes the Go runtime of a worker process that uses [Files]. The aim is to measure
-// only the kernel and the daemon. For the same reason, the client bypasses the Go scheduler with
-// RawSyscall, which is safe because a worker has nothing else to run.
+// PrepareProcess tunes the Go runtime of a worker process that uses [Files], so that the benchmark
+// measures only the kernel and the daemon. It makes three changes:
 //
-// PrepareProcess disables automatic garbage collection; call [CollectGarbage] between rounds. It
-// sets GOMAXPROCS to 1, so that the runtime does not wake other threads after a slow system call.
-// This works only if no goroutine is locked to a thread. With 64 workers, those wakeups would use
-// 10% of the machine's CPU time. The runtime's sysmon threads would use another 5%, so
-// PrepareProcess also slows sysmon down.
+//   - It disables automatic garbage collection. Call [CollectGarbage] between rounds.
+//   - It sets GOMAXPROCS to 1, so that the runtime does not wake other threads after a slow system
+//     call. With 64 workers, this saves 10% of the machine's CPU time. The saving is lost if a
+//     goroutine is locked to a thread.
+//   - It slows down the runtime's sysmon thread, which saves another 5%.
+//
+// The worker must have nothing else to run, because [Files] bypasses the scheduler with RawSyscall.
 func PrepareProcess() {
 	debug.SetGCPercent(-1)
 	runtime.GOMAXPROCS(1)

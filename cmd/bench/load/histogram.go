@@ -57,8 +57,8 @@ func (h *histogram) quantile(q float64) uint64 {
 	return h.Max
 }
 
-// pack fills Sparse from Count before a worker sends the histogram to its parent. unpack reverses
-// it.
+// pack prepares the histogram to be sent to the parent process. It copies the nonzero counts into
+// h.Sparse, because h.Count is not serialized.
 func (h *histogram) pack() {
 	for i, n := range h.Count {
 		if n > 0 {

@@ -110,9 +110,8 @@ func killLeader(a *arena, outage func() error) error {
 	return nil
 }
 
-// round returns the description of what worker i of n must do in one measurement. The worker
-// prefixes its lock names with the given name. All workers map the file at the given path as shared
-// memory.
+// round returns the task of worker i of n for one measurement. The name argument is the prefix for
+// lock names, and path is the file through which the workers share memory.
 func (j Job) round(i, n int, name, path string) round {
 	host := func(i int) string {
 		if strings.EqualFold(j.Workload, "W5") {

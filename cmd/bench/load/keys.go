@@ -15,9 +15,8 @@ func (t *workerRound) keyName(worker, i int) string {
 	return fmt.Sprintf("%skeys/%d-%d", t.Name, worker, i)
 }
 
-// prepareKeys sets up the workload that locks a new key every time (W9). It models an application
-// that has one lock for each purchase, say. Unlike the other workload with new locks (W6), it
-// includes removing the key in the measured time.
+// prepareKeys sets up a workload in which every operation locks a new key. It models an application
+// that has, for example, one lock per purchase. The measured time includes removing the key.
 func prepareKeys(t *workerRound) (workloadSteps, error) {
 	newKey := t.client.Fresh
 	if f, ok := t.client.(*fileClient); ok && !f.flock {
@@ -84,8 +83,8 @@ func (f *fileClient) makeEphemeralDir(key string) error {
 
 const createAlias = "@ex,create"
 
-// ephemeralKey returns a lock that creates its own file, in a directory prepared by
-// makeEphemeralDir.
+// ephemeralKey returns a lock whose file is created by Acquire and deleted on release. The file's
+// directory must have been prepared by makeEphemeralDir.
 func (f *fileClient) ephemeralKey(name string) (Lock, error) {
 	n, err := f.pathOf(name + createAlias)
 	return &ephemeralLock{openLock{fileName: n, flags: unix.O_RDONLY, fd: noFD}}, err

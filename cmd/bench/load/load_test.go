@@ -129,7 +129,8 @@ func measure(t *testing.T, s *service, j Job) (Figures, error) {
 	return c.Measure(j)
 }
 
-// TestEveryWorkloadReturnsFigures checks that every workload returns figures for a correct service.
+// TestEveryWorkloadReturnsFigures runs the workloads against a fake lock service, and checks that
+// each one succeeds and reports its measurements.
 func TestEveryWorkloadReturnsFigures(t *testing.T) {
 	for _, w := range Workloads {
 		if w.Files {
@@ -236,8 +237,8 @@ func TestArena(t *testing.T) {
 	}
 }
 
-// TestFiles runs the workloads on a local directory, where flock(2) is exclusive but open(2) is
-// not, and checks that they remove their files.
+// TestFiles runs the workloads on a local directory, and checks that they remove their files.
+// Opening a local file takes no lock, so mutual exclusion is checked only with flock(2).
 func TestFiles(t *testing.T) {
 	c, err := StartProcesses(5+mixedReaders, "worker")
 	if err != nil {

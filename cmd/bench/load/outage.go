@@ -5,8 +5,9 @@ import (
 	"time"
 )
 
-// outageTimeout limits how long the leader failure workload (W5) waits for a grant after the kill.
-// retryAfter is the pause after each new lock and after each failed call.
+// Timing of the workload that kills the leader. outageTimeout limits how long a worker waits for
+// the cluster to recover. retryAfter is the pause before a worker retries a failed call or requests
+// another new lock.
 const (
 	outageTimeout = 45 * time.Second
 	retryAfter    = 2 * time.Millisecond
@@ -70,9 +71,9 @@ func prepareOutage(t *workerRound) (workloadSteps, error) {
 	}, nil
 }
 
-// outageEnded tells a worker of the leader failure workload (W5) when to stop. The first result is
-// true once the worker has measured for long enough since the cluster recovered. The second is true
-// if the workload has timed out.
+// outageEnded tells a worker when to stop in the workload that kills the leader. It returns done =
+// true once t.For has passed since the cluster recovered, and late = true if the workload has timed
+// out.
 func (t *workerRound) outageEnded(now int64) (done, late bool) {
 	down, granted := t.arena.outage[1].Load(), t.arena.firstNewLock.Load()
 	return granted != 0 && now > granted+int64(t.For), down != 0 && now > down+int64(t.For+outageTimeout)

@@ -37,8 +37,8 @@ func warmUp(op func() error) error {
 	return nil
 }
 
-// preparePairs sets up workloads W1 and W2, in which each client repeatedly acquires and releases
-// its own lock.
+// preparePairs sets up a workload in which each client repeatedly acquires and releases its own
+// lock. Each acquire/release pair counts as one operation.
 func preparePairs(t *workerRound) (workloadSteps, error) {
 	lock, err := t.client.Lock(t.ownName(t.Worker))
 	if err != nil {
@@ -122,8 +122,8 @@ func prepareFresh(t *workerRound) (workloadSteps, error) {
 	}, t.makeOwnDir()
 }
 
-// exclusionSamples is how many locks each client spot-checks in workload W4. The client verifies
-// that the locks are exclusive by attempting a try-lock on locks that another worker holds.
+// exclusionSamples is how many locks each worker spot-checks in the workload that holds many locks.
+// The worker verifies that a try-lock fails on locks that another worker holds.
 const exclusionSamples = 4
 
 // prepareHeld sets up workload W4, in which the clients acquire many locks and hold them all.

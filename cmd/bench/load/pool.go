@@ -10,9 +10,9 @@ import (
 	"time"
 )
 
-// Timeouts for one step of a workload. A step may last for the round's duration plus stepTimeout,
-// plus timeoutPerLock for each lock in workload W4. After that, we assume that a lock is never
-// going to be granted, and kill the workers.
+// These timeouts detect a lock that is never granted. The workers are killed if a step of a
+// workload overruns the measurement's duration by more than stepTimeout. The workload that holds
+// many locks gets an extra timeoutPerLock for each lock.
 const (
 	stepTimeout    = 3 * time.Minute
 	timeoutPerLock = time.Millisecond
@@ -81,8 +81,8 @@ func StartGoroutines(n int, dial Dial) *Pool {
 	return p
 }
 
-// quitTimeout is how long Close waits for a worker to exit. After that, a process is killed and a
-// goroutine is abandoned.
+// quitTimeout is how long Close waits for a worker to exit. After that, Close kills the worker if
+// it is a process, or abandons it if it is a goroutine.
 const quitTimeout = 10 * time.Second
 
 func waitFor(done <-chan struct{}) {

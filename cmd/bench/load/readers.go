@@ -10,18 +10,17 @@ import (
 // a changing value (W7), the value holds a sequence number, the time of the write, and padding.
 const valueSize = 64
 
-// These constants apply to the workload in which clients read a changing value (W7). writeInterval
-// is the time between writes. A reader does not finish until it has seen a value newer than the
-// first one written, and propagationTimeout limits how long it waits for that once the round is
-// over.
+// Timing of the workloads in which clients read a changing value. writeInterval is the time between
+// writes. Every reader must see the value change at least once, and may run past the end of the
+// measurement by propagationTimeout to do so.
 const (
 	writeInterval      = 100 * time.Millisecond
 	propagationTimeout = 30 * time.Second
 )
 
-// prepareReaders sets up workload W7. The last worker writes an increasing number. The other
-// workers read it, check that it never decreases, and measure the time from the start of each write
-// until they first see it.
+// prepareReaders sets up a workload in which clients read a changing value. The last worker writes
+// an increasing number. The other workers check that the number never decreases, and measure how
+// long each write takes to become visible.
 func prepareReaders(t *workerRound) (workloadSteps, error) {
 	v, err := t.client.Value(t.Name)
 	if err != nil {
@@ -74,9 +73,8 @@ func prepareLinearizableReaders(t *workerRound) (workloadSteps, error) {
 
 const mixedReaders = 64
 
-// prepareMixed sets up a workload that acquires a never-used lock every time, under background
-// load. The load consists of linearizable reads, which are not measured. The highest-numbered
-// workers do these reads; mixedReaders says how many.
+// prepareMixed sets up a workload that measures how fast new locks are acquired while the service
+// is busy with reads. The last mixedReaders workers do linearizable reads, which are not measured.
 func prepareMixed(t *workerRound) (workloadSteps, error) {
 	t.Workers -= mixedReaders
 	if t.Worker < t.Workers {

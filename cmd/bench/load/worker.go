@@ -15,8 +15,8 @@ type round struct {
 	Workload string `json:"workload"`
 	Name     string `json:"name"`    // prefix for the round's lock names
 	Address  string `json:"address"` // service address for this worker
-	// Beside is the address at which worker number Worker+1 connects to the lock service. If the
-	// benchmark runs on several hosts, that worker uses a different host than this worker does.
+	// Beside is the service address of the neighboring worker, the one with the next index. This
+	// worker connects to it to check that locks are exclusive across hosts.
 	Beside  string        `json:"beside"`
 	Worker  int           `json:"worker"`  // this worker's index, from 0
 	Workers int           `json:"workers"` // number of workers
@@ -33,16 +33,16 @@ type workerResult struct {
 	Error     string        `json:"error,omitempty"`
 	Elapsed   time.Duration `json:"elapsed,omitempty"`
 	histogram               // latencies of the workload's main operation
-	// Second is the workload's secondary histogram. If clients contend for a lock, it holds the
-	// times from a release to the next grant. If they read a changing value, it holds the times
-	// from a write to the first read that sees it.
+	// Second records a secondary latency, which depends on the workload. For a contended lock, that
+	// is the time from a release to the next grant. For a changing value, it is the time from a
+	// write to the first read that sees it.
 	Second  histogram `json:"second"`
 	Changes int       `json:"changes,omitempty"` // W7: writes of the value
-	// NewLockAfter is set in the leader failure workload. It is the time from killing the leader
-	// until this worker is again granted a never-used lock.
+	// NewLockAfter is the time from the leader's death until this worker could acquire a new lock.
+	// Only the workload that kills the leader sets it.
 	NewLockAfter time.Duration `json:"until,omitempty"`
-	// WarmGap is set in the leader failure workload, by a worker that keeps reacquiring one cached
-	// lock. It is the longest time that the worker went without a grant.
+	// WarmGap is the longest time that this worker went without a grant while repeatedly acquiring
+	// one cached lock. Only the workload that kills the leader sets it.
 	WarmGap  time.Duration `json:"gap,omitempty"`
 	Failures int           `json:"failures,omitempty"` // W5: failed calls
 }

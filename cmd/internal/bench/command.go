@@ -153,7 +153,7 @@ func (o *options) checkFlags() error {
 	return nil
 }
 
-// clientCounts returns the numbers of clients to run a workload with. Each is measured separately.
+// clientCounts returns the client counts at which to measure a workload.
 func (o *options) clientCounts(w load.Workload) []int {
 	if len(o.processes) == 0 || w.FixedClients {
 		return w.Clients

@@ -66,8 +66,8 @@ func daemonHeapSize(m control.Mount) (bytes int64, err error) {
 }
 
 // causeGarbage makes a daemon allocate memory, so that its next garbage collection happens sooner.
-// It reads the metrics, because producing them allocates far more than a short lock listing does.
-// If the user may not read the metrics, it reads the listing instead.
+// It does so by reading the metrics. If those are unavailable, it lists .lockfs/held, which
+// allocates far less.
 func causeGarbage(m control.Mount) error {
 	_, err := os.ReadFile(m.ControlPath("metrics"))
 	if errors.Is(err, os.ErrPermission) || errors.Is(err, os.ErrNotExist) {

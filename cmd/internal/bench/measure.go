@@ -58,8 +58,8 @@ func (o *options) measureAll(w io.Writer) error {
 }
 
 // measureRow runs one workload with n clients for o.rounds rounds, and returns the figures of the
-// median round. The caller may also name a directory to use as a baseline. The rounds then
-// alternate between the mount and that directory.
+// median round. If the beside argument is not empty, it names a directory to compare the mount
+// with. Each round is then repeated in that directory.
 func (o *options) measureRow(c *load.Pool, w load.Workload, n int, p benchDirs, beside string) (result, error) {
 	j := load.Job{Workload: w.Name, Clients: n, Addresses: p.addresses(), For: o.duration, Locks: o.locks}
 	var held *memoryOfLocks

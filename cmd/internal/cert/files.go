@@ -54,8 +54,8 @@ func WriteNew(name string, text []byte, mode os.FileMode) (err error) {
 	return errors.Join(err, f.Chmod(mode), f.Sync(), atomicfile.SyncDir(filepath.Dir(name)))
 }
 
-// Write stores the certificate and its key in new files. If either fails, neither file is left
-// behind.
+// Write stores the certificate and its key in new files. If either write fails, neither file is
+// left behind.
 func (p Pair) Write(cert, key string) error {
 	if err := WriteNew(key, p.Key, 0o600); err != nil {
 		return err

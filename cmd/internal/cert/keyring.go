@@ -18,18 +18,19 @@ type Keyring struct {
 	own         *Source // nil unless OwnCertificates is among the secrets
 }
 
-// HostCredentials are the certificate files and gossip key that a host is explicitly configured
-// with, as opposed to those derived from a shared secret. In the file that lists a host's secrets,
-// the placeholder [OwnCertificates] stands for the HostCredentials.
+// HostCredentials holds a host's explicitly configured certificate files and gossip key. They are
+// the alternative to credentials that are derived from a shared secret. See [OwnCertificates].
 type HostCredentials struct {
 	Source    *Source
 	GossipKey []byte
 }
 
 // NewKeyring returns a Keyring with the gossip keys and certificates derived from the given
-// secrets. It issues this host's certificate for the given IP address or DNS name, which must be
-// the one that other hosts connect to. The HostCredentials are used only if one of the secrets is
-// the placeholder [OwnCertificates].
+// secrets. This host's certificate is issued for the given IP address or DNS name, which must be
+// the one that other hosts connect to.
+//
+// The list of secrets may include the special value [OwnCertificates]. For that entry, NewKeyring
+// uses the given HostCredentials instead of deriving anything.
 func NewKeyring(secrets Secrets, host string, own HostCredentials) (_ *Keyring, err error) {
 	if slices.Contains(secrets, OwnCertificates) && (own.Source == nil || len(own.GossipKey) == 0) {
 		return nil, errors.New(`its line "` + ownCertificatesLine + `" stands for --tls-ca, --tls-cert, --tls-key and --gossip-key-file; set all four, or remove the line`)

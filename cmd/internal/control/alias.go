@@ -31,8 +31,8 @@ func IsLockFile(path string) bool {
 	return err == nil && fs.IsLockFile(st.Ino)
 }
 
-// resourceOf strips any alias suffix, such as @ex, from a file's path in the tree (rel). It needs
-// the file's path in the mount (path) to tell whether the name is an alias.
+// resourceOf returns rel without its alias suffix, such as @ex. The path argument is the same
+// file's path in the mount. It is needed because a real file may also have a name that ends in @ex.
 func resourceOf(path, rel string) string {
 	if !IsAlias(path) {
 		return rel

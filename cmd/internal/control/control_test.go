@@ -8,7 +8,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A daemon has one mount per view, and these must be recognized as belonging to the same daemon.
+// A daemon can have several mounts. haveOneDaemon must recognize that they share a daemon.
 func TestMountsOfOneDaemonAreRecognized(t *testing.T) {
 	mount := func(pid string) Mount {
 		m := Mount{Point: t.TempDir()}

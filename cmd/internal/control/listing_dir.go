@@ -53,8 +53,8 @@ func (d openListing) open(name string, flags int) (*os.File, error) {
 	return os.NewFile(uintptr(fd), path), nil
 }
 
-// appendLocks appends the locks listed in the directory to the given slice. The boolean selects
-// whether to descend into subdirectories.
+// appendLocks appends the locks listed in the directory to the given slice. If below is true, it
+// includes subdirectories.
 func (d openListing) appendLocks(locks []Lock, below bool) ([]Lock, error) {
 	entries, err := d.file.ReadDir(-1)
 	if err != nil {
@@ -144,8 +144,9 @@ func (d openListing) readEntry(name string) (Lock, bool) {
 	return d.newLock(name, ParseLines(string(text)))
 }
 
-// newLock builds a Lock from the name and contents of a listing entry. The name has the form
-// FILE/NAME if the entry is in the subdirectory that lists a file's locks.
+// newLock builds a Lock from an entry under .lockfs/held or .lockfs/waiting. The entry is given by
+// its path relative to d. That is either a bare name, for a lock on d.path itself, or FILE/NAME,
+// for a lock on FILE.
 func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	file, name := filepath.Split(entry)
 	l, ok := parseEntry(name)

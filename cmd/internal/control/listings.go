@@ -74,8 +74,8 @@ func (m Mount) HeldAt(path string) ([]Lock, error) { return m.readListing("held"
 // WaitingAt returns the waiting requests at path only, not below it.
 func (m Mount) WaitingAt(path string) ([]Lock, error) { return m.readListing("waiting", path, false) }
 
-// RequestOf returns the first request that is waiting at path and was made by a process with the
-// given PID, on any host. It reads only that request's entry in the listing.
+// RequestOf finds a waiting request for path, given the requester's PID. The PID may be on any
+// host; the first match is returned. RequestOf does not read the details of other requests.
 func (m Mount) RequestOf(path string, pid int) (Lock, bool) {
 	dir, err := m.openListing("waiting", path)
 	if err != nil {

@@ -16,8 +16,8 @@ type Lock struct {
 	Range         string // for a byte-range lock, such as "0-99" or "100-"; otherwise empty
 	Host          string
 	PID           int
-	// PseudoPID identifies a process that is in a different PID namespace than the daemon. It is
-	// needed because the PID of such a process is reported as 0. It is empty for other processes.
+	// PseudoPID identifies a process whose PID is reported as 0, because it is in a different PID
+	// namespace than the daemon. For other processes, PseudoPID is empty.
 	PseudoPID string
 	UID       string    // user ID of the process; empty if unknown
 	Since     time.Time // when the lock was granted or, if it is waiting, requested
@@ -29,8 +29,9 @@ type Lock struct {
 // IsWaiting reports whether the lock has been requested but not yet granted.
 func (l Lock) IsWaiting() bool { return l.QueuePosition > 0 }
 
-// HolderName returns the process as HOST:PID, or as HOST:0#PSEUDOPID if its PID is unknown. The
-// "blocked-by" field uses the same form.
+// HolderName identifies the process that holds or requests the lock, as HOST:PID. If the PID is
+// unknown, the result is HOST:0# followed by l.PseudoPID. The "blocked-by" field uses the same
+// form.
 func (l Lock) HolderName() string {
 	name := l.Host + ":" + strconv.Itoa(l.PID)
 	if l.PseudoPID != "" {

@@ -185,8 +185,9 @@ func resolvePath(path string) (string, error) {
 	}
 }
 
-// innermostMount returns the innermost mount that contains an absolute path, and the corresponding
-// tree path. If two mounts share a mount point, the later one wins.
+// innermostMount returns the innermost mount that contains an absolute path. It also returns the
+// path relative to the root of the cluster's tree. If two mounts share a mount point, the later one
+// wins.
 func innermostMount(mounts []Mount, path string) (m Mount, rel string, ok bool) {
 	for _, c := range mounts {
 		r, err := filepath.Rel(c.Point, path)

@@ -31,8 +31,7 @@ func (d *daemon) runControlCommand(ctx context.Context, line string) (string, er
 	return "", fmt.Errorf("no such command; the commands are: leave, remove NAME [force], upgrade [now]")
 }
 
-// upgrade returns the cluster's format level as JSON. If the now argument is true, it raises the
-// level first.
+// upgrade returns the cluster's format level as JSON. If now is true, it first raises the level.
 func (d *daemon) upgrade(ctx context.Context, now bool) (string, error) {
 	if now {
 		if err := d.node.Upgrade(ctx); err != nil {

@@ -211,8 +211,9 @@ type shutdownReason struct {
 	handedOver bool // another daemon process has taken over
 }
 
-// awaitShutdown blocks until the daemon must shut down: because of a signal, `lockfs leave`, a
-// failure of the cluster node, a completed reload, or because its mounts are gone.
+// awaitShutdown blocks until the daemon must shut down, and returns the reason. That can be a
+// signal, `lockfs leave`, a failure of the cluster node, a completed reload, or the loss of the
+// mounts.
 func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 	var mountsEnded <-chan error
 	if !d.o.Witness {

@@ -15,8 +15,9 @@ import (
 // running. That is unsafe if the cluster no longer knows about its lock. In that case the daemon
 // must tell the command, through a mount, that the lock is gone before it exits.
 
-// mustDenyKeyedLocks reports whether the node has failed in a way that lets other hosts grant this
-// host's locks: the cluster has lost log entries, or was replaced by one restored from a snapshot.
+// mustDenyKeyedLocks reports whether the holders of keyed locks must be told that their locks are
+// gone. That is necessary if the cluster has lost log entries or was restored from a snapshot,
+// because it may then grant the same locks to other hosts.
 func (d *daemon) mustDenyKeyedLocks() bool {
 	return errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced)
 }
@@ -45,9 +46,10 @@ func (d *daemon) openSession(ctx context.Context) error {
 }
 
 // denyKeyedLocksAtStart tells the holders of keyed locks that their locks are gone. It is called
-// when the daemon cannot start because its cluster has lost log entries or was replaced. The
-// holders poll their keys through a mount, so it creates the mounts and waits long enough for one
-// poll. The mounts grant no locks.
+// when the daemon cannot start because its cluster has lost log entries or was replaced.
+//
+// Holders check their locks by polling a mount. The daemon therefore mounts the file system, and
+// waits long enough for every holder to poll once. It grants no locks in that time.
 func (d *daemon) denyKeyedLocksAtStart(shared *fs.HostMounts) {
 	// Drain first, because a replaced cluster may still have a quorum and open a session for this
 	// host.

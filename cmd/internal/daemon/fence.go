@@ -111,9 +111,8 @@ func (d *daemon) fenceCapability() string {
 type maintenanceRequest struct{ IsDisarmed bool }
 
 // noteMaintenance handles a notification that the watchdog was disarmed for maintenance, or
-// rearmed. While the watchdog is disarmed, this host refuses locks that have a reset fence.
-// noteMaintenance reads the new setting from disk, and tells the other hosts which fences this host
-// supports.
+// rearmed. It rereads the watchdog's state from disk, and announces which kinds of fence this host
+// supports. A host with a disarmed watchdog refuses locks that have a `reset` fence.
 func (d *daemon) noteMaintenance(r *maintenanceRequest) {
 	d.fence.ReadMaintenance()
 	d.log.Info("the watchdog was changed by command", "disarmed", r.IsDisarmed)

@@ -15,9 +15,10 @@ import (
 // has failed to take over.
 const successorExitTimeout = 10 * time.Second
 
-// handleHandoverRequest hands over to the new daemon that sent the request. If the handover fails,
-// the new daemon should exit. If it does not, and `lockfs reload` started it, this daemon kills it.
-// Otherwise `lockfs reload` would wait forever.
+// handleHandoverRequest hands over to the new daemon that sent the request.
+//
+// If the handover fails, the new daemon is expected to exit. One that hangs instead would block
+// `lockfs reload` forever, so it is killed if that command started it.
 func (d *daemon) handleHandoverRequest(c *socket.Conn, r *takeover.Request) {
 	next, openErr := unix.PidfdOpen(c.PeerPID(), 0)
 	if openErr == nil {

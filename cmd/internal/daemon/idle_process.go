@@ -54,13 +54,14 @@ func replaceProcess(signals chan os.Signal, args, environment []string) error {
 	return fmt.Errorf("run %s: %w", args, unix.Exec("/proc/self/exe", args, environment))
 }
 
-// IsIdle reports whether this process is a former daemon that re-executed itself after handing over
-// to a daemon in a newer container. Such a process must call [WaitIdle].
+// IsIdle reports whether this process has already handed its mounts over to a daemon in a newer
+// container. Such a process has no work left, and has re-executed itself only to wait. It must call
+// [WaitIdle].
 func IsIdle() bool { return os.Getenv(idleEnv) != "" }
 
-// WaitIdle blocks until SIGTERM or SIGINT arrives. It is called by a former daemon that has handed
-// its mounts over to a daemon in a newer container. If that daemon is told to stop in the meantime,
-// this process re-executes itself as a daemon and serves the mounts again.
+// WaitIdle blocks until SIGTERM or SIGINT arrives. A process calls it after handing its mounts over
+// to a successor in another container (see [IsIdle]). If the successor is told to stop first, this
+// process becomes a daemon again and takes the mounts back.
 func WaitIdle() error {
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, unix.SIGTERM, unix.SIGINT)

@@ -8,16 +8,15 @@ import (
 )
 
 // A leaseWatch estimates the remaining lease of every host, for the status page. The log does not
-// record when a renewal happened, so each lease is counted from the first call to leaseWatch.leases
-// that saw the renewal. The estimate may therefore be too long, by up to the interval between that
-// call and the previous one.
+// record when a renewal happened, so the leaseWatch uses the time at which it first noticed the
+// renewal. It checks only when it is queried, so an estimate may be too long by up to the time
+// between two queries.
 type leaseWatch struct {
 	mu       sync.Mutex
 	renewals map[uint64]renewal // by session
 }
 
-// A renewal identifies a session's latest renewal in the log, and records when leaseWatch.leases
-// first saw it.
+// A renewal records when a leaseWatch first noticed that a session had been renewed.
 type renewal struct {
 	index  uint64 // the renewal's log index
 	seenAt time.Time

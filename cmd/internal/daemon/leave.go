@@ -51,9 +51,10 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 // leaveTimeout limits how long this host waits for the cluster to remove it.
 const leaveTimeout = 30 * time.Second
 
-// leaveCluster removes this host from its cluster. It first lets processes release their locks,
-// until the --drain timeout passes or the hurry channel is closed. It then closes the session and
-// gives up the membership. The mounts stay up until the client has read the result.
+// leaveCluster removes this host from its cluster, as requested by `lockfs leave`.
+//
+// It first waits for processes to release their locks, for up to the --drain timeout. Closing the
+// channel cuts that wait short. The mounts stay up until `lockfs leave` has read the outcome.
 func (d *daemon) leaveCluster(l *leaveRequest, hurry <-chan struct{}) error {
 	d.drain(hurry)
 	if _, err := d.freeSlots(context.Background(), d.host.Name()); err != nil {

@@ -17,8 +17,8 @@ import (
 type previousMounts struct {
 	areUnused bool
 	reason    string // explains areUnused, for the log
-	// The record lists the previous daemon instances, along with any mounts that they created and
-	// that are still in use. It also holds the current boot ID and data directory.
+	// record lists the earlier daemon instances on this host, and those of their mounts that are
+	// still in use. It is saved for the next daemon, with this daemon's mounts added.
 	record mountuse.Record
 }
 
@@ -40,12 +40,13 @@ func checkPreviousMounts(node *cluster.Node, dataDir, bootID string, findUsers f
 	return e, nil
 }
 
-// recheckPause is the minimum time between two scans for users of previous mounts.
+// recheckPause is the minimum time between two scans for processes that still use an earlier
+// daemon's mounts.
 const recheckPause = 50 * time.Millisecond
 
-// watchPreviousMounts closes the sessions of previous daemons as soon as nothing uses their mounts.
-// It returns once those sessions are closed or have expired. The slice argument lists this daemon's
-// own mounts.
+// watchPreviousMounts waits until no process uses the mounts of this host's earlier daemons, and
+// then closes those daemons' sessions. It returns early if the sessions expire. The caller passes
+// the current daemon's mounts.
 func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) {
 	record := d.previousMounts.record
 	// If one of our mounts has the device number of a previous mount, that mount is gone: the
@@ -69,12 +70,11 @@ func (d *daemon) watchPreviousMounts(ctx context.Context, own []mountuse.Mount) 
 	}
 }
 
-// recordWith durably records this daemon's mounts for the next daemon, together with the previous
-// mounts that were still in use at startup.
+// recordWith saves a list of mounts to disk, for the next daemon to check. The list contains the
+// given mounts, plus any earlier daemons' mounts that were still in use at startup.
 //
-// It also records the given instance IDs. The next daemon assumes that the record lists every mount
-// of these instances that may be in use. The caller must omit any instance for which that is not
-// true.
+// The runs argument holds the IDs of the daemon instances that the list fully covers. It must not
+// include an instance that might have an unlisted mount in use.
 func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []mountuse.Mount) error {
 	e.record.Runs, e.record.Mounts = runs, slices.Concat(e.record.Mounts, mounts)
 	record, err := json.Marshal(e.record)
@@ -85,8 +85,8 @@ func (e previousMounts) recordWith(node *cluster.Node, runs []uint32, mounts []m
 }
 
 // recordMount records a new mount, so that the next daemon on this host can check whether the mount
-// is still in use. It must be called before any process can open a file in the mount. Pass true if
-// the mount has the allow_other option.
+// is still in use. It must be called before any process can open a file in the mount. The others
+// argument says whether the mount has the allow_other option.
 func (d *daemon) recordMount(mountPoint string, others bool) error {
 	m, err := mountuse.MountOf(mountPoint)
 	if err != nil {

@@ -29,10 +29,9 @@ type readyResponse struct{ Reason, Warning string }
 
 // handleReady reports whether this host can grant locks.
 //
-// The request may ask about one container's daemon, by its --instance ID. If that daemon has
-// already handed over to this one, it counts as ready only if it is able to take over again.
-// Otherwise a service manager might stop this daemon on seeing that the other is ready, and nothing
-// would serve the mounts.
+// A request may name a container by its --instance ID. An older container that has handed over to
+// this daemon is ready only if it can take the mounts back. This matters because a service manager
+// that sees it as ready may stop the current container.
 func (d *daemon) handleReady(r *readyRequest) readyResponse {
 	if err := d.Ready(); err != nil {
 		return readyResponse{Reason: err.Error()}

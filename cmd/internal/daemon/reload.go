@@ -70,8 +70,9 @@ func (d *daemon) reload(c *socket.Conn) {
 	}
 }
 
-// startSuccessor starts the installed program and waits until it is serving or has exited. It
-// returns the program's output on success, and an exit code on failure.
+// startSuccessor starts a new daemon from the currently installed lockfs binary, and waits until it
+// is serving or has exited. On success, it returns what the new daemon printed while starting. On
+// failure, it returns an exit code and an error.
 func (d *daemon) startSuccessor() (text string, code int, err error) {
 	d.startingSuccessors.Add(1)
 	defer d.startingSuccessors.Add(-1)

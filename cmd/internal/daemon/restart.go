@@ -44,8 +44,9 @@ func (d *daemon) restart() error {
 	return exit.Of("mount", program, syscall.Exec(program, args, environment))
 }
 
-// awaitOrRestart runs the await callback, which may block. If a reload requests a restart in the
-// meantime, awaitOrRestart cancels the callback's context and returns errRestart.
+// awaitOrRestart calls a function that blocks during startup, and returns its error. A reload at
+// this stage has nothing to hand over, so it restarts the daemon instead. If that happens,
+// awaitOrRestart cancels the function's context and returns errRestart.
 func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -67,9 +68,11 @@ func (d *daemon) awaitOrRestart(ctx context.Context, await func(context.Context)
 // can be restarted.
 const restartWaitTimeout = time.Second
 
-// reloadWhileWaiting restarts a daemon that is waiting for its cluster, provided that the new
-// settings are usable. It returns nil if the daemon is not waiting. The restart is delayed until
-// the caller closes responseSent, because the client would otherwise get no response.
+// reloadWhileWaiting handles `lockfs reload` for a daemon that is still waiting for its cluster. It
+// restarts the daemon if the new settings are valid. It returns nil if the daemon is not waiting.
+//
+// The caller must send the result to `lockfs reload`, and then close responseSent. The restart
+// waits for that, so that the response is not lost.
 func (d *daemon) reloadWhileWaiting(responseSent <-chan struct{}) *reloadResponse {
 	if d.isServing() || d.isReloaded {
 		return nil

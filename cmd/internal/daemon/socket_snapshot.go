@@ -38,8 +38,9 @@ func (d *daemon) sendSnapshot(c *socket.Conn) {
 	_ = c.Send(last) // if this fails, the reader sees an incomplete snapshot
 }
 
-// SaveSnapshot writes a snapshot from the daemon that uses the data directory dir to w. It returns
-// socket.ErrNoDaemon if no daemon is running.
+// SaveSnapshot fetches a snapshot from a running daemon and writes it to w. The daemon is
+// identified by its data directory. If none is running there, SaveSnapshot returns
+// socket.ErrNoDaemon.
 func SaveSnapshot(w io.Writer, dir string) error {
 	c, err := socket.Dial(dir)
 	if err != nil {

@@ -9,39 +9,41 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/socket"
 )
 
-// A standbyRequest offers a former daemon as a replacement for the running one. The sender has
-// handed over to a daemon in a newer container, but can serve the mounts again if that daemon
-// stops. The offer stands as long as the connection is open.
+// A standbyRequest registers its sender as a standby. A standby is a daemon that has handed over to
+// a newer container, but keeps running so that it can take the mounts back. The registration lasts
+// as long as the connection is open.
 type standbyRequest struct{ Instance string }
 
-// A standbyCall asks a former daemon to serve the mounts again, because the running daemon is about
-// to stop. It is the response to a standbyRequest.
+// A standbyCall tells the daemon in an older container to take the mounts back, because the current
+// daemon is about to stop. It is sent on the connection that carried the older daemon's
+// standbyRequest.
 type standbyCall struct{ TakeOver bool }
 
 const (
-	// standbyDelay is how long a daemon waits for its predecessor in another container to connect
-	// after a handover. The predecessor connects to offer itself as a replacement (see standbys).
+	// standbyDelay is how long a new daemon waits for the old one to reconnect after a handover
+	// between containers. The old daemon reconnects so that it can take the mounts back if the new
+	// one stops.
 	standbyDelay = 5 * time.Second
-	// handBackTimeout is how long a daemon that was told to stop waits for a former daemon to take
-	// the mounts back.
+	// handBackTimeout is how long an exiting daemon waits for the daemon in an older container to
+	// take over its mounts.
 	handBackTimeout = 10 * time.Second
 )
 
-// standbys tracks the former daemons that can replace this one. When a daemon hands over to one in
-// a newer container, its own container keeps running. The former daemon stays connected to the
-// running one, so that it can serve the mounts again if the running one is told to stop.
+// standbys tracks the daemons that can take over if this one is told to stop. A standby is a daemon
+// in an older container. It has handed over its mounts, but keeps running and stays connected to
+// the current daemon.
 type standbys struct {
 	mu        sync.Mutex
 	instances map[*socket.Conn]string
-	// The expected channel is closed once the previous daemon has connected to offer itself as a
-	// replacement, or standbyDelay has passed. It is nil if no such connection is expected.
+	// After a handover between containers, this channel is closed when the previous daemon
+	// reconnects or standbyDelay has passed. It is nil if there was no such handover.
 	expected    chan struct{}
 	markArrived func() // closes expected
 }
 
-// expect makes calls to s.find wait for the previous daemon to connect, for up to standbyDelay. It
-// is called right after a handover between containers, when the previous daemon has yet to offer
-// itself as a replacement for this one.
+// expect is called after a handover between containers. The previous daemon is about to reconnect,
+// so that it can take the mounts back later. Until it does, s.find blocks, for at most
+// standbyDelay.
 func (s *standbys) expect() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,8 +52,8 @@ func (s *standbys) expect() {
 	time.AfterFunc(standbyDelay, s.markArrived)
 }
 
-// serve handles a former daemon's offer to replace this daemon. It keeps the offer registered, and
-// blocks, until the former daemon disconnects.
+// serve registers the daemon at the other end of c as a standby, which can take over if this daemon
+// stops. It blocks until the connection closes, and then removes the registration.
 func (s *standbys) serve(c *socket.Conn, r *standbyRequest) {
 	_ = c.SetDeadline(time.Time{}) // if this fails, so does Receive
 	s.mu.Lock()
@@ -91,10 +93,9 @@ func (s *standbys) find(instance string) *socket.Conn {
 	return nil
 }
 
-// handBack asks a former daemon to take over from this one, and reports whether it did. It is
-// called after a signal has told this daemon to stop. A former daemon is available if it handed
-// over from an older container that is still running. Another signal aborts the wait, and is put
-// back into the signals channel.
+// handBack returns the mounts to the daemon in an older container, if one is still running, and
+// reports whether it succeeded. It is called after a signal has told this daemon to stop. If a
+// second signal arrives, handBack gives up and puts that signal back into the channel.
 func (d *daemon) handBack(signals chan os.Signal) bool {
 	if d.o.TakeOver != settings.TakeOverIfRunning {
 		return false

@@ -18,8 +18,7 @@ type startBlocker struct {
 	logAttrs []any  // key-value pairs for the log
 }
 
-// String returns the message for the user. It appends the entries of o.logAttrs that describe other
-// hosts.
+// String returns the message for the user, followed by any details about other hosts.
 func (o startBlocker) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.logAttrs, 2) {

@@ -22,7 +22,7 @@ var logLocation = map[bool]string{true: "disk", false: "memory"}
 // receives the log through a relay.
 var logSource = map[bool]string{true: "relay", false: "leader"}
 
-// diskState maps whether a host's disk is full to the text of its "disk" status field.
+// diskState gives the text of a host's "disk" status field. The key is true if the disk is full.
 var diskState = map[bool]string{true: "full"}
 
 // flagValue gives the value of a boolean field such as "witness": "1" for true, and "" for false.

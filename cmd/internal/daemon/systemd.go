@@ -16,9 +16,9 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// isService reports whether this daemon runs as a systemd service whose main process changes with
-// each reload. It returns false with --take-over=if-running. That setting is for containers, where
-// the new daemon starts in another container and so belongs to a separate service.
+// isService reports whether this daemon and its successors all belong to one systemd service. That
+// is not so with --take-over=if-running, where each daemon runs in its own container and therefore
+// in its own service.
 func (d *daemon) isService() bool {
 	return systemd.IsListening() && d.o.TakeOver != settings.TakeOverIfRunning
 }
@@ -54,9 +54,9 @@ func watchdogTimeout() time.Duration {
 // out of date.
 const statusInterval = 2 * time.Second
 
-// reportToManager keeps the service's status up to date, and feeds systemd's watchdog while the
-// daemon is healthy. It does so until the returned function is called. Each time it feeds the
-// watchdog, it also re-enables it, in case an earlier reload disabled it (see successorState).
+// reportToManager keeps the systemd service's status up to date until the returned function is
+// called. It also feeds systemd's watchdog while the daemon is healthy. An earlier reload may have
+// disabled the watchdog (see successorState), so every keep-alive message also re-enables it.
 func (d *daemon) reportToManager() (stop func()) {
 	if !systemd.IsListening() {
 		return func() {}

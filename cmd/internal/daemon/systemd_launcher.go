@@ -29,7 +29,8 @@ import (
 // If the new daemon fails, the launcher passes its exit code on to the old daemon. All of this is
 // implemented on the new daemon's side, so it works with an old daemon of any version.
 
-// launcherEnv is the environment variable that tells the new daemon its launcher's PID.
+// launcherEnv is the environment variable that holds the PID of a new daemon's launcher. The
+// launcher is the short-lived parent process that starts the daemon during a reload under systemd.
 const launcherEnv = "LOCKFS_LAUNCHER"
 
 // dismissSignal tells a launcher (see launchSuccessor) to exit.

@@ -22,10 +22,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// takeOver takes over the running daemon's mounts. During a reload, it is called instead of start.
-// Until the old daemon commits to the handover by sending a takeover.Decision, takeOver changes
-// nothing and can be canceled through ctx. The reload cannot be undone after that, so takeOver
-// first checks for everything that could keep this process from serving.
+// takeOver starts this daemon during a reload, by taking over the old daemon's mounts.
+//
+// The reload becomes irreversible when the old daemon sends a takeover.Decision. Before that point,
+// takeOver checks everything that could keep this process from serving. Until then it changes
+// nothing, and can be canceled through ctx.
 func (d *daemon) takeOver(ctx context.Context) error {
 	d.isReloaded = true
 	log := new(pendingLog)
@@ -36,9 +37,9 @@ func (d *daemon) takeOver(ctx context.Context) error {
 	return d.reopenLog(next, log, since)
 }
 
-// obtainMounts runs the handover protocol, and returns once this process is serving the mounts. It
-// returns the handover for the cluster node, and the time at which requests were paused, as
-// measured by CLOCK_BOOTTIME.
+// obtainMounts runs the handover protocol until this process is serving the mounts. It returns the
+// state from which the cluster.Node must start, and the CLOCK_BOOTTIME time at which requests were
+// paused.
 func (d *daemon) obtainMounts(ctx context.Context, log *pendingLog) (_ *cluster.Handover, since time.Duration, err error) {
 	serves := false
 	defer func() {
@@ -151,9 +152,9 @@ func (d *daemon) requestHandover(ctx context.Context, c *socket.Conn) (a takeove
 	return a, s, c.Send(takeover.Report{})
 }
 
-// checkSettings returns an error if this process's settings prevent it from replacing the running
-// daemon. It is given that daemon's PID, its response to the handover request, and its view of the
-// state. If the checks pass, checkSettings also creates d.fence and checks the watchdog.
+// checkSettings returns an error if this process's settings prevent it from replacing the old
+// daemon. The pid, response and view all come from the old daemon. As a last step, checkSettings
+// creates d.fence and verifies the watchdog.
 func (d *daemon) checkSettings(ctx context.Context, pid int, a *takeover.Response, v *state.View) error {
 	if err := d.o.CheckPorts(pid); err != nil {
 		return err
@@ -239,8 +240,10 @@ func (d *daemon) keepSessionSettings() {
 }
 
 // reopenLog opens this host's copy of the replicated log, once the old daemon has closed it. Until
-// then, requests that need the cluster wait. If reopenLog fails, the host loses all its locks. It
-// therefore fails only if the log is unusable, and turns other problems into warnings.
+// then, requests that need the cluster wait.
+//
+// An error here costs the host all its locks. reopenLog therefore fails only if the log is
+// unusable, and turns other problems into warnings.
 func (d *daemon) reopenLog(next *cluster.Handover, log *pendingLog, since time.Duration) error {
 	d.keepSessionSettings()
 	if d.o.Reset && d.o.TakeOver == settings.TakeOverIfRunning {

@@ -31,7 +31,8 @@ type commandResponse struct {
 	Failed string // the error message; empty on success
 }
 
-// commandTimeout limits how long a command may run, as package fs does for .lockfs/control.
+// commandTimeout limits how long the daemon spends on a control command that arrives through its
+// socket. Commands written to .lockfs/control have the same limit.
 const commandTimeout = time.Minute
 
 // handleCommand runs a command that was received through the socket, and sends the response.
@@ -56,8 +57,8 @@ func (d *daemon) awaitCommands() {
 	defer d.commands.Unlock()
 }
 
-// RunCommand sends a .lockfs/control command to the daemon that uses the data directory dir, and
-// returns its response. op names the user's command in errors.
+// RunCommand sends a line in the syntax of .lockfs/control to a daemon, and returns the response.
+// The daemon is identified by its data directory. Errors name op as the operation that failed.
 func RunCommand(op, dir, line string) (string, error) {
 	var a commandResponse
 	if err := queryDaemon(dir, request{Command: &commandRequest{line}}, &a); err != nil {

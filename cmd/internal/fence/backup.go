@@ -13,8 +13,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// runGuardBackup sends SIGSTOP to any holders that still exist shortly after the guard should have
-// killed them. It runs until Close.
+// runGuardBackup acts as a backup in case the guard fails to kill a holder on time. It sends
+// SIGSTOP to any such holder. It runs until Close is called.
 func (c *Client) runGuardBackup() {
 	timer, err := boottime.NewTimer()
 	if err != nil {
@@ -66,7 +66,7 @@ func (c *Client) stopOverdueHolders() (next time.Duration) {
 }
 
 // stopProcesses sends SIGSTOP to the given processes, their descendants and the members of the
-// given cgroups. It skips the PIDs in the last argument.
+// given cgroups. It skips the PIDs listed in spared.
 func stopProcesses(processes []Process, cgroups []string, spared []int) {
 	trees := []*kill.Tree{{Spared: spared, SparesWatchers: true}}
 	isOpen := map[uint32]bool{}

@@ -21,12 +21,12 @@ import (
 // threads, the lister therefore caches the list briefly. It updates the list by checking only the
 // PIDs that the kernel has allocated since.
 type childLister struct {
-	// mu is held while reading /proc/PID/task/TID/children, because hundreds of concurrent reads
-	// would leave too little CPU time for renewing the lease.
+	// mu serializes reads of the children files in /proc. Hundreds of concurrent reads would leave
+	// too little CPU time for renewing the lease.
 	//
-	// Reading /proc/PID/stat while holding mu could deadlock. The read waits for any execve(2) in
-	// that process. The execve may be closing a lock's descriptor, and the daemon needs mu to
-	// handle that close.
+	// The daemon needs mu to handle a close, so code that holds mu must never wait for one. In
+	// particular, it must not read /proc/PID/stat. That read waits for any execve(2) in the
+	// process, and execve may be closing a lock's descriptor.
 	mu    sync.Mutex
 	lists map[int]childList
 }
@@ -38,8 +38,8 @@ type childList struct {
 }
 
 const (
-	// fewThreads is the largest number of threads for which rereading a process's children is as
-	// cheap as updating a cached list.
+	// fewThreads is the thread count up to which a process's list of children is not worth caching.
+	// Building the list takes one /proc read per thread.
 	fewThreads = 32
 	// childListTTL is how long the list of a process's children is cached. The kernel cannot cycle
 	// through all PIDs in so short a time, so no PID is reused while the list is cached.
@@ -48,9 +48,9 @@ const (
 	// checks the parent of each newly allocated PID. If there are more new PIDs than this, the list
 	// is reread from /proc instead.
 	maxNewPIDs = 4096
-	// unfinishedForks is how many older PIDs are rechecked when a cached list of children is
-	// updated. A child gets its PID before /proc lists it as a child. The cached list may therefore
-	// lack a child whose PID is just below childList.lastPID.
+	// unfinishedForks is a safety margin for updating a cached list of children. The update checks
+	// the PIDs allocated since the list was read, plus this many earlier ones. Those may belong to
+	// forks that were still in progress, and so were missing from /proc.
 	unfinishedForks = 64
 )
 
@@ -68,10 +68,10 @@ func (l *childLister) list(pid uint32) []int {
 	return known.complete(pid, lastPID)
 }
 
-// read returns a process's children, from the cache if possible. A cached list may lack the newest
-// children. In that case read also returns the last PID that the kernel has allocated, which the
-// caller must pass to childList.complete to find them. For a freshly read list, it returns 0
-// instead of that PID.
+// read returns a process's children, from the cache if possible.
+//
+// A cached list may lack the newest children, so the caller must pass lastPID to childList.complete
+// to add them. lastPID is the kernel's most recently allocated PID, or 0 if the list is fresh.
 func (l *childLister) read(parent *kill.Process, now time.Duration) (known childList, lastPID int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -94,8 +94,9 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 	return l.lists[parent.PID], 0
 }
 
-// complete returns the PIDs of a process's children, including any that were forked after c was
-// read. It finds those by checking the parent of each new PID up to lastPID.
+// complete returns the children listed in c, plus any that the parent has forked since. To find the
+// new ones, it checks every PID that the kernel has allocated in the meantime. lastPID is the most
+// recent of these.
 func (c childList) complete(parent uint32, lastPID int) []int {
 	pids := slices.Clone(c.pids)
 	for pid := max(c.lastPID-unfinishedForks, 1); pid <= lastPID; pid++ {

@@ -21,9 +21,9 @@ type Config struct {
 	LogFormat string  // the guard's log format: text or json
 	Logger    *slog.Logger
 
-	// IsServing reports whether this daemon process is responsible for the holders of fenced locks.
-	// Only the process that renews the lease is. During a reload, IsServing therefore returns false
-	// in the new daemon until it takes over, and in the old daemon once it has handed over.
+	// IsServing reports whether this daemon process renews the lease, and so is responsible for the
+	// holders of fenced locks. During a reload, it returns false in the new daemon until that one
+	// takes over, and in the old daemon after it has handed over.
 	IsServing func() bool
 }
 

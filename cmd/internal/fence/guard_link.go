@@ -93,7 +93,8 @@ func (c *Client) keepLink() {
 	}
 }
 
-// awaitNeed waits until a connection is needed. It returns false after Close.
+// awaitNeed blocks until the Client has a reason to connect to the guard: a pending request, a
+// fenced holder, or a watchdog that may be armed. It returns false after Close.
 func (c *Client) awaitNeed() bool {
 	for {
 		c.mu.Lock()
@@ -122,8 +123,8 @@ func (c *Client) failCalls(err error) {
 	c.calls = nil
 }
 
-// serveConnection sends calls and handles the guard's messages until the connection fails, and
-// returns the cause.
+// serveConnection sends queued requests to the guard and handles the guard's messages. It runs
+// until the connection fails, and returns the cause.
 func (c *Client) serveConnection(conn *socket.Conn) error {
 	hello := newCall(c.makeHello())
 	c.mu.Lock()

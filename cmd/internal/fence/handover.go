@@ -76,9 +76,10 @@ func (c *Client) Import(x Handover) error {
 }
 
 // HasFormerHolders reports whether a previous daemon's guard may still be responsible for any
-// holders. If so, the client connects to that guard after Start, so that this daemon learns when
-// those holders are killed. Connecting also keeps this daemon from being killed along with a
-// holder, because the guard never kills a process that is connected to it.
+// holders. If so, c connects to that guard after Start, to learn when those holders are killed.
+//
+// The connection also protects this daemon, in case the guard counts it among a holder's processes.
+// The guard never kills a process that is connected to it.
 func (c *Client) HasFormerHolders() bool {
 	conn, err := guard.Dial(c.config.DataDir)
 	if errors.Is(err, guard.ErrNotRunning) {

@@ -13,22 +13,24 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// Processes lists the processes that make up a holder. The guard kills their descendants too. The
-// slices are never modified in place, so a copy can be read without the client's mutex.
+// Processes lists the processes that make up a holder. To terminate the holder, the guard kills
+// them and their descendants. The slices are never modified in place, so a copy can be read without
+// holding Client.mu.
 type Processes struct {
 	First   []Process // the requester, and the processes that passed the descriptor to it
 	Heirs   []Process // processes that may have inherited the descriptor from these or other heirs
 	Comm    string    // the requester's command name
 	HasDied bool      // a signal killed the holder, so its remaining processes must die; see diesWith
 
-	// HasStrangers is true if other processes may share the descriptor without holding the lock.
-	// That happens if the lock belongs to the requesting process rather than the descriptor, as
-	// with F_SETLK, and another process opened the descriptor.
+	// HasStrangers is true if having the descriptor does not imply holding the lock. An F_SETLK
+	// lock, for example, belongs only to the process that requested it. If that process did not
+	// open the file itself, unrelated processes may share the descriptor.
 	HasStrangers bool
 }
 
-// A Process identifies a process by its PID and a time at which it had that PID, so that PID reuse
-// can be detected.
+// A Process identifies a process in a way that is safe against PID reuse. Seen is a time at which
+// the process was known to exist. A process with the same PID that started later is a different
+// one.
 type Process struct {
 	PID  uint32
 	Seen time.Duration
@@ -93,12 +95,9 @@ func findProcesses(f *lockd.FencedHolder) (p Processes) {
 // of close-on-exec descriptors.
 var searchMu sync.Mutex
 
-// findSharers scans the machine for processes that have the holder's descriptor but are not yet in
-// p.
-//
-// The descriptor may have been passed on before the lock was requested. One sign of that is an
-// earlier close by a process that inherited it. For example, in `exec 9>FILE; date; flock 9`,
-// date(1) inherits the descriptor and closes it on exit.
+// findSharers scans the whole machine for processes that share the holder's descriptor but are not
+// yet listed in p. The scan is needed when the descriptor may have reached processes that cannot be
+// found by their ancestry.
 func (p *Processes) findSharers(f *lockd.FencedHolder) (heirs []Process) {
 	if p.HasStrangers {
 		return nil
@@ -124,9 +123,8 @@ func (p *Processes) has(pid uint32) bool {
 }
 
 // diesWith reports whether the death of the given process counts as the death of the whole holder.
-// It returns false while any other original process is alive, meaning the lock's requester or a
-// process that passed the descriptor to it. For example, a subshell may die while its parent shell
-// keeps using the lock.
+// It does not count while another process in p.First is alive. For example, a subshell may die
+// while its parent shell keeps using the lock.
 func (p *Processes) diesWith(pid uint32) bool {
 	return p.has(pid) && !slices.ContainsFunc(p.First, func(x Process) bool { return x.PID != pid && isAlive(x) })
 }
@@ -141,11 +139,12 @@ func isAlive(p Process) bool {
 }
 
 // findHeirs returns the likely heirs of a process that is closing a fenced lock's descriptor. The
-// guard must be told about them immediately, because the process may be about to exit, and the
-// guard could not find them afterwards.
+// guard must be told about them immediately. If the process exits, its children are reparented and
+// cannot be traced to it.
 //
-// If the process is being killed, findHeirs returns every child. Otherwise it returns the nearest
-// descendants that have the file open, such as the child of a program that daemonizes.
+// Normally the heirs are the children that have the file open. If a child does not have it open,
+// that child's own children are checked, and so on. If the process is being killed, all its
+// children count as heirs.
 func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.FencedHolder, isKilled bool) (heirs []Process) {
 	if !isKilled && f.File == (process.File{}) {
 		return nil
@@ -168,8 +167,8 @@ func (p *Processes) findHeirs(children *childLister, closer uint32, f *lockd.Fen
 	return heirs
 }
 
-// addHeirs appends heirs and drops earlier ones that have exited. It does not read /proc, so it
-// never blocks.
+// addHeirs adds the given processes to p.Heirs, and removes the entries whose processes have
+// exited. It does not read /proc, so it never blocks.
 func (p *Processes) addHeirs(heirs []Process) {
 	hasEnded := func(p Process) bool { return unix.Kill(int(p.PID), 0) == unix.ESRCH }
 	p.Heirs = append(slices.DeleteFunc(slices.Clone(p.Heirs), hasEnded), heirs...)

@@ -19,16 +19,15 @@ const defaultGCPercent = 100
 // keeps the whole state in memory, so memory use matters more than collection time.
 const minGCPercent = 50
 
-// These constants limit the headroom of a very large heap, that is, how much it may grow between
-// collections.
+// These constants limit how much a very large heap may grow between collections. That amount is its
+// headroom.
 //
-// A collection's cost depends on how much of the heap contains pointers. Locks and files contain
-// pointers, but the files' values do not. The headroom is therefore a fixed share (minGCPercent) of
-// only the part with pointers. As locks are added, collections become rarer in proportion to their
-// cost, so the cost per lock stays constant.
+// A collection's cost depends on the part of the heap that contains pointers, which excludes the
+// files' values. The headroom is proportional to that part, so that the cost per lock stays
+// constant as locks are added.
 //
-// The result is clamped between largeHeapHeadroom and maxHeapHeadroom. Finally, leastGCPercent sets
-// a floor as a share of the whole heap.
+// The headroom is kept between largeHeapHeadroom and maxHeapHeadroom, but is never less than
+// leastGCPercent of the whole heap.
 const (
 	largeHeapHeadroom = 256 << 20
 	maxHeapHeadroom   = 768 << 20
@@ -38,9 +37,9 @@ const (
 // gcPercent returns the percentage by which the heap may grow before the next collection. Its
 // arguments are the size of the live heap and the size of the part that contains pointers.
 //
-// A small heap may grow by smallHeapHeadroom minus a quarter of its own size. The deduction saves
-// memory, because a daemon's first locks partly take the place of garbage. A larger heap may grow
-// by minGCPercent, and a very large one by less (see largeHeapHeadroom).
+// A small heap may grow by about smallHeapHeadroom. To save memory, that allowance shrinks by a
+// quarter of the heap's size. A larger heap may grow by minGCPercent. A very large heap has its own
+// limits (see largeHeapHeadroom).
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)

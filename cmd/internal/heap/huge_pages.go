@@ -21,8 +21,8 @@ import (
 
 const (
 	hugePageSize = 2 << 20
-	// leastHeapForHugePages is the size, in bytes, at which moving the heap into huge pages becomes
-	// worth the cost of copying. Only the part of the heap that contains pointers counts.
+	// leastHeapForHugePages is the smallest heap that is worth copying into huge pages. It is
+	// measured in bytes, and counts only memory that contains pointers.
 	leastHeapForHugePages = 128 << 20
 	hugePageSetting       = "/sys/kernel/mm/transparent_hugepage/enabled"
 )

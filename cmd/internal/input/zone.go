@@ -34,9 +34,11 @@ func Zone(name string) (*time.Location, bool) {
 // more lenient, and would mistake the name of a nonexistent zone, such as Etc/GMT+15, for a rule.
 var posixRule = regexp.MustCompile(`^([A-Za-z]{3,}|<[^>]+>)[-+]?[0-9]`)
 
-// parsePOSIXRule parses a rule such as CET-1CEST,M3.5.0,M10.5.0/3. Go reads such rules only as the
-// footer of a zone file (RFC 8536), so this builds a file with no transitions and one zone, "?".
-// Go falls back to that zone if the footer is malformed.
+// parsePOSIXRule parses a time zone rule such as CET-1CEST,M3.5.0,M10.5.0/3.
+//
+// Go accepts such a rule only as the footer of a zone file (RFC 8536), so parsePOSIXRule wraps it
+// in a minimal file. The file's only zone is named "?". Go silently uses that zone if the rule is
+// malformed, so seeing the name means that parsing failed.
 func parsePOSIXRule(rule string) (*time.Location, bool) {
 	header := "TZif2" + strings.Repeat("\x00", 15+4*4) + "\x00\x00\x00\x01" + "\x00\x00\x00\x02"
 	block := header + "\x00\x00\x00\x00\x00\x00" + "?\x00"

@@ -140,8 +140,9 @@ type joiner struct {
 	noStart    bool
 	timeout    time.Duration
 	notes      io.Writer
-	// changesKind is true if this invocation's --witness and --transient flags override the values
-	// that an earlier `lockfs join` stored.
+	// changesKind is true if this invocation decides anew what kind of host this is: ordinary,
+	// witness or transient. The --witness and --transient flags then override what an earlier
+	// `lockfs join` stored.
 	changesKind bool
 
 	setup      settings.Setup
@@ -317,8 +318,11 @@ func (j *joiner) startService() error {
 }
 
 // awaitReady waits until the daemon has joined the cluster named in the invitation and is ready to
-// grant locks. It is given the time at which `lockfs join` started the systemd service, or the zero
-// time if the service was already running.
+// grant locks.
+//
+// The started argument is when `lockfs join` started the systemd service, or zero if it was already
+// running. If a newly started service fails, awaitReady returns the last error that it logged after
+// that time.
 func (j *joiner) awaitReady(ctx context.Context, started time.Time) error {
 	ctx, cancel := context.WithTimeout(ctx, j.timeout)
 	defer cancel()

@@ -52,17 +52,16 @@ func (j *joiner) check(ctx context.Context) error {
 // isOwnCluster reports whether the invitation is for the cluster that this host already belongs to.
 //
 // A matching cluster ID is not always enough. If a cluster is created in a machine image, every
-// clone of the image runs a separate one-host cluster with the same ID. A host that is its
-// cluster's only member therefore counts an invitation as its own only if the invitation has the
-// host's address.
+// clone of the image runs a separate one-host cluster with the same ID. If this host is its
+// cluster's only member, the invitation must therefore also come from this host's address.
 func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 	inviter := j.invitation.Hosts[0]
 	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
 	return own.Cluster == j.invitation.Cluster && (own.Tree.Hosts > 1 || isOwnInvitation)
 }
 
-// checkService verifies that the machine can mount FUSE file systems, and that join is able to stop
-// and start the daemon if it needs to.
+// checkService verifies that the machine can mount FUSE file systems, and that `lockfs join` can
+// stop and start the daemon if necessary.
 func (j *joiner) checkService() (err error) {
 	if !j.noStart {
 		j.service, err = readService()

@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// readCgroup returns the processes that have a thread in the cgroup dir or in a cgroup below it.
-// Their children in other cgroups are not included. A missing cgroup counts as empty. After an
-// error, the list may be incomplete.
+// readCgroup returns the processes that have a thread in a cgroup or in any cgroup below it. The
+// cgroup is given by its directory. Child processes that are in other cgroups are not included. A
+// missing cgroup counts as empty. After an error, the list may be incomplete.
 func readCgroup(dir string) (pids []int, err error) {
 	text, err := process.ReadFileAt(unix.AT_FDCWD, dir+"/cgroup.procs")
 	isThreaded := errors.Is(err, unix.EOPNOTSUPP)
@@ -49,8 +49,8 @@ func readCgroup(dir string) (pids []int, err error) {
 // caller's cgroup must be delegated to the caller's user. Errors are ignored: the processes stay
 // alive and Tree.Survivors reports them.
 //
-// The processes could have been started in a child cgroup instead. However, programs look up their
-// resource limits in their own cgroup, so they would miss the limits that are set on the caller's.
+// We deliberately do not start processes in a child cgroup. Programs look up resource limits in
+// their own cgroup, so they would not see the limits of the caller's cgroup.
 func killInCgroup(pids []int) {
 	if len(pids) == 0 || !isOwnProc() {
 		return

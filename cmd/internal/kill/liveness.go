@@ -16,8 +16,9 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// A liveness describes whether a thread or process can still write. A process's liveness is the
-// maximum over its threads.
+// A liveness describes how far a thread or process is from being dead, and so whether it could
+// still write to files. The values are ordered from dead to alive. A process has the highest value
+// of any of its threads.
 type liveness int
 
 const (

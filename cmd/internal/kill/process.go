@@ -96,8 +96,8 @@ func (p *Process) exists() bool {
 	return err == nil || errors.Is(err, unix.EPERM)
 }
 
-// CountThreads returns the number of threads, or 0 if the process was reaped or is hidden. It costs
-// only one stat call.
+// CountThreads returns the number of threads. It returns 0 if the process was reaped, or if /proc
+// hides it (the hidepid option). It costs only one stat call.
 func (p *Process) CountThreads() int {
 	var st unix.Stat_t
 	if unix.Fstatat(p.dir, "task", &st, 0) != nil {
@@ -151,7 +151,7 @@ func (f fields) number(name string) int {
 	return n
 }
 
-// state returns a thread's state letter, such as 'R', or 0 if it is missing.
+// state returns a thread's state letter, such as 'R'. It returns 0 if f has no State field.
 func (f fields) state() byte { return (f.text("State") + "\x00")[0] }
 
 // isDying reports whether a thread has released its memory or has SIGKILL pending.

@@ -85,8 +85,9 @@ type stopProgress struct {
 	isQuiescent bool         // no member could have been forking during that pass
 }
 
-// Stop sends SIGSTOP to every process in the trees. It repeats this until it finds no process that
-// is new or may be forking, or until stopTimeout has passed. It is the first step of Kill.
+// Stop sends SIGSTOP to every process in the trees. It is the first step of Kill. A process may
+// fork before the signal takes effect, so Stop repeats until all have stopped and no new ones
+// appear. It gives up after stopTimeout.
 func Stop(trees ...*Tree) {
 	var all []*stopProgress
 	for _, t := range trees {

@@ -39,9 +39,8 @@ type Tree struct {
 	Cgroup string
 	// Spared lists PIDs that are excluded along with their descendants. PID 1 is always spared.
 	Spared []int
-	// SparesWatchers, if true, excludes processes that only monitor their descendants and have
-	// declared so with DeclareWatcher. The descendants of such a process are still members of the
-	// tree.
+	// SparesWatchers, if true, excludes from the tree any process that has called [DeclareWatcher].
+	// The descendants of such a process are still members.
 	SparesWatchers bool
 
 	seen      map[int]*Process
@@ -75,9 +74,8 @@ func (t *Tree) Close() {
 	t.seen = nil
 }
 
-// Members returns the PIDs of the tree's members. The result also includes the processes listed in
-// t.Parents. The tree remembers each process that Members finds, so that reparenting does not
-// remove the process from the tree.
+// Members returns the PIDs of the processes that are currently in the tree, plus those in
+// t.Parents. A member that has been found once stays in the tree even if it is reparented.
 func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil))) }
 
 // Signal sends a signal once to each process in the tree, parents first.
@@ -217,9 +215,8 @@ func (w *treeWalk) visit(p *Process) {
 
 func (w *treeWalk) isSpared(pid int) bool { return pid == 1 || slices.Contains(w.tree.Spared, pid) }
 
-// visitPID visits the process with the given PID. The PID may have been reused since the caller
-// listed it. If the caller names a parent, visitPID therefore verifies that the process is that
-// parent's child, except for a process that is already in Tree.seen.
+// visitPID visits the process with the given PID. If parent is not nil, a newly found process must
+// be its child. This guards against the PID having been reused since the caller listed it.
 func (w *treeWalk) visitPID(pid int, parent *Process) {
 	if w.visited[pid] || w.isSpared(pid) || pid == ownPID() {
 		return
@@ -243,9 +240,9 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 	w.visit(p)
 }
 
-// isChildOf reports whether p is a child of the given parent. The parent has just listed this PID
-// as a child, but the PID may have been reused since. A process that /proc hides is assumed to be a
-// child.
+// isChildOf reports whether p is a child of the given parent. It is used to rule out PID reuse
+// after p's PID was found in the parent's list of children. A process that /proc hides is assumed
+// to be a child.
 func (p *Process) isChildOf(parent *Process) bool {
 	status := p.status()
 	return status == "" || status.number("PPid") == parent.PID && parent.exists()

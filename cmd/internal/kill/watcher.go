@@ -6,14 +6,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// maxWatcherThreads is the largest number of threads that a process can have for its call to
-// DeclareWatcher to count. DeclareWatcher marks the process by starting a specially named thread.
-// Finding the mark means reading the name of every thread, which would be slow for a large program.
+// maxWatcherThreads limits the cost of checking whether a process has called DeclareWatcher. The
+// check reads the name of every thread. A process with more threads than this is assumed not to
+// have made the call.
 const maxWatcherThreads = 128
 
 // DeclareWatcher declares that from now on the calling process only monitors its descendants. The
-// process must start no more children, and must do no work that relies on the lock that the
-// descendants hold.
+// process must start no more children, and must do no work that needs the protection of a lock.
 //
 // If [Tree.SparesWatchers] is set, killing the tree leaves this process alive, so that it can
 // report the death of its descendants. Children do not inherit the declaration.

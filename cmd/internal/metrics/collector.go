@@ -207,7 +207,7 @@ func (g collection) sendState(s *Sources) {
 	}
 }
 
-// sendUsers sends each user's resource usage, and the total and per-user limits.
+// sendUsers emits the metrics for each user's resource usage and for the limits on that usage.
 func (g collection) sendUsers(h *lockd.Host) {
 	for uid, u := range h.UsageByUser() {
 		for resource, n := range map[string]int{

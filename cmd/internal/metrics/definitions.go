@@ -89,8 +89,10 @@ var (
 	hosts          = gauge("hosts", "Hosts in the cluster, by role and state.", "role", "state")
 )
 
-// Metrics for usage and limits. The resource label is nodes, bytes, persistent-locks or ranges
-// (cluster-wide), or locks, waiters or client-memory (per host).
+// Metrics for usage and limits. The "resource" label has these values:
+//
+//   - counted across the cluster: "nodes", "bytes", "persistent-locks", "ranges"
+//   - counted per host: "locks", "waiters", "client-memory"
 var (
 	userUsage  = gauge("user_usage", "A user's usage of a resource, if it is not zero.", "uid", "resource")
 	userLimit  = gauge("user_limit", "Limit on each non-root user's usage of a resource, if there is one.", "resource")

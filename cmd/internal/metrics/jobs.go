@@ -11,8 +11,8 @@ import (
 // Anyone can read the metrics, so jobs are only counted and never labeled by path.
 var jobs = gauge("jobs", "Scheduled jobs in the cluster, by state and by the owner of the job's file.", "state", "uid")
 
-// sendJobs sends the number of jobs in each state, including zeros, for root and for every user who
-// owns a job.
+// sendJobs emits metrics that count the periodic jobs (`lockfs run --once-per`) by owner and
+// job.State. Counts of zero are included, and root is always listed as an owner.
 func (g collection) sendJobs(v *state.View) {
 	counts, now := map[uint32]map[job.State]uint64{0: {}}, time.Now()
 	for n := range v.JobFiles() {

@@ -31,25 +31,24 @@ import (
 	"github.com/lockfs/lockfs/fs/mountinfo"
 )
 
-// Record lists a daemon's mounts, plus those of previous daemons that were still in use when it
-// started.
+// A Record lists the mounts that processes on this host may still be using. These are one daemon's
+// own mounts, plus any earlier mounts that were still in use when that daemon started.
 type Record struct {
 	BootID string  `json:"boot_id"` // the boot during which the mounts were made; see BootID
 	Mounts []Mount `json:"mounts"`
-	// Runs lists the daemon instances for which this Record is complete, by lockd.Host.InstanceID.
-	// If one of these instances has a mount that may still be in use, that mount is in Mounts.
+	// Runs holds the IDs of the daemon instances that this Record fully covers (see
+	// lockd.Host.InstanceID). Any mount of theirs that may still be in use is listed in Mounts.
 	// Version 0.6 and earlier leave Runs empty.
 	Runs      []uint32 `json:"runs,omitempty"`
 	Directory string   `json:"directory,omitempty"` // device and inode of the data directory
 }
 
 // SetDirectory stores the identity of the data directory in r. The caller must have locked the
-// directory.
+// directory, which proves that no other daemon is using it.
 //
-// The lock proves that the recorded daemons have exited, but only if they used this very directory.
-// If the directory is a copy, they may still be running, and FindUsers must not abort their mounts.
-// SetDirectory then clears each Mount.Serial, because FindUsers aborts a mount only if that number
-// confirms the mount's identity.
+// If r names a different directory, this one may be a copy, and the original's daemon may still be
+// running. FindUsers must not abort that daemon's mounts. SetDirectory prevents this by clearing
+// each Mount.Serial, without which a mount is never aborted.
 func (r *Record) SetDirectory(path string) error {
 	var st unix.Stat_t
 	if err := unix.Stat(path, &st); err != nil {
@@ -159,9 +158,9 @@ func CanCloseSessions(r Record, bootID string, findUsers func([]Mount) (Users, e
 
 // FindUsers finds the processes that may still be using the mounts of previous daemons.
 //
-// It first unmounts any mounts that have no daemon and are not in use. It scans all processes only
-// if some mounts remain. If a mount still exists although the scan found no process using it, it
-// must be in use by a process that /proc does not show.
+// It first unmounts any mounts that have no daemon and are not in use. If some mounts remain, it
+// scans all processes. A remaining mount with no visible user must be in use by a process that
+// /proc hides, so FindUsers sets Users.HasInvisible.
 func FindUsers(mounts []Mount) (Users, error) {
 	var left []Mount
 	for _, m := range mounts {
@@ -179,7 +178,8 @@ func FindUsers(mounts []Mount) (Users, error) {
 	return users, err
 }
 
-// stillExists reports whether a previous daemon's mount still exists, even if it is detached.
+// stillExists reports whether a previous daemon's mount still exists in the kernel, even after a
+// lazy unmount.
 func stillExists(m Mount) bool { return fusectl.Exists(unix.Minor(m.Dev)) && !isReused(m) }
 
 // unmountDead unmounts a mount whose daemon is gone, unless a process in this mount namespace is
@@ -240,13 +240,12 @@ func abort(m Mount) bool {
 	return err == nil
 }
 
-// isReused reports whether an earlier mount's device number has been given to a different, live
-// mount. If so, the earlier mount has no open files, because the kernel would not have reused the
-// number otherwise.
+// isReused reports whether the device number of a previous daemon's mount has been given to
+// another, live mount. The kernel reuses a number only after the old mount is gone, so this proves
+// that no files are open there.
 //
-// A live mount at the same path does not count, because it could be the earlier mount itself. That
-// can happen if our data directory is a copy, and the daemon that uses the original is still
-// running.
+// A live mount at the same path does not count, because the previous daemon may still be serving
+// it. That is possible if our data directory is a copy of that daemon's.
 func isReused(earlier Mount) bool {
 	mounts, _ := mountinfo.Read()
 	mounts = slices.DeleteFunc(mounts, func(m mountinfo.Mount) bool { return m.Dev != earlier.Dev })

@@ -93,8 +93,8 @@ func (s *scan) hasDevice(dev uint64) bool {
 	return slices.ContainsFunc(s.mounts, func(m Mount) bool { return m.Dev == dev })
 }
 
-// mappedBy reports whether a process has memory-mapped a file on any of the mounts. A mapping keeps
-// a file in use after its descriptor is closed.
+// mappedBy reports whether a process has memory-mapped a file on any of s.mounts. The process is
+// given by its /proc directory. A mapping keeps a file in use after its descriptor is closed.
 func (s *scan) mappedBy(dir string) (bool, error) {
 	h, err := os.Open(filepath.Join(dir, "maps"))
 	if err != nil {

@@ -34,10 +34,11 @@ func declareSoleReleaser(fd int) (end func()) {
 	return func() { _ = ioc.ActAlone(fd, false) }
 }
 
-// WithSignalsBlocked runs f on a thread that has all signals blocked, so that only a fatal signal
-// interrupts f's system calls. Other threads still handle the signals. f is retried on EINTR. The
-// thread is kept alive afterwards, because if f takes a lock, listings show that thread as the
-// holder.
+// WithSignalsBlocked runs f on a thread that has all signals blocked. Other threads still handle
+// the signals. Stopping the process, as with Ctrl-Z, can still interrupt a system call, so f is
+// retried on EINTR.
+//
+// The thread is kept alive afterwards. If f takes a lock, listings show that thread as the holder.
 func WithSignalsBlocked[T any](f func() (T, error)) (v T, err error) {
 	done := make(chan struct{})
 	go func() {

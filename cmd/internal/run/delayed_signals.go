@@ -16,12 +16,12 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
-// A cancellation lets `lockfs run` give up cleanly while it takes or adopts a persistent lock. It
-// catches termination signals and interrupts the wait for the lock, instead of letting them kill
-// the process. It can also interrupt a wait when a timeout expires.
+// A cancellation lets `lockfs run` give up cleanly while it waits for a persistent lock. It
+// interrupts the wait when a termination signal arrives or a timeout expires.
 //
-// Dying right after the grant would change the lock even though the command never ran. A new lock
-// would be left as an orphan, and an adopted lock would be released.
+// Such a signal must not simply kill the process, because the lock may just have been granted. A
+// new lock would then be left as an orphan, and an adopted lock would be released, although the
+// command never ran.
 type cancellation struct {
 	signals     chan os.Signal
 	isCatching  bool
@@ -42,8 +42,8 @@ const (
 	interruptInterval = 5 * time.Millisecond
 )
 
-// catchSignals creates the c.signals channel. If its argument is true, termination signals are from
-// then on delivered to that channel instead of killing the process.
+// catchSignals creates the c.signals channel. If isNeeded is true, it also redirects termination
+// signals to that channel, so that they do not kill the process.
 func (c *cancellation) catchSignals(isNeeded bool) {
 	c.signals = make(chan os.Signal, 16)
 	if isNeeded {
@@ -64,9 +64,11 @@ func (c *cancellation) isCancelled() bool {
 	return c.caught != nil
 }
 
-// cancellable wraps a blocking call so that it can be interrupted inside WithSignalsBlocked. The
-// wrapper fails with errCancelled after a termination signal, and with ETIMEDOUT once c.timeLimit
-// fires. If the lock is granted at the same moment, the wrapper succeeds.
+// cancellable wraps a function that blocks in a system call, so that c can interrupt it. This works
+// even on a thread that has all signals blocked (see WithSignalsBlocked).
+//
+// The wrapper fails with errCancelled after a termination signal, and with ETIMEDOUT once
+// c.timeLimit fires. If the function succeeds despite the interruption, so does the wrapper.
 func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, error) {
 	if !c.isCatching && c.timeLimit == nil {
 		return wait
@@ -132,9 +134,9 @@ func forbidRestart(sig unix.Signal) error {
 	return nil
 }
 
-// interruptAfterSignal waits until a termination signal arrives or c.timeLimit fires. It then
-// repeatedly interrupts the blocking system call of the thread with the given ID. The caller must
-// close the channel when that system call has returned, which stops interruptAfterSignal.
+// interruptAfterSignal interrupts a thread's blocking system call once a termination signal arrives
+// or c.timeLimit fires. It keeps interrupting the thread until the channel argument is closed. The
+// caller must close it when the system call has returned.
 func (c *cancellation) interruptAfterSignal(thread int, returned <-chan struct{}) {
 	for signals, again := c.signals, (<-chan time.Time)(nil); ; again = time.After(interruptInterval) {
 		select {

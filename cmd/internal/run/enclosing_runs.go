@@ -55,9 +55,9 @@ func copyEnclosingDescriptors() (copies []int) {
 	return copies
 }
 
-// findAncestors returns this process's ancestors, starting with its parent. If a process in the
-// chain has lost its original parent and was adopted by the subreaper of a `lockfs run`, the list
-// stops there and does not include that subreaper.
+// findAncestors returns this process's ancestors, starting with its parent. It does not follow the
+// link from a daemonized process to the `lockfs run` helper that became its new parent. Such a
+// process is not part of that run's command anymore.
 func findAncestors() (pids []int) {
 	for child, pid := os.Getpid(), os.Getppid(); pid > 0 && !slices.Contains(pids, pid) && !supervise.IsReparented(child, pid); {
 		pids, child = append(pids, pid), pid

@@ -144,8 +144,7 @@ func (s Seconds) Millis() int { return int(min(time.Duration(s).Milliseconds(), 
 // longestWait is the timeout that is used if the value of -w is too large for a time.Duration.
 const longestWait = 100 * 365 * 24 * time.Hour
 
-// waitFlag implements -w, which has the same syntax as Seconds. A value of zero means "do not
-// wait".
+// waitFlag implements -w, whose value is parsed by the [Seconds] type. Zero means "do not wait".
 type waitFlag struct {
 	w     *WaitFlags
 	flags *pflag.FlagSet

@@ -155,7 +155,7 @@ func (o *holdOptions) limitWait() {
 }
 
 // holdFileOf returns the lock file for path, or an error if the cluster does not support holds. As
-// a side effect, it labels this process so that listings show its lock with the name "hold".
+// a side effect, it sets the name that lock listings show for this process to "hold".
 func holdFileOf(path string) (string, error) {
 	process.DeclareJob(holdJob)
 	file, err := lockFileOf(path)
@@ -239,9 +239,9 @@ func isNoHold(err error) bool { return errors.Is(err, unix.ENOKEY) || errors.Is(
 // reclaim attaches the user's existing hold to a new descriptor, and returns that descriptor and
 // the hold's mode.
 //
-// Without --owner or LOCKFS_OWNER, nothing distinguishes the holds of one user's different scripts.
-// A hold that was taken on another host may then belong to another script, so reclaim ignores it,
-// unless the user passed --release.
+// By default it considers only holds that were taken on this host, because a hold from another host
+// may belong to a different script of the same user. It considers every host if an owner is set
+// (--owner or LOCKFS_OWNER), or if the user passed --release.
 func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	fd, err := openWithoutLock(file)
 	if err != nil {
@@ -267,8 +267,8 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 }
 
 // reclaimOrAwait returns a descriptor that holds the lock. It reclaims the user's existing hold if
-// there is one, and otherwise waits for a new lock. If the options would change an existing hold,
-// it also returns a warning that says how (see describeReplacedHold).
+// there is one, and otherwise requests the lock and waits. The loss result is a warning about how
+// the options would change the existing hold, or "" (see describeReplacedHold).
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
 		if fd, _, err = o.reclaim(file); err == nil {
@@ -296,9 +296,10 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 const ownHoldInterval = time.Second
 
 // watchForOwnHold interrupts the wait for the lock as soon as a hold with the same --owner appears.
-// Processes with the same owner are meant to share a hold. Without the interruption, two that
-// queued together would not: the second would keep waiting behind the first one's hold. The
-// interruption sets o.hasTimedOut.
+// The interruption sets o.hasTimedOut.
+//
+// Processes with the same owner are meant to share one hold. If two of them are waiting and the
+// first gets the lock, the second must stop waiting and use that hold.
 func (o *holdOptions) watchForOwnHold(file string) (stop func()) {
 	if o.owner.name == "" {
 		return func() {}

@@ -71,8 +71,8 @@ func (o *holdOptions) describeReplacedHold(file string) string {
 	return fmt.Sprintf("the hold of %s, which had %s%s", l.DescribeUser(), rest, l.NoteSuffix())
 }
 
-// adviseOnOtherHold is used when the caller has no hold on a file. If someone else has one, it
-// describes that hold and suggests what to do. Otherwise it returns "".
+// adviseOnOtherHold returns advice for a user who has no hold on a file. The advice describes
+// someone else's hold and suggests what to do. It is "" if there is no such hold.
 func (w *holdOwner) adviseOnOtherHold(file string) string {
 	m, l, ok := findHoldAround(file, nil)
 	if !ok {

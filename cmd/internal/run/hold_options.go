@@ -38,9 +38,9 @@ func checkHoldLevel(path string) error {
 // findHoldAround looks for a hold or an orphaned keyed lock on the given lock file or on a
 // directory above it.
 //
-// The blockers argument names the processes that block the user's request. If one of them is a hold
-// and the file is a directory's lock file, findHoldAround also searches below the directory. It
-// avoids that search otherwise, because there may be many locks to list.
+// If the lock file belongs to a directory, the hold may also be below that directory. Searching
+// there can be expensive, so it is done only if the blockers list shows that a hold is blocking the
+// user's request.
 func findHoldAround(file string, blockers []string) (control.Mount, control.Lock, bool) {
 	m, rel, err := control.Locate("run", file)
 	if err != nil {

@@ -80,9 +80,9 @@ func describeBlockers(path string) string {
 	return "behind earlier requests"
 }
 
-// maxListedWaiters is the most requests that may be waiting on this host for `lockfs run` to still
-// look up its own request in .lockfs/waiting. Each lookup lists every waiter, so the total work is
-// quadratic and could overload the daemon.
+// maxListedWaiters protects the daemon when many requests are waiting on this host. Above this
+// number, `lockfs run` does not look up its own request in .lockfs/waiting. Each lookup lists every
+// waiter, so the total work would be quadratic.
 const maxListedWaiters = 100
 
 func hasManyWaiters(m control.Mount) bool {
@@ -96,9 +96,9 @@ func isOwnHost(m control.Mount, host string) bool {
 	return status.Get("host") == host
 }
 
-// adviseOnOrphan returns text to append to a message about a blocked request. If the resource has
-// an orphan lock, the text points that out, because the request might otherwise wait forever. If
-// there is no orphan lock, the result is "".
+// adviseOnOrphan returns a suffix for a message about a blocked request. The suffix warns that the
+// resource has an orphan lock, which could block the request forever. It is "" if there is no
+// orphan lock.
 func adviseOnOrphan(m control.Mount, rel, path string, blockers []string) string {
 	if _, l, ok := findHoldAround(path, blockers); ok {
 		return "; " + describeHold(l)
@@ -162,15 +162,16 @@ func listHolders(names []string) string {
 }
 
 // describeNoContact returns a message if the daemon that serves path has lost contact with its
-// cluster, and "" otherwise. Instead of a path, the argument may name a descriptor in the form "FD
-// 9" (see exit.FD).
+// cluster, and "" otherwise. The path may also be a descriptor's name, as formatted by exit.FD.
 func describeNoContact(path string) string {
 	return queryMount(path, func(m control.Mount, _ string) string { return m.DescribeLostContact() })
 }
 
-// explainRefusal explains why a lock was not granted. It returns "" if the lock is simply in use.
-// Set hasTimedOut if a try-lock has just timed out. The timeout may be due to a failed host, so
-// explainRefusal then also checks whether the hosts that have the lock respond.
+// explainRefusal explains why a lock was not granted. It returns "" if the only reason is that
+// someone else holds it.
+//
+// Even a try-lock can time out, for example if the holder's host has failed. In that case the
+// caller sets hasTimedOut, and explainRefusal also checks whether that host is responding.
 func explainRefusal(path string, hasTimedOut bool) string {
 	limit := mountQueryTimeout
 	if hasTimedOut {

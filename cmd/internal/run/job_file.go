@@ -25,7 +25,7 @@ import (
 // This file reads and writes the lock file of a --once-per job, whose value and attributes record
 // its runs. Package job defines their format.
 
-// openJobFile opens a job's file without locking it, creating it if necessary.
+// openJobFile opens or creates a job's file. It does not lock the file.
 func (o *options) openJobFile(path string) (int, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -117,9 +117,9 @@ func (j *periodicJob) recordStart(fd int) error {
 	return exit.Of("run", j.path, err)
 }
 
-// recordNotStarted records that the command could not be started. It does not change the job file's
-// value, which holds the time of the last start. The current period thus remains unused, and
-// another host can still run the job.
+// recordNotStarted records that the command could not be started. It leaves the job's last start
+// time unchanged. The attempt therefore does not count against --once-per, and another host can
+// still run the job.
 func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
@@ -147,9 +147,11 @@ func (j *periodicJob) recordEnd(h acquiredLock, exitCode int) bool {
 	return err == nil
 }
 
-// writeEndIfCurrent writes this run's result and adds it to the history. It does nothing if the
-// command released the lock early and another run has started since. It also does nothing if the
-// lock was lost, because the next run may be starting.
+// writeEndIfCurrent records the command's result in the job's file and history. It must not
+// overwrite the record of a later run of the job, so it writes nothing in two cases:
+//
+//   - The command released the lock early, and the job has started again since.
+//   - The lock was lost, so the job may be starting elsewhere.
 func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	if info, err := ioc.InfoOf(lockFD); err != nil || info.State == ioc.LostLock {
 		return cmp.Or(err, error(unix.EIO))
@@ -180,9 +182,8 @@ func (j *periodicJob) writeEndIfCurrent(lockFD int) error {
 	return nil
 }
 
-// loadHistory loads the job's history before a run. A run adds itself to the history only when it
-// finishes, so one that was killed is missing. loadHistory appends the previous run in that case,
-// using the record of the last run in the job's file.
+// loadHistory loads the job's history before a run. A run that is killed cannot add itself to the
+// history. If the previous run is missing for that reason, loadHistory adds it.
 func (j *periodicJob) loadHistory(fd int, file job.File) {
 	j.history, _ = job.ParseHistory(file.History) // a malformed history is replaced
 	if last := j.lastRun.LastRun; !last.StartTime.IsZero() && !j.history.IsNewest(last) {

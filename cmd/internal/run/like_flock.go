@@ -57,7 +57,8 @@ func expandAbbreviation(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 	return pflag.NormalizedName(name)
 }
 
-// addFlockSpellings adds flock(1)'s -e and -V, and support for abbreviated options.
+// addFlockSpellings makes the command accept flock(1)'s -e and -V flags, as well as abbreviated
+// option names.
 func addFlockSpellings(cmd *cobra.Command, o *options) {
 	f := cmd.Flags()
 	f.SetNormalizeFunc(expandAbbreviation)
@@ -102,7 +103,7 @@ func isDirectory(fd int) bool {
 
 // suitsFlock reports whether a request that failed with EACCES can be retried with flock(2). The
 // retry can help in the posix view, where flock(2) takes EX on any file that the caller can read.
-// The request must be for EX, and must have no TTL or request flags, which flock(2) cannot express.
+// Only a plain EX request qualifies, because flock(2) cannot express a TTL or other lock options.
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 	// Ignore errors: the daemon itself refuses flock(2) on a .lock file.
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))

@@ -45,7 +45,8 @@ type holder struct {
 
 	hasNewHeirs bool // targets may have been added since the last kill attempts started
 
-	// Set once termination of the holder has started.
+	// These fields describe the holder's termination, and are zero until it starts. reason says why
+	// the holder must die.
 	reason    string
 	deadline  time.Duration
 	survivors []string
@@ -149,8 +150,8 @@ func (g *guard) update(change func()) bool {
 	return true
 }
 
-// terminateDueHolders starts terminating the holders whose lease is about to expire, and returns
-// the time at which the next group is due.
+// terminateDueHolders starts terminating the holders whose lease is about to expire. It returns the
+// time at which the next holder will be due.
 func (g *guard) terminateDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {

@@ -14,16 +14,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/process"
 )
 
-// trackInterval is the minimum time between two scans of /proc for heirs. It does not apply while a
-// kill is waiting for a scan.
+// trackInterval is the minimum time between two scans of /proc for heirs. The guard scans sooner if
+// it needs the result to finish killing a holder.
 const trackInterval = 50 * time.Millisecond
 
-// An heirSearch looks for the heirs of one holder that the guard cannot find by walking down from
-// the holder's known processes.
+// An heirSearch finds the detached heirs of one holder.
 //
 // /proc shows which file a descriptor refers to, but not whether the descriptor carries the lock.
-// Any process that has the file open therefore counts as an heir, unless there is proof that it
-// opened the file separately. Such a process is called a bystander.
+// Any process that has the file open therefore counts as an heir by default. A process that
+// provably opened the file separately is called a bystander, and is left alone.
 type heirSearch struct {
 	holder  *holder
 	file    process.File
@@ -65,9 +64,9 @@ func (g *guard) hasHoldersWithoutDaemon() bool {
 	return false
 }
 
-// track repeatedly scans /proc for heirs while any holder's daemon is disconnected from the guard.
-// It returns once each such holder is gone, or a daemon has connected for its session. Each scan is
-// called a pass.
+// track repeatedly scans /proc for the heirs of holders whose daemon has disconnected from the
+// guard. Each scan is called a pass. track returns when no such holders are left, because they are
+// gone or a daemon has reconnected.
 func (g *guard) track() {
 	var t heirTracker
 	for {
@@ -108,10 +107,11 @@ func (g *guard) addHeirs(h *holder, pids []int) {
 	}
 }
 
-// awaitPass waits for a complete new scan of /proc, so that the guard knows the holder's latest
-// heirs. It returns immediately if the holder's daemon is connected, because the daemon then
-// reports the heirs. Inspecting a process that is in execve(2) can hang, so the wait is limited to
-// attemptTimeout.
+// awaitPass waits for the next scan of /proc (a pass) to finish, so that the guard knows the
+// holder's latest heirs. No scan is needed while the holder's daemon is connected to the guard,
+// because the daemon reports heirs itself.
+//
+// A scan can hang on a process that is in execve(2), so the wait is limited to attemptTimeout.
 func (g *guard) awaitPass(h *holder) {
 	g.mu.Lock()
 	done, isNeeded := g.nextPass, g.isTracking && h.File != (process.File{}) && !g.hasDaemon(h.lease)
@@ -147,10 +147,11 @@ func (t *heirTracker) syncSearches(g *guard) {
 	}
 }
 
-// findMembers lists each holder's known processes and their current descendants, and stores the
-// PIDs in heirSearch.members. The search for heirs can skip these processes, because the guard
-// would kill them anyway. As a side effect, each kill.Tree remembers the descendants, which would
-// otherwise be impossible to find once their parents exit.
+// findMembers stores in each heirSearch the PIDs that the guard would already kill along with the
+// holder. The search for heirs can skip these processes.
+//
+// As a side effect, the guard remembers the holder's current descendants. It could not find them
+// later if their parents exited.
 func (t *heirTracker) findMembers(spared []int) {
 	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
@@ -216,9 +217,9 @@ func (t *heirTracker) findHeirs() map[*holder][]int {
 	return heirs
 }
 
-// pickHeirs returns the PIDs of the holder's new heirs. It is given the descriptors that other
-// processes have for the locked file. For each descriptor, it decides whether the process inherited
-// it from the holder or opened the file separately.
+// pickHeirs examines other processes' descriptors for the locked file. It returns the PIDs of the
+// processes that may have inherited their descriptor from the holder. The remaining descriptors are
+// recorded in s.bystanders.
 func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 	var suspects []process.Reference
 	for _, r := range references {
@@ -245,8 +246,8 @@ func (s *heirSearch) pickHeirs(references []process.Reference) (pids []int) {
 // the holder. Either of the following proves that:
 //
 //   - The descriptor's process started before the holder opened the file.
-//   - The process already existed at the first scan for this holder's heirs. That scan found at
-//     least one descriptor in the holder's own processes, and r matches none of them.
+//   - The process started before the first scan for heirs, and r's open file description differs
+//     from the holder's. This can be checked only if that scan found the holder's descriptors.
 func (s *heirSearch) isBystander(r process.Reference) bool {
 	if !process.MayHaveStartedSince(r.PID, s.opened) {
 		return true

@@ -40,8 +40,8 @@ type Hello struct {
 	Holders      []Holder // holders that already have their locks; the guard may know them
 	Kills        []Kill   // kills that have not finished
 
-	// Watchdog is set if a previous guard may have armed the watchdog on this daemon's behalf and
-	// left it running.
+	// Watchdog holds the settings of a watchdog that a previous guard may have left running for
+	// this daemon. It is nil if there is none.
 	Watchdog *Watchdog
 }
 

@@ -11,13 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// ErrDisarmed is returned for a lock with a reset fence while the watchdog is disarmed for
+// ErrDisarmed is returned when a lock's fence needs the watchdog, but the watchdog is disarmed for
 // maintenance.
 var ErrDisarmed = errors.New("its watchdog is disarmed for maintenance; run lockfs watchdog arm")
 
-// A resetter operates the watchdog while any holder has a reset fence. If such a holder is still
-// alive when its lock may be granted to someone else, the machine must have been reset by then.
-// That moment is the deadline.
+// A resetter uses the watchdog to enforce `reset` fences. The holder of such a lock has a deadline,
+// after which the lock may be granted to someone else. Unless the holder dies first, the machine
+// must be reset by that deadline.
 //
 // The resetter feeds the watchdog until the deadline is near, and then closes the device, which
 // leaves the watchdog running:
@@ -100,12 +100,12 @@ func (r *resetter) inherit(w Watchdog) {
 	}
 }
 
-// update does what the watchdog needs, given the deadline by which the machine must be reset. It
-// returns the time at which it must be called again.
+// update feeds or stops the watchdog, and returns the time at which it must be called again.
 //
-// While the deadline is far off, update feeds the watchdog. When the deadline is near, update
-// closes the device, which leaves the watchdog counting down. A nil deadline means that no holder
-// needs the watchdog, so update stops it.
+// The due argument says when the machine must be reset if a holder is still alive. While that time
+// is far off, update feeds the watchdog. When it is near, update closes the device and lets the
+// watchdog count down. If no holder needs the watchdog, the argument is nil and update stops the
+// watchdog.
 func (r *resetter) update(now time.Duration, due *resetDue) (next time.Duration) {
 	if due == nil || r.isDisarmed || due.holder.Watchdog.Device == "" {
 		if err := r.stop(); err != nil {
@@ -175,9 +175,8 @@ func (r *resetter) stop() (err error) {
 	return err
 }
 
-// armedReason is the explanation for a reset that happens without warning. The guard would have no
-// chance to record a reason then, so it writes this one to disk in advance, while it is still
-// feeding the watchdog.
+// armedReason is the explanation given if the watchdog resets the machine unexpectedly. The guard
+// cannot record a reason at that moment, so it writes this text to disk in advance.
 const armedReason = "the guard did not feed the watchdog while the lock was held: it was killed or stopped, or the machine failed"
 
 func (r *resetter) noteArmed(h *holder) {

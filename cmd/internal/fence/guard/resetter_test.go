@@ -39,10 +39,10 @@ func (d *modelDevice) Stop() error {
 // This test checks how the guard operates the watchdog, given a deadline by which a holder must be
 // dead:
 //
-//   - While the holder is alive, the watchdog resets the machine by the deadline, however late the
-//     guard wakes up.
-//   - A guard that wakes up on time gives the holder a full watchdog timeout to die. It also closes
-//     the device, leaving the watchdog running, so that its own death cannot delay the reset.
+//   - If the holder survives, the machine is reset by the deadline, however late the guard wakes.
+//   - A guard that wakes on time gives the holder a full watchdog timeout to die.
+//   - Such a guard also closes the device in advance. A close feeds the watchdog, so a device left
+//     open would delay the reset if the guard died.
 //   - Once the holder is dead, the guard stops the watchdog.
 func TestResetIsNeitherLateNorEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {

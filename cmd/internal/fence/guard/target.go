@@ -33,10 +33,10 @@ type targetKey struct {
 	cgroup string
 }
 
-// addProcesses adds the processes that currently have the given PIDs to a holder, so that they are
-// killed along with it. It also drops the holder's existing processes that have exited. Nothing is
-// dropped while the holder is being terminated, because the attempts to kill it still refer to
-// those processes.
+// addProcesses adds processes to a holder by PID, so that they are killed along with it.
+//
+// It also forgets previously added processes that have exited. It skips this step while the holder
+// is being terminated, because the kill attempts still refer to those processes.
 func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	h.hasNewHeirs = true
 	for t := range h.targets {
@@ -130,9 +130,9 @@ func (t *target) useTree(use func()) {
 	}
 }
 
-// listMembers returns the PIDs of the processes that killing t would kill. The given PIDs and their
-// descendants are excluded. Each process found is remembered in t.tree, so that later calls include
-// it even after its parent exits.
+// listMembers returns the PIDs that belong to t, which is a process tree or a cgroup. It omits the
+// spared processes and their descendants. A process that has been listed once remains a member even
+// after its parent exits.
 func (t *target) listMembers(spared []int) (pids []int) {
 	t.useTree(func() {
 		t.tree.Spared = spared

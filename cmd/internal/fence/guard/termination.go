@@ -41,11 +41,12 @@ func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 	go g.awaitDeath(h, g.startKillAttempts(h))
 }
 
-// awaitDeath kills a holder's processes and runs its --fence-command commands. It retries until the
-// processes are dead and every command has succeeded.
+// awaitDeath kills a holder's processes and runs any commands set with --fence-command. It retries
+// until the processes are dead and every command has succeeded.
 //
-// It gives up after a session TTL, but not before the lock may be granted to someone else (see
-// holder.deadBy). It never gives up if the watchdog is about to reset the machine.
+// It gives up only when a session TTL has passed and the lock may already have been granted to
+// someone else (see holder.deadBy). It never gives up if the watchdog is about to reset the
+// machine.
 func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	began, commands := boottime.Now(), h.Commands
 	e := Termination{ID: h.ID, HasKilled: len(commands) > 0}
@@ -83,8 +84,8 @@ func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 	}
 }
 
-// awaitAttempts waits for the given attempts to kill a holder's processes. If they succeed, it also
-// kills any heirs that were found in the meantime, and waits for those to die.
+// awaitAttempts waits until the given kill attempts have finished. If they leave no survivors, it
+// also kills any heirs of the holder that were found in the meantime, and waits for those to die.
 func (g *guard) awaitAttempts(h *holder, attempts []*killAttempt) (survivors []string, hasKilled bool) {
 	for {
 		for _, a := range attempts {
@@ -107,7 +108,7 @@ func (g *guard) awaitAttempts(h *holder, attempts []*killAttempt) (survivors []s
 	}
 }
 
-// resetsFor reports whether the watchdog will reset the machine if h survives.
+// resetsFor reports whether the watchdog will reset the machine if the guard fails to kill h.
 func (g *guard) resetsFor(h *holder) bool { return h.Watchdog != nil && g.resetter.isRunning }
 
 func (g *guard) logSurvivors(h *holder) {

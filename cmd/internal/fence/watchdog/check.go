@@ -66,8 +66,8 @@ func findSysfs(path string) (string, error) {
 		return "", errors.New("it is not a device; use one such as /dev/watchdog0")
 	}
 	dir := fmt.Sprintf("/sys/dev/char/%d:%d", unix.Major(st.Rdev), unix.Minor(st.Rdev))
-	// The device /dev/watchdog (10:130) is normally an alias for the first watchdog, watchdog0. It
-	// is not if a legacy driver provides /dev/watchdog.
+	// /dev/watchdog (10:130) is an alias for the first watchdog, watchdog0, unless a legacy driver
+	// provides it.
 	const first = "/sys/class/watchdog/watchdog0"
 	if st.Rdev == unix.Mkdev(10, 130) && parentDevice(dir) == parentDevice(first) {
 		return first, nil

@@ -27,8 +27,8 @@ func FindDriver(path string) Driver {
 	return lateDrivers[readAttribute(dir, "identity")]
 }
 
-// TimeoutFor returns the timeout to request from the watchdog, given the desired time between the
-// last feeding and the machine's reset. The actual time matches only roughly.
+// TimeoutFor returns the timeout to set on the watchdog, so that it resets the machine roughly the
+// given time after it was last fed.
 func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	if d.countsTwice {
 		reset /= 2
@@ -36,7 +36,8 @@ func (d Driver) TimeoutFor(reset time.Duration) time.Duration {
 	return max(reset.Truncate(time.Second), time.Second)
 }
 
-// Delay returns how much later than the given timeout the reset may happen.
+// Delay returns how long after the given timeout has expired the watchdog may take to reset the
+// machine.
 func (d Driver) Delay(timeout time.Duration) time.Duration {
 	if d.countsTwice {
 		return timeout + d.tick

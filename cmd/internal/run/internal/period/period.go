@@ -126,10 +126,9 @@ func (p Period) Twice(from time.Time) time.Duration {
 // Between returns the number of period boundaries between two times. The result is 0 if both are in
 // the same period, and negative if the second time is in an earlier period than the first.
 //
-// For periods of up to an hour, the times are compared as instants, because the wall clock repeats
-// an hour when daylight saving time ends. For longer periods, each time is read in its own time
-// zone. If hosts in two zones each start a daily job at the same local time, both starts then fall
-// on the same day, and the job runs only once.
+// Periods of up to an hour ignore differences in time zone, because the wall clock repeats an hour
+// when daylight saving time ends. Longer periods compare the local dates and times. For example,
+// 02:00 on Monday is in the same day in every zone, so a daily job runs only once.
 func (p Period) Between(from, to time.Time) int64 {
 	if p.length <= time.Hour {
 		_, offset := from.Zone()
@@ -139,13 +138,12 @@ func (p Period) Between(from, to time.Time) int64 {
 	return p.number(to) - p.number(from)
 }
 
-// Since returns the number of period boundaries between a job's recorded start and the current
-// invocation.
+// Since is like [Period.Between], but for deciding whether a job is due. The start argument is when
+// the job last started, and call is when it was invoked again.
 //
-// The two times may be in different zones even though they come from one schedule, because the host
-// that recorded the start may have ignored CRON_TZ. Since therefore returns 0 if the start,
-// converted to the invocation's zone, is in the same period as the invocation. Otherwise the result
-// is that of [Period.Between].
+// The host that recorded the start may have ignored CRON_TZ, and so used the wrong time zone. To
+// avoid running the job twice, Since also returns 0 if both times fall in the same period in call's
+// zone.
 func (p Period) Since(start, call time.Time) int64 {
 	if p.Between(start.In(call.Location()), call) == 0 {
 		return 0

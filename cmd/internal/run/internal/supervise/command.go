@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ExecuteFile executes a program by passing it to the callback. If the file is neither a binary
-// executable nor a #! script, it retries with /bin/sh, as execvp(3) and therefore flock(1) do.
+// ExecuteFile runs a program by calling start(binary, argv). If that fails with ENOEXEC, it runs
+// the file as a /bin/sh script instead. This matches execvp(3), which flock(1) uses.
 func ExecuteFile(binary string, argv []string, start func(binary string, argv []string) error) error {
 	err := start(binary, argv)
 	if errors.Is(err, unix.ENOEXEC) {
@@ -53,7 +53,7 @@ func newProcessGroup() (leader int, err error) {
 }
 
 // forkAndExit forks a child that exits immediately. The child shares our descriptor table, so its
-// exit closes nothing. It must not call into the Go runtime.
+// exit closes nothing. This function must not call into the Go runtime.
 //
 //go:nosplit
 //go:norace

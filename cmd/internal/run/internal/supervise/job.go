@@ -31,12 +31,11 @@ type Job struct {
 
 	TerminatesChildrenOnFailure bool // like TerminatesChildren, but only after a nonzero exit
 
-	// Reclaimer is set if the command should survive an outage. It requires ClosesFD and
-	// TerminatesChildren.
+	// Reclaimer, if not nil, lets the command survive an outage by taking the lock back afterwards.
+	// ClosesFD and TerminatesChildren must then be set too.
 	//
-	// When Reclaimer is set, the helper process that starts the command (the reaper) does not
-	// inherit the lock's descriptor. The reaper monitors the lock with a second Reclaimer, which it
-	// builds from maxOutage, reclaimFlags and reclaimInode.
+	// The next three fields are for the helper process that starts the command. It uses them to
+	// build a Reclaimer of its own, instead of inheriting the lock's descriptor.
 	Reclaimer    *Reclaimer
 	maxOutage    time.Duration
 	reclaimFlags ioc.Flags
@@ -64,9 +63,9 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 	return j.Grace
 }
 
-// isGraceInTime reports whether the grace period between the --on-loss signal and SIGKILL is short
-// enough to finish by the lease's deadline. It always is with --max-outage. That flag extends the
-// deadline by its value, and --grace must not exceed that value.
+// isGraceInTime reports whether the grace period between the --on-loss signal and SIGKILL can
+// finish by the lease's deadline. With --max-outage this is always true, because the deadline is
+// extended by at least the grace period.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }
@@ -80,10 +79,11 @@ func (j *Job) readLease() (lease.Reading, error) {
 	return lease.Read(j.FD, 0)
 }
 
-// leadTime returns how long before the lease's deadline the --on-loss signal is due. Normally the
-// signal comes one grace period early, so that SIGKILL falls on the deadline. If the grace period
-// is very long, such an early signal could be triggered by an ordinary leader failover. leadTime
-// then returns 0, and the grace period starts at the deadline.
+// leadTime returns how long before the lease's deadline the --on-loss signal is due. Normally this
+// is the grace period, so that SIGKILL falls on the deadline.
+//
+// For a very long grace period, leadTime returns 0 instead. The signal would otherwise be due so
+// early that a brief delay in renewals, as during a leader failover, would trigger it.
 func (j *Job) leadTime(r lease.Reading) time.Duration {
 	if j.isGraceInTime(r) {
 		return j.grace(r)
@@ -91,12 +91,12 @@ func (j *Job) leadTime(r lease.Reading) time.Duration {
 	return 0
 }
 
-// terminatesChildrenAfter reports whether the command's descendants must be terminated after the
-// command has exited with the given status.
+// terminatesChildrenAfter reports whether the command's descendants must be terminated, given the
+// command's exit status.
 //
-// They must be if the Job's options say so. They normally must also be if a signal killed the
-// command, because it did not leave them behind on purpose, and they might keep running without the
-// lock. SIGPIPE is an exception, because it is the normal way for a command in a pipeline to exit.
+// The Job's options can request this. It is also the default if a signal killed the command,
+// because the descendants were then left behind by accident and might keep running without the
+// lock. SIGPIPE does not count, because it is the normal way for a command in a pipeline to exit.
 func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true

@@ -28,9 +28,9 @@ func openInode(path string, inode uint64) (int, error) {
 	return fd, err
 }
 
-// findRenamed returns the current path of a locked file that is no longer at path. It returns
-// ENOKEY only if a running daemon lists no lock on that inode, and another error if no daemon
-// responded.
+// findRenamed returns the new path of a locked file that has been renamed. It searches the daemon's
+// list of held locks for the file's inode. ENOKEY means that the daemon is running and has no such
+// lock. Any other error means that the search was inconclusive.
 func findRenamed(path string, inode uint64) (string, error) {
 	// In the posix view, a directory's lock file is under .lockfs/tree, whose directories do not
 	// support ioctls.
@@ -64,10 +64,9 @@ func findRenamed(path string, inode uint64) (string, error) {
 		return found, err
 	}
 
-	// Before declaring the lock gone, rule out a race with a daemon mounting or unmounting the
-	// directory. findInode works by path, so while nothing was mounted it would have searched the
-	// underlying directory and found nothing. checkDaemon alone would not reveal that, because fd
-	// keeps working after an unmount.
+	// If the file system was unmounted during the search, findInode saw only the underlying
+	// directory. So before declaring the lock gone, check that the same file system is still
+	// mounted. checkDaemon cannot tell, because fd keeps working after an unmount.
 	var file, before, after unix.Stat_t
 	if unix.Stat(path, &file) == nil && file.Ino == inode {
 		return path, nil
@@ -87,9 +86,9 @@ func checkDaemon(dir int) error {
 	return err
 }
 
-// findInode searches for an inode at or below path, and returns the inode's path, or "" if it is
-// not found. It visits only locked files. To find those, it reads the directory named by the
-// listing argument, which must be path's counterpart under .lockfs/held.
+// findInode searches at and below path for a locked file with the given inode number. It returns
+// the file's path, or "" if there is none. The listing argument is the directory under .lockfs/held
+// that mirrors path, and shows which files are locked.
 func findInode(listing, path string, inode uint64) (string, error) {
 	var st unix.Stat_t
 	if err := unix.Lstat(path, &st); err == nil && st.Ino == inode {

@@ -69,10 +69,10 @@ func (j *Job) watchLoss() (losses <-chan loss, lose func(lossCause)) {
 			cancel(lossReported)
 		}
 	}()
-	// mustAnnounce is set while the daemon may not know the command's grace period (see
-	// announceGrace). That is the case while the lease has no deadline: either the daemon is too
-	// old to report one, or the command has released the lock. If a deadline appears later, the
-	// daemon or the lock is new, so the grace period must be announced again.
+	// mustAnnounce is true while the lease has no deadline. This means that the daemon is too old
+	// to report one, or that the command has released the lock. A deadline can then appear only
+	// after a reload or with a new lock. In both cases the daemon must be told the command's grace
+	// period again (see announceGrace).
 	var mustAnnounce atomic.Bool
 	mustAnnounce.Store(j.lease.Deadline == boottime.Never)
 	read := func() (lease.Reading, error) {
@@ -140,9 +140,8 @@ func (l loss) awaitKillTime() <-chan struct{} {
 	return due
 }
 
-// descendants returns a tree that contains this process's descendants. The tree also contains the
-// descendants of any processes that are passed as arguments. The kill.Process handles that it uses
-// are never closed.
+// descendants returns a tree of the descendants of this process and of the given processes. It
+// opens a kill.Process for this process and never closes it.
 func descendants(parents ...*kill.Process) *kill.Tree {
 	if self, err := kill.OpenSelf(); err == nil { // /proc exists, or the mount would not have been found
 		parents = append(parents, self)

@@ -60,8 +60,10 @@ func init() {
 }
 
 // A reaper starts the command and acts as the subreaper for its descendants. It runs on the main
-// thread, to which the kernel reparents orphaned processes. The command is the child of a different
-// thread, so that reaping orphans cannot consume its exit status.
+// thread, to which the kernel reparents orphaned processes.
+//
+// The reaper waits only for the main thread's children (__WNOTHREAD). The command is started from
+// another thread, so that those waits cannot consume its exit status.
 type reaper struct {
 	job         *Job
 	supervisor  peer
@@ -155,9 +157,11 @@ const cleanUpInterval = 50 * time.Millisecond
 const signalReportTimeout = time.Second
 
 // awaitCleanUp gives the command's descendants time to clean up after a signal has killed the
-// command. If the signal was sent to `lockfs run`, the command's whole process group received it
-// too. Processes that handle the signal then get as much time as they need, as under flock(1). The
-// wait stops early if another termination signal arrives or the lock is lost.
+// command.
+//
+// It waits only if `lockfs run` received the signal, because such a signal goes to the command's
+// whole process group. Processes that have a handler for it get as much time as they need, as under
+// flock(1). The wait stops early if another termination signal arrives or the lock is lost.
 func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
 	if sig <= 0 { // the command exited normally
 		return l, false
@@ -229,8 +233,9 @@ func (r *reaper) start() (err error) {
 	return <-result
 }
 
-// startReclaimer creates this process's own Reclaimer, to monitor the keyed lock that the main
-// `lockfs run` process holds.
+// startReclaimer makes the reaper process monitor the command's keyed lock, independently of the
+// main `lockfs run` process. If the main process fails to take the lock back after an outage, the
+// reaper does so.
 func (r *reaper) startReclaimer() (err error) {
 	j := r.job
 	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.reclaimFlags, Inode: j.reclaimInode, IsQuiet: true}
@@ -284,19 +289,19 @@ func (r *reaper) forkCommand() (pid int, err error) {
 	return pid, nil
 }
 
-// declareSoleReleaser promises the daemon that no other thread of this process will release a lock
-// while the calling thread waits for a child. Without the promise, the daemon must allow time for
-// an idle thread to resolve a wait cycle. With it, the daemon can promptly break a deadlock that
-// involves the command.
+// declareSoleReleaser lets the daemon promptly break a deadlock that involves the command. Normally
+// the daemon waits, in case an idle thread resolves the deadlock by releasing a lock. This call
+// promises that no other thread of this process will do so while the calling thread waits for a
+// child.
 func (j *Job) declareSoleReleaser() {
 	if j.OnBlocking == 0 { // otherwise the command may release the lock when it gets the signal
 		_ = ioc.ActAlone(j.FD, true) // on failure, deadlocks take longer to break
 	}
 }
 
-// checkExit determines whether the command exited because the lock was lost. If so, it calls the
-// lose function. Otherwise it sends the exit status on the results channel. checkExit must not run
-// on the main loop, because it accesses the mount and so may block.
+// checkExit handles the command's exit. If a lost lock caused the exit, checkExit reports the loss
+// through the callback. Otherwise it sends the exit status on the channel. It accesses the mount
+// and may block, so it must not run on the main loop.
 func (r *reaper) checkExit(status syscall.WaitStatus, results chan<- syscall.WaitStatus, lose func(lossCause)) {
 	isKilled := status.Signaled() && status.Signal() == unix.SIGKILL
 	switch {
@@ -320,9 +325,9 @@ func (r *reaper) handleLoss(l loss) {
 	r.killAll(r.signalAllAndWait(l.awaitKillTime()), l.killTimeout)
 }
 
-// terminateChildren terminates the processes that the command has left behind. It signals them, and
-// kills any that remain after the grace period. Losing the lock in the meantime would not shorten
-// that period, so terminateChildren does not watch for a loss.
+// terminateChildren terminates the processes that the command has left behind. It sends them the
+// --on-loss signal or SIGTERM, and kills any that remain after the grace period. It need not watch
+// for the loss of the lock, because a loss would only start the same sequence later.
 func (r *reaper) terminateChildren() {
 	tree := r.signalAllAndWait(closedAfter(r.job.grace(r.job.lease)))
 	if survivors := killTree(tree, r.job.lease.SessionTTL); survivors != nil {
@@ -361,8 +366,8 @@ func (r *reaper) awaitAll(limit <-chan struct{}) {
 	}
 }
 
-// exitTimeout limits the wait for killed processes to finish exiting. That includes closing their
-// lock descriptors, which blocks if the daemon is stopped.
+// exitTimeout limits the wait for killed processes to finish exiting. An exiting process closes its
+// lock descriptors, and that blocks while the daemon is suspended, as by SIGSTOP.
 const exitTimeout = time.Second
 
 // killAll kills the processes in tree, and reports the number of survivors to the main `lockfs run`
@@ -406,9 +411,9 @@ func hasChildren() bool {
 	return !errors.Is(unix.Waitid(unix.P_ALL, 0, nil, unix.WEXITED|unix.WNOHANG|unix.WNOWAIT, nil), unix.ECHILD)
 }
 
-// IsReparented reports whether a process was orphaned and then adopted by the given parent, and
-// that parent is a reaper. A reaper is the helper process through which `lockfs run` starts a
-// command.
+// IsReparented reports whether the kernel has reparented a process to the given parent, because its
+// original parent exited. It detects this only if the new parent is a reaper, the helper process
+// through which `lockfs run` starts a command.
 func IsReparented(pid, parent int) bool {
 	mainThread := fmt.Sprintf("/proc/%d/task/%[1]d/", parent)
 	if name, _ := os.ReadFile(mainThread + "comm"); string(name) != reaperName+"\n" {

@@ -53,8 +53,8 @@ type Reclaimer struct {
 	lostCh chan struct{} // closed when the lock is revoked or gone
 	reason string        // why the lock was lost; set before lostCh is closed
 
-	// Only the goroutine that supervises the command uses these.
-	giveUpAt      time.Duration // the boot time at which AwaitLock and Release give up
+	// Only the goroutine that supervises the command uses these fields.
+	giveUpAt      time.Duration // when AwaitLock and Release give up, by CLOCK_BOOTTIME
 	signalTimeout time.Duration // how long they keep trying after a termination signal
 	hasSurvivors  bool          // processes are still alive, so Release must keep the lock
 	isInterrupted bool          // Release marks the value invalid
@@ -106,9 +106,9 @@ func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 	return k, nil
 }
 
-// followKey creates and starts a Reclaimer for a process that has no descriptor for the lock. The
-// Reclaimer uses the lock's key to monitor the lock, and to take it back after an outage. followKey
-// is called in the reaper, the helper process that starts the command.
+// followKey creates and starts a Reclaimer that identifies a keyed lock by its key alone. It is
+// used by the helper process that starts the command, because that process does not inherit the
+// lock's descriptor.
 func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 	l.FD, err = unix.Open(os.DevNull, unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
@@ -134,9 +134,8 @@ func newReclaimer(l KeyedLock, first lease.Reading) *Reclaimer {
 // Blocked implements Lock.
 func (k *Reclaimer) Blocked() <-chan struct{} { return k.blocked }
 
-// LossReason implements Lock. It blocks until this Reclaimer has seen the loss. The caller may know
-// about the loss earlier, because the helper process that starts the command also monitors the lock
-// and reports a loss.
+// LossReason implements Lock. It blocks until k itself has noticed that the lock is lost. That may
+// take a moment if the caller learned of the loss from another process.
 func (k *Reclaimer) LossReason() string {
 	<-k.lostCh
 	return k.reason
@@ -151,8 +150,8 @@ func (k *Reclaimer) isLost() bool {
 	}
 }
 
-// read returns the cached state of the lease, which has the latest deadline that the daemon has
-// confirmed so far. read does not access the mount, so it never blocks.
+// read returns the lease as the daemon last confirmed it. It uses a cached copy instead of
+// accessing the mount, so it never blocks.
 func (k *Reclaimer) read() (lease.Reading, error) {
 	r := *k.lastReading.Load()
 	if k.isLost() || boottime.Now() >= r.Deadline {
@@ -276,9 +275,9 @@ func callHoldOp(fd int, t ioc.Terms) (ioc.Terms, error) {
 	}
 }
 
-// dropDescriptor closes the lock file. This lets a restarted daemon close the previous daemon's
-// session early, which it cannot do while the file is open. The descriptor number k.FD must stay
-// reserved, so it is redirected to /dev/null.
+// dropDescriptor closes the lock file, because an open file would keep a restarted daemon from
+// closing the previous session early. It does so by redirecting k.FD to /dev/null, which reserves
+// that number for reopening the file.
 func (k *Reclaimer) dropDescriptor() {
 	// Restart the delay that lets the supervisor reclaim the lock before the reaper does. A daemon
 	// that is shutting down also reports an orphan, and the supervisor should still get the first
@@ -298,8 +297,8 @@ func (k *Reclaimer) replaceDescriptor(fd int) error {
 	return unix.Dup3(fd, k.FD, unix.O_CLOEXEC)
 }
 
-// reopen opens the lock file again, even if it was renamed, and moves the new descriptor to the
-// number k.FD. It returns ENOKEY if a running daemon confirms that the lock no longer exists.
+// reopen opens the lock file again as descriptor k.FD, even if the file was renamed. It returns
+// ENOKEY if the daemon is reachable and reports that the lock is gone.
 func (k *Reclaimer) reopen() error {
 	fd, err := openInode(k.currentPath, k.Inode)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {

@@ -14,17 +14,18 @@ import (
 // whole process group. The signal itself does not reveal this. The supervisor therefore waits
 // briefly, and then checks whether the reaper or the listener received it too.
 
-// probeSignal lets the main `lockfs run` process find out whether a helper process has reported all
-// the signals that it has received. On a busy machine, a helper may not run for a long time, so its
-// silence proves nothing. A helper reports probeSignal like any other signal, so that report shows
-// that the helper has caught up.
+// probeSignal is a signal that the main `lockfs run` process sends to its helper processes, to
+// check that they have caught up. A helper reports every signal that it receives, but on a busy
+// machine it may do so late. Once it has reported probeSignal, the main process can assume that no
+// earlier signals are outstanding.
 const probeSignal unix.Signal = 60
 
-// threadLag is how long to keep waiting after a helper process has replied to probeSignal, because
-// another of its threads may still be about to report an earlier signal.
+// threadLag is how long `lockfs run` allows for signals to be reported out of order. Its helper
+// processes receive signals on several threads, so one signal can overtake an earlier one.
 const threadLag = 30 * time.Millisecond
 
-// probeTimeout limits the wait for a reply to probeSignal, in case the recipient is stopped.
+// probeTimeout limits how long `lockfs run` waits for its helper processes to report that they have
+// received probeSignal. A stopped helper would never do so.
 const probeTimeout = 2 * time.Second
 
 // forwardedSignals lists the signals that `lockfs run` forwards to the command. The value is true
@@ -53,8 +54,9 @@ const (
 	byListener
 )
 
-// receiverDelays specifies how long to wait before acting on a signal, depending on which process
-// of `lockfs run` received it. The delay gives the other processes time to report the same signal.
+// receiverDelays gives the time to wait before deciding whether to forward a signal to the command.
+// `lockfs run` consists of several processes, and the index is the one that received the signal.
+// The decision depends on whether the others receive it too (see signalFilter).
 var receiverDelays = [...]time.Duration{bySupervisor: 50 * time.Millisecond, byReaper: 500 * time.Millisecond, byListener: 500 * time.Millisecond}
 
 // A receipt records that one of the processes of `lockfs run` received a signal.
@@ -64,10 +66,12 @@ type receipt struct {
 }
 
 // A signalFilter decides which signals `lockfs run` must forward, so that the command receives each
-// signal only once. A signal that was sent to the command's process group has already reached the
-// command. The filter recognizes such signals because a helper process receives them too, and
-// reports them. The two helpers are the reaper, which is the command's parent, and the listener
-// (see listenerName).
+// signal only once. A signal that was sent to a whole process group may have reached the command
+// already.
+//
+// To recognize such signals, the filter relies on two helper processes: the reaper, which is the
+// command's parent, and the listener (see listenerName). Both report the signals that they receive.
+// A signal that was sent only to the main process reaches neither of them.
 type signalFilter struct {
 	pending []*receipt
 	due     chan *receipt // delivers each receipt after its delay
@@ -76,12 +80,13 @@ type signalFilter struct {
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe postpones the decision whether to forward a signal, and reports whether it did so. The
-// decision depends on whether the helper processes of `lockfs run` received the same signal. probe
-// sends them probeSignal, whose reply shows that they have reported all earlier signals.
+// probe checks whether the helper processes of `lockfs run` also received the signal in r. It sends
+// each helper probeSignal, and requeues r on f.due once they have reported that signal or
+// probeTimeout has passed. By then they should have reported any earlier signal too.
 //
-// probe acts only on a pending signal that the main process received, and only once per signal. The
-// integer arguments are the helpers' PIDs, with 0 for a helper that is not running.
+// probe returns true if the caller must wait for r to be requeued. This happens at most once, and
+// only for a signal that the main process received. A PID of 0 means that the helper is not
+// running.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
@@ -102,7 +107,8 @@ func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	return true
 }
 
-// add records that a process has received a signal, or has replied to probeSignal.
+// add records that one of the processes of `lockfs run` has received a signal. probeSignal is
+// special: it shows only that the process has caught up with reporting its signals.
 func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	if sig == probeSignal {
 		f.awaitsProbeReply[by] = false
@@ -119,10 +125,12 @@ func (f *signalFilter) add(by receiver, sig unix.Signal) {
 	time.AfterFunc(receiverDelays[by], func() { f.due <- r })
 }
 
-// settle reports whether a received signal must be forwarded to the command. If several processes
-// of `lockfs run` received the same signal, it was sent more widely and may have reached the
-// command already. settle is therefore called only after the other processes have had time to
-// report the signal. It removes r and their reports from f.pending.
+// settle reports whether the signal in r must be forwarded to the command. It removes r, and any
+// duplicates from other processes, from f.pending.
+//
+// `lockfs run` consists of several processes. If more than one received the signal, it was probably
+// sent to a whole group, and the command may have it already. The caller must therefore give all of
+// them time to report the signal first.
 func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	if !f.take(func(other *receipt) bool { return other == r }) {
 		return false

@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Lock reports events on the lock that a job runs under.
+// A Lock is the lock that protects a running command, as seen by [Run].
 type Lock interface {
 	// Blocked returns a channel that receives a value when a request starts waiting for the lock.
 	// The call itself does not block.
@@ -55,10 +55,10 @@ type supervisor struct {
 var ErrLost = fmt.Errorf("the lock was lost: %w", exit.Status(exit.Lost))
 
 // Run runs a job. If the command exits with a nonzero status, the returned error carries that
-// status. A false result means that the command definitely did not run.
+// status. If isStarted is false, the command definitely did not run.
 //
-// The caller is allowed to have registered the signals channel with signal.Notify beforehand. The
-// process must exit soon after Run returns, because Run leaves goroutines and signal handlers
+// Run receives signals on the given channel, which may already be registered with signal.Notify.
+// The process must exit soon after Run returns, because Run leaves goroutines and signal handlers
 // behind.
 func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error) {
 	if err := job.prepare(); err != nil {
@@ -102,9 +102,10 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 	return isStarted, err
 }
 
-// prepareRelease records how the command finished, which determines how its keyed lock is released.
-// Normally the caller of Run releases the lock later. If this process is about to die of SIGINT,
-// Run will not return, so prepareRelease also releases the lock.
+// prepareRelease tells the job's Reclaimer how the command finished, which determines how the keyed
+// lock is released. Normally the lock is released after Run returns. After Ctrl-C, however, Run may
+// kill this process instead of returning (see noteInterrupt). In that case prepareRelease releases
+// the lock itself.
 func (s *supervisor) prepareRelease() {
 	k := s.job.Reclaimer
 	k.hasSurvivors = killTree(s.tree, exitTimeout) != nil
@@ -117,8 +118,8 @@ func (s *supervisor) prepareRelease() {
 	}
 }
 
-// prepare waits until enough of the lease remains to start the command. It first tells the daemon
-// how long the command may keep running after the lock is lost (the grace period).
+// prepare tells the daemon the command's grace period, which is the time between the --on-loss
+// signal and SIGKILL. It then waits until enough of the lease remains to start the command.
 func (j *Job) prepare() (err error) {
 	j.lease, err = j.readLease()
 	if err == nil {
@@ -306,7 +307,8 @@ func (s *supervisor) handleLoss(l loss) <-chan struct{} {
 	return l.awaitKillTime()
 }
 
-// describeLoss returns the message that tells the user that the lock was lost, and why, if known.
+// describeLoss returns the "lock was lost" message for the user. It includes the reason if that is
+// known.
 func (s *supervisor) describeLoss(cause lossCause) string {
 	reason := cause.Error()
 	if cause == lossReported {
@@ -323,9 +325,9 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 	return "the lock was lost: " + reason
 }
 
-// reportLoss tells the user that the command was terminated, waits briefly for the helper process
-// that started the command to exit, and returns ErrLost. The message comes first because the
-// helper's exit closes the lock's descriptor, and that close blocks while the daemon is stopped.
+// reportLoss tells the user that the command was terminated, and returns ErrLost. Before returning,
+// it waits briefly for the reaper (the command's parent process) to exit. The message comes first,
+// because that exit closes the lock's descriptor and so can block on a suspended daemon.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
 	outcome := " was ended"
 	if survivors != nil {
@@ -360,9 +362,8 @@ func (s *supervisor) handleReaperDeath() error {
 	return exit.Status(code)
 }
 
-// awaitReaper waits for the exit of the reaper, the helper process that started the command.
-// Afterwards, the reaper's copy of the lock's descriptor is closed. awaitReaper may be called
-// repeatedly.
+// awaitReaper waits until the reaper (the command's parent process) has exited, and so has closed
+// its copy of the lock's descriptor. It may be called repeatedly.
 func (s *supervisor) awaitReaper() syscall.WaitStatus {
 	status := <-s.reaperExit
 	s.reaperExit <- status
@@ -371,10 +372,10 @@ func (s *supervisor) awaitReaper() syscall.WaitStatus {
 
 // noteInterrupt decides whether this process should kill itself with SIGINT after Ctrl-C, instead
 // of exiting normally. That is how flock(1) behaves. It matters because bash aborts a script only
-// if its child dies of the signal.
+// if its child is killed by the signal.
 //
-// A process that dies of a signal has no exit code. A calling script in the same process group
-// therefore does not see the exit code of a command that fails after Ctrl-C.
+// The drawback is that a calling script does not see the exit code of a command that fails after
+// Ctrl-C.
 func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 	if !s.job.sharesGroup || exitCode(status) == 0 {
 		return
@@ -388,7 +389,7 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 }
 
 // handleCommandExit converts the command's exit status to an error, which is nil for success. It
-// first waits for the helper process that started the command to exit too.
+// first waits until the reaper (the command's parent process) has exited too.
 func (s *supervisor) handleCommandExit(status syscall.WaitStatus) error {
 	s.awaitReaper()
 	s.noteInterrupt(status)
