@@ -8,10 +8,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// A cached lock must be released soon after its last use. Otherwise a later failure of the caching
-// host would make other hosts' try-locks fail. The goroutine that expires cached locks (runTicker)
-// wakes less often while a process holds a lock for a long time, so the process's release must wake
-// it.
+// A cached lock must be released soon after its last use. If a host fails with a lock cached, other
+// hosts' try-locks fail until its session expires.
+//
+// Some cases hold the lock for a long time first. The timer that expires cached locks slows down in
+// the meantime, and the release must speed it up again.
 func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	for _, c := range []struct {
 		mode             queue.Mode
@@ -47,9 +48,9 @@ func TestCachedLockIsReleasedSoonAfterLastUse(t *testing.T) {
 	}
 }
 
-// A host must not keep a strong mode cached just because it still holds, or keeps taking, weaker
-// locks. Otherwise a single write lock below a directory would leave a write intent cached on that
-// directory. If the host then failed, the intent would block other hosts.
+// Using a weak mode must not keep a stronger mode cached. For example, a host that keeps reading
+// files in a directory must still give up the intent that an earlier EX lock left there. Otherwise
+// that intent would block readers of the directory if the host failed.
 func TestWeakerLockDoesNotKeepStrongerMode(t *testing.T) {
 	bubble(t, func(r *rig) {
 		read, written := r.make("/d/read"), r.make("/d/written")

@@ -71,7 +71,8 @@ func (c *chaosRanges) run(seed uint64) {
 	c.Logf("%d were granted", c.granted)
 }
 
-// lock briefly locks a random range, with a blocking request or a try-lock that may be interrupted.
+// lock briefly locks a random byte range. It chooses at random whether to wait for the range, and
+// interrupts the request after a random time.
 func (c *chaosRanges) lock(h *lockd.Host, rnd *rand.Rand, owner uint64) {
 	start := uint64(rnd.IntN(8))
 	want := lockd.Range{Owner: owner, Write: rnd.IntN(3) > 0, Start: start, End: start + uint64(rnd.IntN(4)), PID: uint32(owner), OFD: true}

@@ -10,11 +10,10 @@ import (
 // bootTime returns CLOCK_BOOTTIME in nanoseconds. Unlike Go's monotonic clock, it keeps running
 // while the machine is suspended.
 //
-// Every request reads this clock, and reading it directly from Go costs a system call. bootTime
-// therefore adds a cached offset to the monotonic clock, which needs none. A suspension advances
-// the wall clock relative to the monotonic clock, so the offset is refreshed only when the
-// difference between those two changes. Setting the wall clock merely causes one unnecessary
-// refresh.
+// To avoid a system call on every request, bootTime adds a cached offset to the monotonic clock.
+// Suspending the machine invalidates the offset, but also makes the wall clock jump. bootTime
+// therefore recomputes the offset after every such jump. Setting the wall clock causes only a
+// harmless extra recomputation.
 func bootTime() int64 {
 	t := time.Now()
 	mono := int64(t.Sub(clockStart))
@@ -27,10 +26,9 @@ func bootTime() int64 {
 	return mono + o.boot
 }
 
-// bootTimeOffset returns CLOCK_BOOTTIME minus time.Since(clockStart). The two clocks cannot be read
-// atomically, so it retries if the thread was paused between the reads. Such a pause would make the
-// offset too large, and bootTime would jump back the next time that it recomputed the offset. A
-// lease would then last longer than the cluster assumes.
+// bootTimeOffset returns CLOCK_BOOTTIME minus time.Since(clockStart). It retries if the thread was
+// paused between reading the two clocks, because the result would be too large. Correcting that
+// error later would set the lease clock back, and so let a lease last too long.
 func bootTimeOffset() int64 {
 	for {
 		before := time.Since(clockStart)

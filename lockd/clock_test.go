@@ -6,9 +6,8 @@ import (
 	"testing"
 )
 
-// TestBootTimeNeverRunsAhead repeatedly recomputes the clock offset while the machine is so busy
-// that threads can be preempted anywhere. bootTime must never run ahead of CLOCK_BOOTTIME, because
-// a lease would then last too long.
+// TestBootTimeNeverRunsAhead checks that bootTime does not run ahead of CLOCK_BOOTTIME, even under
+// heavy preemption. A clock that ran ahead would later jump back, which would lengthen a lease.
 func TestBootTimeNeverRunsAhead(t *testing.T) {
 	old := clockOffsets.Load()
 	defer clockOffsets.Store(old)

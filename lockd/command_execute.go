@@ -22,9 +22,8 @@ type Result = pending.Result
 type waitLimits struct {
 	timeout time.Duration   // fail with ErrNoQuorum after this long; 0 means no timeout
 	cancel  <-chan struct{} // fail with ErrInterrupted when this channel is closed
-	// holdsLockUntilApplied matters if the caller stops waiting for the result. The command may
-	// still be applied after that. If this field is set, the caller's lock keeps excluding others
-	// until the command has been applied, or is certain never to be.
+	// holdsLockUntilApplied keeps the caller's lock in force for as long as the command might still
+	// be applied, even if the caller has stopped waiting for the result.
 	holdsLockUntilApplied bool
 	// abortsIfCallerDies makes execute return ErrInterrupted if the calling process is killed. A
 	// killed process cannot exit until its FUSE request gets a reply, so it would otherwise linger
@@ -36,8 +35,9 @@ type waitLimits struct {
 // callerPollInterval is how often execute checks whether a waiting caller has been killed.
 const callerPollInterval = 100 * time.Millisecond
 
-// execute proposes cmd and waits for its result. x tracks the command in the queue; the caller may
-// set x.Lock or x.Session to make the command fail with ErrLost if that lock or session is lost.
+// execute proposes cmd and waits for its result. The pendingCommand x tracks its progress. If the
+// caller sets x.Lock or x.Session, the command fails with ErrLost when that lock or session is
+// lost.
 func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error) {
 	if p.needsSpace(cmd) && p.cfg.Log.CheckSpace() != nil {
 		return Result{}, ErrNoSpace
@@ -125,8 +125,8 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	return Result{}, err
 }
 
-// awaitAdmission blocks until the user has few enough bytes in flight for the command to be
-// admitted (see userWindows). It returns false on timeout.
+// awaitAdmission blocks until the per-user limit on bytes in flight allows t's command to be
+// proposed (see userWindows). It returns false on timeout.
 func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
 	select {
 	case <-t.admitted:

@@ -33,8 +33,8 @@ type proposer struct {
 
 	// Guarded by core.mu.
 	queue *commandQueue // the current session's commands; nil without a session
-	// formerQueue holds the commands of a session that this host has lost, but that may still exist
-	// in the state. It is nil if there is no such session.
+	// formerQueue holds the pending commands of a lost session, or is nil. The state may not have
+	// expired that session yet.
 	formerQueue *commandQueue
 	// control holds commands that bypass the queue, such as those that open or close a session.
 	// They have no result, and are not resent automatically.
@@ -301,8 +301,10 @@ func (p *proposer) pendingCount() int {
 }
 
 // addProcessNames fills in the process names in a command, so that other hosts can show them. The
-// second argument caches names by PID across the commands of one entry. addProcessNames reads
-// /proc, so the caller must not hold the mutex, except while the host is stopped for a reload.
+// names map is a cache, keyed by PID.
+//
+// Reading /proc can be slow, so the caller must not hold the mutex unless the host is already
+// stopped for a reload.
 func (p *proposer) addProcessNames(cmd *statepb.Command, names map[uint32][]byte) {
 	name := func(pid uint32) []byte {
 		comm, ok := names[pid]

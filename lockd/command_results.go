@@ -23,8 +23,8 @@ func (p *proposer) deliverResult(c *state.Change) {
 	}
 }
 
-// resendAll proposes the session's pending commands again. It is called when the state has found a
-// gap in the sequence numbers and rejected every command after it.
+// resendAll proposes the session's pending commands again. This is necessary after a command has
+// gone missing, because the state rejects commands that arrive out of sequence.
 func (p *proposer) resendAll(session uint64) {
 	if p.queue != nil && p.queue.Session() == session {
 		p.queue.ResendAll()
@@ -33,8 +33,8 @@ func (p *proposer) resendAll(session uint64) {
 
 // restore reconciles q with a snapshot, and reports whether the queue's session still exists.
 // Commands that the snapshot already covers fail with errResultMissed, because their results are
-// unknown. The rest are proposed again. The state rejects a command that arrives out of sequence,
-// and the snapshot does not show whether that happened.
+// unknown. The rest are proposed again, in case the state has rejected them as out of sequence. A
+// snapshot does not show such rejections.
 func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
@@ -84,8 +84,9 @@ func (p *proposer) originOf(session, seq uint64) any {
 }
 
 // committingLock returns the local lock under which a value was committed, or nil if there is none.
-// c is the change that the commit produced, and the second argument lists the changes that follow c
-// in its entry. Among those, the first CommandDone for c.Session identifies the commit command.
+// The change c describes the commit, and the rest slice holds the later changes of the same entry.
+// They include the result of the commit command, whose sequence number leads to the pending command
+// and its lock.
 func (p *proposer) committingLock(c *state.Change, rest []state.Change) *Lock {
 	if p.queue == nil || c.Session != p.queue.Session() || p.queue.Len() == 0 {
 		return nil

@@ -10,8 +10,8 @@ const (
 	// windowBytes is how many bytes of commands one user may have in flight. A larger command is
 	// admitted only when the user has nothing else in flight.
 	windowBytes = 256 << 10
-	// minCommandBytes is the least that a command counts toward windowBytes, the per-user limit on
-	// bytes in flight. It therefore also limits each user to 64 commands in flight.
+	// minCommandBytes is the minimum size charged for a command. It limits each user to 64 commands
+	// in flight, however small they are.
 	minCommandBytes = windowBytes / 64
 )
 
@@ -27,8 +27,8 @@ type userWindow struct {
 	waiting []*windowTicket
 }
 
-// windowTicket represents one command's claim on its user's allowance of in-flight bytes. It is
-// returned by userWindows.enter and must be passed to leave.
+// A windowTicket reserves space for one command under the per-user limit on bytes in flight. It is
+// returned by userWindows.enter and must be passed to userWindows.leave.
 type windowTicket struct {
 	uid      uint32
 	bytes    int
@@ -71,8 +71,7 @@ func (u *userWindows) leave(t *windowTicket) {
 	}
 }
 
-// admit lets the user's waiting commands be proposed, in order. It stops at the first one that
-// would take the user's bytes in flight above windowBytes.
+// admit unblocks the user's waiting commands in order, as long as they fit within windowBytes.
 func (w *userWindow) admit() {
 	for ; len(w.waiting) > 0; w.waiting = w.waiting[1:] {
 		switch t := w.waiting[0]; {

@@ -55,10 +55,11 @@ type Config struct {
 	// root directory if this host opens the cluster's first session.
 	UID, GID uint32
 
-	// UnusedInstances lists the IDs (see Host.InstanceID) of earlier daemon instances whose mounts
-	// are no longer used by any process. Nothing can still be working under their sessions, so
-	// Start closes those sessions immediately, unless they have fenced locks. Sessions from an
-	// earlier boot are closed only if the cluster has no other host.
+	// UnusedInstances lists earlier daemon instances whose mounts no process uses (see
+	// Host.InstanceID). Start closes their sessions immediately, except those with fenced locks.
+	//
+	// A session from a different boot may belong to a running clone of this machine, so it is
+	// closed only in a single-host cluster.
 	UnusedInstances []uint32
 
 	// DaemonName identifies this daemon on the machine. It must be stable across restarts, and two
@@ -81,12 +82,13 @@ type Config struct {
 	// and the maximum is one hour.
 	SessionTTL time.Duration
 	OpTimeout  time.Duration // timeout for namespace operations and commits; default 5 s
-	// DeadlockWait is how long a wait cycle must persist to count as a deadlock, if one of its
-	// processes might still break the cycle. The default is 10 s, and a negative value means
-	// forever.
+	// DeadlockWait is how long the processes in a wait cycle get to break the cycle themselves.
+	// After that, the cycle counts as a deadlock. There is no such delay if they are certain to be
+	// stuck. The default is 10 s, and a negative value means forever.
 	DeadlockWait time.Duration
-	// OtherNamespaceWait is how long a process in another PID namespace may be blocked by another
-	// such process before it gets ErrDeadlock. Zero means forever. See other_pid_namespace.go.
+	// OtherNamespaceWait applies to processes that are not visible in the daemon's PID namespace.
+	// If one such process is blocked by another for this long, its request fails with ErrDeadlock.
+	// Zero means no limit. See other_pid_namespace.go.
 	OtherNamespaceWait time.Duration
 	// TryLockTimeout is how long a try-lock waits for cached locks to be recalled. The default is
 	// one second.

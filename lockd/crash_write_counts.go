@@ -34,9 +34,9 @@ import (
 // updating them never waits for a disk.
 const writeCountsPrefix = "/dev/shm/lockfs-writes-"
 
-// maxLowered is the most host locks that a restarted daemon downgrades after a crash (see
-// lowerFormerLocks). Each downgrade is a command, and all of them must fit in the entry that closes
-// the old session. The values of any remaining resources are invalidated.
+// maxLowered limits how many host locks lowerFormerLocks lowers to keep their values valid after a
+// crash. The commands must all fit in the entry that closes the crashed daemon's session. Any
+// further locks stay in PW or EX, so closing the session invalidates their values.
 const maxLowered = 10_000
 
 const writeCountsSize = int(unsafe.Sizeof(table.WriteCounts{}))
@@ -58,10 +58,12 @@ func openWriteCounts(run string) (former, now *table.WriteCounts, file *os.File,
 	return former, now, file, err
 }
 
-// openWriteCountsForReload creates a shared-memory file for counting the write locks in use. The
-// new daemon calls it during a reload. The previous daemon's file describes the same session, and
-// would be wrong as soon as the new daemon granted a lock. That file is therefore removed first, so
-// that it is gone even if the new one cannot be created.
+// openWriteCountsForReload creates the shared-memory file in which a reloaded daemon counts its
+// write locks.
+//
+// The previous daemon's counts become wrong as soon as this daemon grants a lock, and must not be
+// used after a crash. Their file is therefore removed first, in case creating the replacement
+// fails.
 func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(writeCountsPath(run)); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -69,9 +71,9 @@ func openWriteCountsForReload(run string) (*table.WriteCounts, *os.File, error) 
 	return createWriteCounts(nextWriteCountsPath(run))
 }
 
-// createWriteCounts creates and maps a file for counting the write locks in use. The mapping is
-// never removed, because releasing a lock updates the counts, and that can happen until the process
-// exits. The returned file holds a flock, which tells other daemons that it is in use.
+// createWriteCounts creates and maps a file for counting the write locks in use. The file is
+// returned with a flock, so that other daemons do not remove it as stale. It is never unmapped,
+// because any later release of a lock updates the counts.
 func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return nil, nil, err
@@ -97,9 +99,9 @@ func createWriteCounts(path string) (*table.WriteCounts, *os.File, error) {
 	return (*table.WriteCounts)(unsafe.Pointer(unsafe.SliceData(room))), h, nil
 }
 
-// removeStaleWriteCounts removes the files in /dev/shm left by daemons that crashed and were never
-// restarted. It waits until a file is older than state.MaxTTL, by which time its daemon's session
-// is assumed to have expired.
+// removeStaleWriteCounts cleans up after daemons that crashed and were never restarted. It removes
+// the files in /dev/shm in which they counted their write locks. Files younger than state.MaxTTL
+// are skipped, because their sessions may still be alive.
 func removeStaleWriteCounts() {
 	paths, _ := filepath.Glob(writeCountsPrefix + "*")
 	for _, path := range paths {
@@ -139,11 +141,10 @@ func readWriteCounts(path string) *table.WriteCounts {
 	return w
 }
 
-// lowerFormerLocks keeps values valid when a restarted daemon closes its crashed predecessor's
-// session. Closing that session invalidates the value of every resource that it holds in PW or EX,
-// even if the lock was only cached. lowerFormerLocks therefore proposes a downgrade to PR for each
-// such host lock that no process was using at the time of the crash. The caller must close the
-// session next.
+// lowerFormerLocks keeps a daemon crash from invalidating values needlessly. Closing the crashed
+// daemon's session invalidates every value that is locked in PW or EX, even by a cached lock. To
+// prevent that, lowerFormerLocks proposes to lower the unused locks to PR. The caller must close
+// the session next.
 func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWriteCounts == nil || s.formerWriteCounts.Session != former.ID {
 		return

@@ -12,8 +12,9 @@ import (
 )
 
 // TestCrashInvalidatesOnlyWhatWasHeld checks that a value stays valid after a crash if its lock was
-// only cached. The restarted daemon achieves that by lowering such locks. However, the daemon must
-// not lower any lock while a process may still be using the old session.
+// only cached. Closing the old session invalidates values locked in PW or EX, so the restarted
+// daemon first lowers cached locks to PR. It must not do so while a process may still be using that
+// session.
 func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	for _, gone := range []bool{true, false} {
 		t.Run(fmt.Sprintf("mounts in use %v", !gone), func(t *testing.T) {
@@ -57,9 +58,9 @@ func TestCrashInvalidatesOnlyWhatWasHeld(t *testing.T) {
 	}
 }
 
-// TestExpiryKeepsWhatWasClosedLongBefore checks that a value stays valid if its host fails well
-// after the last writer closed it. It also checks that a lock taken once a second stays cached
-// indefinitely, without any log entries.
+// TestExpiryKeepsWhatWasClosedLongBefore checks that a host failure does not invalidate the value
+// of a file that was closed long before. It also checks that a lock taken once a second stays
+// cached indefinitely, without any log entries.
 func TestExpiryKeepsWhatWasClosedLongBefore(t *testing.T) {
 	bubble(t, func(r *rig) {
 		closed, busy, held := r.make("closed"), r.make("busy"), r.make("held")

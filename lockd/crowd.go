@@ -38,10 +38,12 @@ func hasMany[T any](locks iter.Seq[T]) bool {
 	return false
 }
 
-// visitInBatches calls visit for each of the given locks, without holding the mutex for too long.
-// visit runs with the mutex held, but the mutex is released after every CrowdSize locks. Locks that
-// are released in the meantime are skipped. Before the first visit, the begin callback receives the
-// number of locks; it must not assume that the mutex is held.
+// visitInBatches calls visit for each of the given locks, with the mutex held. It briefly unlocks
+// the mutex after every CrowdSize locks, and skips any lock that is gone by the time its turn
+// comes.
+//
+// The begin callback is called first, with the number of locks. That callback may run without the
+// mutex.
 func (h *Host) visitInBatches(locks iter.Seq[*table.Lock], begin func(count int), visit func(*table.Lock)) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
@@ -92,9 +94,8 @@ type inspectLimits struct {
 // inspectRequester reads a process's open files, as a first step in finding the locks that it holds
 // or has inherited. The caller must not hold the mutex.
 //
-// If one of those files has a crowd of locks, comparing each lock with the process's descriptors is
-// expensive. inspectRequester enables that full scan only if the process may be a detached heir,
-// and its user has not exceeded the rate limit on such comparisons (see chargeForFullScan).
+// If a file has a crowd of locks, checking all of them is expensive. The result records whether
+// that full scan should be done; see chargeForFullScan.
 func (rp *reporter) inspectRequester(owner Owner, limits inspectLimits) *requester {
 	rp.mu.AssertNotHeld()
 	by := &requester{process: owner.Process(), crowdSize: limits.crowdSize}
@@ -128,9 +129,9 @@ func (rp *reporter) lockCountOn(file process.File) int {
 	return rp.table.HeldCount(file.Ino) + rp.byOtherFile[file].Len()
 }
 
-// locksOpenInProcess yields the held locks on the files that a process has open. If a file has a
-// crowd of locks, it yields all of them only if inspectRequester has allowed that. Otherwise it
-// limits that file's locks to those that belong to the process's ancestors and have been reported.
+// locksOpenInProcess yields the held locks on the files that a process has open. If the full scan
+// of crowds is being skipped (by.hasCrowd), a file with a crowd contributes only the reported locks
+// of the process's ancestors.
 func (rp *reporter) locksOpenInProcess(by *requester) iter.Seq[*Lock] {
 	rp.mu.AssertHeld()
 	return func(yield func(*Lock) bool) {
@@ -192,9 +193,9 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 // has a particular descriptor open.
 func (h *Host) OwnerOf(thread uint32) Owner { return h.processes().Owner(thread, process.File{}) }
 
-// LikelyListeners picks the locks on ino that a process is likely to hold, and returns their
-// listeners. It picks the reported locks of the process and its ancestors. It also picks every lock
-// that has not been reported yet, because such locks may be missing from the per-process index.
+// LikelyListeners narrows the search for the descriptors through which a process has locked ino. It
+// returns the Lock.Listener of each candidate lock. The candidates are the reported locks of the
+// process and its ancestors, plus all unreported locks, which may not be indexed by process yet.
 func (h *Host) LikelyListeners(owner Owner, ino uint64) map[notice.Listener]struct{} {
 	lineage, listeners := owner.Lineage(), make(map[notice.Listener]struct{})
 	h.mu.Lock()

@@ -20,17 +20,15 @@ const (
 	comparisonsPerSecond = 1024
 )
 
-// chargeForFullScan decides whether to run a full scan, which compares a process's descriptors with
-// every lock in a crowd on one of its open files. It returns true if the scan is needed and the
-// user's rate limit allows it, and then deducts the scan's cost from that limit.
+// chargeForFullScan reports whether to check every lock in the crowds on a process's open files. If
+// so, it charges the cost of that scan to the user's rate limit.
 //
-// The scan finds locks that the process has inherited from a process other than its ancestors. It
-// is needed only if the process has more descriptors for a file than its own and its ancestors'
-// locks account for, because the extra descriptors may carry such locks.
+// Only a detached heir needs the scan, to find the locks that it has inherited. The result is false
+// if the process does not appear to be one (see largestUnexplainedCrowd), or if the user is over
+// the limit.
 //
-// Small scans are free. If a scan is needed, chargeForFullScan raises the threshold for a crowd
-// (by.crowdSize) to limits.freeScanSize, so that files with fewer locks are scanned without a
-// charge.
+// For a possible heir, files with fewer than limits.freeScanSize locks are scanned free of charge.
+// chargeForFullScan raises by.crowdSize so that they do not count as crowds.
 func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
 	rp.mu.AssertNotHeld()
 	rp.mu.Lock()
@@ -56,9 +54,11 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 	return by.comparisonDeficit == 0
 }
 
-// largestUnexplainedCrowd finds the files with a crowd of locks on which a process may be a
-// detached heir. It returns the largest lock count among those files, or 0. A file qualifies if the
-// process has more descriptors for it than the locks of the process and its ancestors account for.
+// largestUnexplainedCrowd returns the size of the largest crowd from which a process may have
+// inherited a lock as a detached heir. It returns 0 if there is none.
+//
+// Each lock that the process or an ancestor holds on a file explains one of the process's
+// descriptors for that file. Any descriptor left over may carry some other process's lock.
 func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
 	unexplained := make(map[process.File]int)
 	for i, file := range by.files {
@@ -88,17 +88,15 @@ func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (la
 	return largest
 }
 
-// isCrowdFor reports whether the given file, which the requester has open, has at least
-// by.crowdSize locks. Locks are counted by inode number, which a file on another file system may
-// share, so isCrowdFor also checks the device.
+// isCrowdFor reports whether the file has at least by.crowdSize locks. It also checks the device,
+// because a file on another file system may have the same inode number.
 func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
 	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
 }
 
-// reserveComparisons reports whether a waiting request can retry its search for inherited locks,
-// which its user's rate limit refused earlier. If so, it reserves the cost of that search in the
-// given map. The map records, by UID, how much of each user's allowance is already reserved for
-// other requests.
+// reserveComparisons reports whether a waiting request can retry a rate-limited search for
+// inherited locks. If so, it adds the cost of the search to the promised map. That map tracks, by
+// UID, how much of each user's rate limit is already reserved for retries.
 func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
 	rp.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {

@@ -118,7 +118,8 @@ func TestEachLockOfACrowdGetsOneBlockingNotice(t *testing.T) {
 	}
 }
 
-// releasingListener calls release on each notice, to shrink the crowd during delivery.
+// releasingListener runs a callback after each notice. The test uses the callback to release a
+// lock, so that the crowd shrinks while notices are being delivered.
 type releasingListener struct {
 	recorder
 	release func()
@@ -170,9 +171,9 @@ func TestCrowdIsListedAndItsTokensAreConfirmed(t *testing.T) {
 	})
 }
 
-// littleMemory is a configuration with a low memory limit per user. A request remembers which
-// conflicting locks belong to its own process, and that counts as client memory. The limit is just
-// enough for one request to remember 200 such locks.
+// littleMemory is a configuration with a low limit on client memory. A request uses client memory
+// to remember the conflicting locks of its own process. The limit is just enough for 200 such
+// locks.
 var littleMemory = lockd.Config{Limits: lockd.Limits{UserMemory: 30_000}}
 
 func TestWaitsBehindManyOwnLocksKeepOnlyASample(t *testing.T) {

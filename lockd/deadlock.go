@@ -128,11 +128,11 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
-// evaluateCycle inspects the local processes in a suspected cycle. It returns the reply to send, or
-// nil if the host should not reply yet. begin is the time at which this host first saw the cycle.
+// evaluateCycle checks whether the local processes in a suspected cycle are stuck. It returns a
+// command that confirms or denies the deadlock, or nil if the host should not reply yet. If mayDeny
+// is false, it returns nil as long as a process can still make progress.
 //
-// If a process can still make progress, the cycle is not a deadlock. evaluateCycle normally returns
-// a reply that says so, but returns nil instead if mayDeny is false.
+// The begin parameter is the time at which this host first saw the cycle.
 func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
 	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
@@ -207,9 +207,8 @@ func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	return true
 }
 
-// replyToSuspicion proposes this host's reply to a suspicion: its part of the cycle is stuck, can
-// still make progress, or no longer exists. The reply carries x.Round, a counter that the state
-// increments whenever earlier replies may be outdated.
+// replyToSuspicion proposes a command that confirms or denies a suspected deadlock. It tags the
+// reply with x.Round, a counter that the state increments whenever earlier replies may be outdated.
 func (d *deadlockDetector) replyToSuspicion(x *state.Suspicion, answer *statepb.Confirm) {
 	d.mu.AssertHeld()
 	answer.Suspicion, answer.Round = x.ID, x.Round
@@ -223,17 +222,17 @@ type localCyclePart struct {
 	links       []int           // index of each descriptor's link in the cycle
 	reports     []*state.Report // reports of the local locks in the cycle
 	uid         uint32          // user of one of the local waits
-	// ancestorDescriptors holds the elements of the descriptors field that belong to an ancestor of
-	// a waiting process, rather than to the process itself. Even after Config.DeadlockWait has
-	// passed, the host confirms the deadlock only if no process can release these descriptors.
+	// ancestorDescriptors is the subset of descriptors that belong to ancestors of the waiting
+	// processes. Once a cycle is older than Config.DeadlockWait, the host assumes that the waiting
+	// processes are stuck, but it still checks whether their ancestors could release a lock.
 	ancestorDescriptors []process.Descriptor
 	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
 	hasTimeLimit        bool // a local wait has a timeout, or a local lock has a TTL
 	isSelfDeadlock      bool // see waiter.selfDeadlockSince
-	// isSearching is set while the host is still determining which locks belong to the process
-	// behind a waiting request. If the process has such locks, the request may get to jump the
-	// queue, which can break the cycle. The host does not reply to the suspicion until the search
-	// is over, because replying "not a deadlock" would make every host search for other cycles.
+	// isSearching is set while the host is still looking for a waiting process's own locks. Finding
+	// one may let that process jump the queue, which can resolve the suspected deadlock. The host
+	// delays its reply until then, because a denial would give every host the work of finding other
+	// cycles.
 	isSearching bool
 }
 
@@ -336,8 +335,8 @@ func (d *deadlockDetector) handleDeadlockFound(c *state.Change, v *state.View) {
 	}
 }
 
-// notifyCycleMembers sends a deadlock notice to each local lock and waiter in the cycle, and to the
-// subscriptions.
+// notifyCycleMembers sends a deadlock notice to each local lock and waiter in the cycle. It also
+// publishes the notice to programs that have subscribed to notices.
 func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uint64, v *state.View) {
 	victim := x.Members[0]
 	n := notice.Notice{

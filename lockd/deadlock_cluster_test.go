@@ -393,12 +393,15 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 	})
 }
 
-// TestReaderOvertakesToBreakACycle checks that a cycle is broken without a victim by letting a
-// reader overtake a waiting writer. Process 3's PR request is compatible with process 1's lock, but
-// is queued behind process 2's EX request.
+// TestReaderOvertakesToBreakACycle checks that letting a reader overtake a writer breaks a cycle
+// without a victim. The cycle consists of three processes:
 //
-// The test omits the case in which only processes 1 and 2 share a host. That host would soon lower
-// its host lock to PR in response to a recall, so process 3 would get its lock anyway.
+//   - Process 1 holds /a in PR, and waits for /b.
+//   - Process 2 waits for /a in EX.
+//   - Process 3 holds /b, and waits for /a in PR, behind process 2.
+//
+// The test omits the case with processes 1 and 2 on one host and process 3 on another. There, a
+// recall would soon get process 3 its lock anyway.
 func TestReaderOvertakesToBreakACycle(t *testing.T) {
 	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {

@@ -17,10 +17,11 @@ import (
 // deadlock. Confirming the deadlock always requires a new scan.
 const maxScanAge = suspicionTick / 2
 
-// isStuck reports whether the locks of all the given descriptors are stuck, meaning that no process
-// can release them. It assumes that the requests in the given cycle never finish. Reads of /proc
-// are not atomic, so it checks twice, and returns true only if no thread ran between the two
-// checks.
+// isStuck reports whether no process can release the locks on the given descriptors. It assumes
+// that the requests in the given cycle never finish.
+//
+// It inspects the threads of the holders twice, because /proc offers no atomic snapshot. If any of
+// those threads ran in between, the result is false.
 func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
@@ -40,8 +41,9 @@ func (d *deadlockDetector) newStuckQuery(rule process.StuckRule, descriptors []p
 	return process.StuckQuery{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-maxScanAge)}
 }
 
-// runStuckQuery checks in a single pass over /proc whether the locks in q can never be released.
-// The second result is a hash that changes if any of the inspected threads runs.
+// runStuckQuery inspects threads in /proc to check whether the locks in q can never be released. It
+// also returns a fingerprint of those threads' activity. If two calls return the same fingerprint,
+// none of the threads ran in between.
 //
 // Queries run one at a time, because a thousand concurrent ones would leave no CPU for lease
 // renewal. Users are served round-robin, so a query waits for at most one query from each other
@@ -62,11 +64,10 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 }
 
 // findReleasableLinks determines which local locks in a suspected cycle can still be released. It
-// returns a bit mask of their indexes in x.Links. The state then rules out only those locks, so it
-// can still find another deadlock that involves the rest.
+// returns a bit mask of their indexes in x.Links. This lets the state keep looking for a deadlock
+// among the remaining locks.
 //
-// The processes that opened the descriptors are checked first. Heirs are checked only if that finds
-// no releasable lock.
+// Heirs are checked only if none of the processes that opened the descriptors can release a lock.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
@@ -93,10 +94,11 @@ type cycleWaits struct {
 // maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
 const maxWaitBlockers = 4
 
-// WaitOf describes the request in which a thread is blocked. It reports that the request will never
-// finish if the request is part of the suspected cycle, or is blocked by one of the cycle's locks.
-// This assumption is safe, because each host separately confirms that its own locks in the cycle
-// won't be released.
+// WaitOf describes the request in which a thread is blocked.
+//
+// If the request is part of the suspected cycle, or is blocked by one of the cycle's locks, WaitOf
+// assumes that it is stuck. That is safe, because each host separately confirms that its own locks
+// in the cycle won't be released.
 //
 // For any other request, WaitOf lists the local locks that block it, so that the caller can inspect
 // their holders. Locks on other hosts are not listed.
@@ -135,9 +137,9 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	return w
 }
 
-// processCheck identifies a group of waiting requests that share one inspection of /proc for
-// deadlocks. A group normally consists of the requests that wait for the same lock. If a process
-// has many waiting requests, they form a single group instead.
+// processCheck is a map key that lets several waiting requests share one deadlock check, which has
+// to read /proc. Requests are normally grouped by the lock that blocks them. The requests of a
+// process with many waits are grouped by process instead.
 type processCheck struct {
 	lock    *Lock
 	process uint32

@@ -129,7 +129,8 @@ func (c *crowd) begins(p *person, w *stay) {
 	p.past = append(p.past, w)
 }
 
-// ends records the outcome of p's wait. After any error, the process releases all of its locks.
+// ends is called when the simulated process p stops waiting, and records the outcome. After an
+// error, it releases all of p's locks.
 func (c *crowd) ends(p *person, err error) {
 	c.mu.Lock()
 	w := p.waits

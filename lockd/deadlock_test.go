@@ -205,8 +205,8 @@ func TestSelfDeadlock(t *testing.T) {
 	}
 }
 
-// TestSelfDeadlockThreads checks that waiting for the process's own lock is not a deadlock while
-// another thread is running, however long that takes.
+// TestSelfDeadlockThreads tests a thread that waits for a lock held by its own process. No matter
+// how long the wait lasts, it is not a deadlock while another thread of the process is running.
 func TestSelfDeadlockThreads(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
@@ -320,12 +320,12 @@ func TestTwoConversionsOfOneProcessEndAfterTheDeadlockWait(t *testing.T) {
 }
 
 // TestCrowdWithThreadsEndsAfterOneDeadlockWait tests a deadlock among many multithreaded processes
-// of one user. They all convert a shared lock to EX, and all but the oldest conversion must fail
-// after a single Config.DeadlockWait.
+// of one user. They all convert a shared lock to EX. Once Config.DeadlockWait has passed, all but
+// the oldest conversion must fail without further delay.
 //
-// Until then, the host declines to confirm the suspected cycles, because another thread could still
-// release a lock. It must not send more than a few such denials, because each one makes every host
-// search for other cycles.
+// Until then, another thread could still release a lock, so the host may deny that a cycle is a
+// deadlock. It must do so only a few times, because each denial makes every host search for other
+// cycles.
 func TestCrowdWithThreadsEndsAfterOneDeadlockWait(t *testing.T) {
 	const readers, user = 200, 7
 	bubble(t, func(r *rig) {

@@ -128,8 +128,8 @@ func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 	return fmt.Errorf("%w: %s", ErrCannotFence, text)
 }
 
-// ExplainFence returns the fence that applies to an EX lock on ino, and the reason why the guard
-// would refuse the caller, if any.
+// ExplainFence returns the fence that would apply if the caller locked ino in EX. If the guard
+// would refuse that lock, the error says why.
 func (h *Host) ExplainFence(c *Call, ino uint64) (fence state.Fence, refusal error) {
 	x := h.describeHolder(ino, queue.EX, c.UID)
 	if x.Fence == state.NoFence {
@@ -194,9 +194,9 @@ func (h *Host) registerHolder(x *FencedHolder) (asked time.Duration, err error) 
 	return asked, callGuard(h.cfg.Guard.Register, *x)
 }
 
-// checkMissedClose tells the guard if an heir may have closed the holder's descriptor during
-// registration, which started at the given time. NoteClose cannot report such a close, because the
-// host records a holder only after Guard.Register has returned.
+// checkMissedClose alerts the guard when an heir may have closed x's descriptor while
+// Guard.Register was running. The asked parameter is the time at which that call started. NoteClose
+// misses such a close, because the host records a holder only after Register has returned.
 func (h *Host) checkMissedClose(x *FencedHolder, asked time.Duration) {
 	if id := x.ID; h.holders.closes.mayHaveClosed(x, asked) {
 		h.goHolderTask(func() { h.cfg.Guard.NoteMissedClose(id) })
@@ -235,22 +235,23 @@ func (h *Host) forgetHolder(id uint64) {
 	h.goHolderTask(func() { h.cfg.Guard.Release(id) })
 }
 
-// NoteHeirClose records that a thread other than the opener is closing l's descriptor, whether or
-// not the lock is held. It must be called before NoteClose. It takes no mutex.
+// NoteHeirClose records that l's descriptor is being closed by a thread that did not open it. Call
+// it before NoteClose, even if l is not held. It takes no mutex.
 func (h *Host) NoteHeirClose(l *Lock) { h.holders.closes.slot(l.Opened).Store(int64(h.Now())) }
 
-// heirCloseTimes records when an heir last closed each descriptor (see NoteHeirClose). The times
-// are kept in a hash table to avoid adding a field to Lock. The key is Lock.Opened, which serves to
-// identify the descriptor. A collision may report a close that never happened, which only makes the
-// guard search for heirs unnecessarily.
+// heirCloseTimes is a hash table that records when an heir last closed each descriptor. It avoids
+// adding a field to Lock. A descriptor is identified by the time at which it was opened.
+//
+// After such a close, the guard searches for other processes that share the descriptor. A hash
+// collision is harmless, because it only causes an unnecessary search.
 type heirCloseTimes [1021]atomic.Int64
 
 func (c *heirCloseTimes) slot(opened time.Duration) *atomic.Int64 {
 	return &c[uint64(opened)%uint64(len(c))]
 }
 
-// mayHaveClosed reports whether an heir has closed the descriptor of x's lock since the given time.
-// False positives are possible.
+// mayHaveClosed reports whether an heir may have closed x's descriptor since the given time. It
+// never misses a recorded close, but can return a false positive.
 func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) bool {
 	return x.Opened != 0 && time.Duration(c.slot(x.Opened).Load()) >= since
 }
@@ -259,12 +260,12 @@ func (c *heirCloseTimes) mayHaveClosed(x *FencedHolder, since time.Duration) boo
 // NoteClose. It takes no mutex.
 func (h *Host) HasFencedHolders() bool { return h.holders.hasFenced.Load() }
 
-// NoteClose tells the guard that the caller is closing a descriptor of ino. l is the descriptor's
-// lock, and rangeOwners are the owners of the byte ranges taken through it. NoteClose may block if
-// the lock or any of the ranges is fenced.
+// NoteClose tells the guard that the caller is closing l's descriptor, which is open on ino. The
+// rangeOwners slice lists the owners of the byte ranges taken through that descriptor. NoteClose
+// may block if the lock or any of the ranges is fenced.
 //
-// The guard uses each close to find new heirs. It is therefore told even about a holder that is
-// being terminated, because that holder can still fork.
+// The closing process may be exiting, so the guard must find its children before they are
+// reparented. This applies even while the holder is being terminated, because it can still fork.
 func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	var ids []uint64
 	h.mu.Lock()

@@ -73,9 +73,9 @@ func TestLockedFileDoesNotChangeItsFenceByAMove(t *testing.T) {
 	})
 }
 
-// A rename that moves a file into a fenced directory can still be applied after its caller has
-// timed out. While that rename is pending, the file's cached lock must not be granted, because its
-// holder would not be fenced.
+// Moving a file into a fenced directory can take effect even after the rename has timed out. Until
+// the outcome is known, the host must not grant the file's cached lock. Otherwise the file could
+// end up fenced, with a holder that the guard does not know about.
 func TestTimedOutFenceChangeBlocksGrants(t *testing.T) {
 	fenceBubbleWith(t, lockd.Config{SessionTTL: time.Minute, OpTimeout: time.Second}, func(r *fenceRig) {
 		r.file = r.make("/a")

@@ -13,11 +13,15 @@ import (
 )
 
 // Guard terminates the holders of fenced locks, even while the daemon is stopped or dead. All times
-// use the clock of Host.Now. The host does not reload while it waits for the outcome of Release or
-// Kill.
+// use the clock of Host.Now.
+//
+// For each fenced lock, the host calls the Guard's methods in this order:
 //
 //	Check ──► the request waits ──► Register ──► granted ──┬─ Release ──► the lock is free
 //	                                                       └─ Kill ─────► the lock is free
+//
+// Release and Kill may take time to terminate a holder. The host postpones any reload until they
+// have finished.
 type Guard interface {
 	// Check returns an error if the holder cannot be fenced, so that its request is refused before
 	// it waits. The holder has no ID yet. Check is called under a mutex and must not block.
@@ -44,8 +48,8 @@ type Guard interface {
 	// reparented.
 	NoteClose(id uint64, thread uint32)
 
-	// NoteMissedClose reports that a process may have closed a descriptor of the holder's lock
-	// while Register was running.
+	// NoteMissedClose tells the guard that a descriptor of the given holder may have been closed
+	// while Register was running. The host cannot call NoteClose during that time.
 	NoteMissedClose(id uint64)
 
 	// Release tells the guard that a lock was unlocked or closed. If the holding process is alive,
@@ -58,9 +62,11 @@ type Guard interface {
 	Release(id uint64) (dead <-chan struct{})
 
 	// Kill terminates a holder that has lost its lock, along with any of its processes that could
-	// still write. It returns a channel that is closed when they are dead. The lock is released at
-	// the deadline regardless. The host may call Kill while it is still waiting on the channel that
-	// Release returned. Kill must not block.
+	// still write. It returns a channel that is closed when they are dead. Other requests stay
+	// blocked until then, or until the deadline at the latest.
+	//
+	// Kill must not block. It may be called for a holder whose processes Release is already
+	// terminating.
 	Kill(id uint64, reason string, deadline time.Duration) (dead <-chan struct{})
 }
 
@@ -82,27 +88,29 @@ type FencedHolder struct {
 	UID       uint32        // its user
 	Requested time.Duration // time of the request; a process started later has reused the PID
 
-	// Opener is the thread that opened the descriptor. Opened is the time of the open, or 0 if that
-	// time is unknown. The lock may have been requested by a different process, as in `exec 9>file;
-	// flock 9`. If that process exits, the opener's process becomes the holder.
+	// Opener is the thread that opened the descriptor. Another process may have requested the lock,
+	// as in `exec 9>file; flock 9`. When such a requester exits, the opener's process becomes the
+	// holder.
+	//
+	// Opened is the time of the open, or 0 if unknown.
 	Opener uint32
 	Opened time.Duration
 
-	// IsOfProcess is set if the lock belongs to the requesting process, as with F_SETLK, rather
-	// than to the descriptor. Other processes that share the descriptor then count as holders only
-	// if they are descendants of the requesting process.
+	// IsOfProcess is true for locks that belong to a process rather than a descriptor, as with
+	// F_SETLK. Of the other processes that share the descriptor, the guard then treats only the
+	// requester's descendants as holders.
 	IsOfProcess bool
 
-	// MayBeDetached is set if a process other than the opener may have closed the descriptor before
-	// the grant. That process may have exited and left behind children that still have the
-	// descriptor. The guard cannot find those children by their ancestry, because they have been
-	// reparented.
+	// MayBeDetached warns that the descriptor may have detached heirs, which the guard cannot find
+	// by their ancestry. It is set if an heir may have closed the descriptor before the grant. A
+	// process closes its descriptors when it exits, and its children are then reparented.
 	MayBeDetached bool
 }
 
-// noGuard is the Guard used when Config.Guard is nil. It refuses all fenced locks, but a reload can
-// still hand over fenced holders from the previous daemon. noGuard cannot tell when such a holder
-// is dead, so Kill returns a channel that is never closed.
+// noGuard is the Guard used when Config.Guard is nil. It refuses all fenced locks.
+//
+// Its Kill method can still be called, for a holder inherited from the previous daemon in a reload.
+// Kill cannot tell when that holder is dead, so it returns a channel that is never closed.
 type noGuard struct{}
 
 var errNoGuard = errors.New("its daemon has no guard")

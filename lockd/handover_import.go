@@ -96,8 +96,8 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	return nil
 }
 
-// ImportLock restores the lock of an open descriptor from the previous daemon. The exported fields
-// of l must be set. It must be called before any request on the descriptor.
+// ImportLock restores an open descriptor's lock during a reload. The caller must set l's exported
+// fields first, and must import the lock before making any request on the descriptor.
 func (h *Host) ImportLock(l *Lock, ino uint64, x LockHandover) {
 	h.mu.Lock()
 	defer h.unlock()
@@ -202,8 +202,11 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 }
 
 // HandedOverRange reports whether the given thread was waiting for range r before the reload. If
-// so, it returns a copy of r with the OFD field of the original request. To resume that request,
-// call LockRange before FinishReload.
+// so, the caller can resume the wait by passing the returned range to LockRange. It must do so
+// before FinishReload, which cancels unclaimed waits.
+//
+// The caller need not know whether r is an open file description lock. HandedOverRange ignores
+// r.OFD, and fills in that field from the original request.
 func (h *Host) HandedOverRange(thread uint32, ino uint64, r Range) (former Range, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -240,9 +243,9 @@ func (h *Host) resumeWait(l *Lock, r *Request) {
 	}
 }
 
-// FinishReload completes a reload. Call it after replaying all of the previous daemon's waiting
-// requests. The host then acquires the host locks that those requests need. If a request was handed
-// over but not replayed, the host withdraws it, along with any leftover reports.
+// FinishReload completes a reload. Call it after replaying the previous daemon's waiting requests.
+// The host then acquires the host locks that those requests need. It also withdraws the requests
+// that were not replayed, and any of its reports that match no lock or request.
 func (h *Host) FinishReload() {
 	h.mu.Lock()
 	defer h.unlock()
@@ -309,9 +312,9 @@ func (rp *reporter) resumeReport(t *waitReport, w *WaitHandover) {
 	rp.waitsByID[t.id] = t
 }
 
-// withdrawUnclaimed runs after a reload, and withdraws this session's reports whose lock or waiting
-// request is gone. Otherwise anything that the previous daemon did not hand over would stay in
-// listings forever.
+// withdrawUnclaimed withdraws this host's stale reports after a reload. A report is stale if the
+// previous daemon did not hand over the lock or request that it describes. Such a report would
+// otherwise stay in listings forever.
 func (rp *reporter) withdrawUnclaimed(v *state.View) {
 	known := make(map[uint64]bool)
 	for t := range rp.table.AllLocks() {

@@ -7,13 +7,14 @@ import (
 	"fmt"
 )
 
-// AwaitFreshLease blocks until the last renewal is recent enough for a reload: no older than a
-// third of the session TTL. The host keeps serving in the meantime. The rest of the lease must
-// cover the handover and the new daemon's first renewal. Without this wait, each daemon in a rapid
-// series of reloads could exit before it saw its renewal, and the session would be lost.
+// AwaitFreshLease blocks until enough of the lease remains for a reload. The last renewal must be
+// no older than a third of the session TTL, to leave time for the handover and the new daemon's
+// first renewal. Without this wait, a rapid series of reloads could prevent all renewals and lose
+// the session.
 //
-// AwaitFreshLease also waits for the exit of any holders that are being terminated, because they
-// may need the mounts in order to exit. It must not be called during Suspend.
+// AwaitFreshLease also waits for holders that are being terminated, because they may need the
+// mounts in order to exit. The host keeps serving in the meantime. Do not call AwaitFreshLease
+// during Suspend.
 func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	if !h.awaitHolderTasks(ctx) {
 		return fmt.Errorf("%s: %w", terminationInProgress, context.Cause(ctx))
@@ -31,7 +32,7 @@ func (h *Host) AwaitFreshLease(ctx context.Context) error {
 	return nil
 }
 
-// PauseGrants stops granting waiting lock requests, including future ones, until ResumeGrants.
+// PauseGrants keeps the host from granting blocking lock requests until ResumeGrants is called.
 // Try-locks, NL requests and all other operations continue.
 func (h *Host) PauseGrants() { h.setPaused(true) }
 

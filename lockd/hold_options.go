@@ -55,10 +55,12 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 	return h.awaitRecord(w)
 }
 
-// CheckKey returns the record of the caller's keyed lock on ino, or ErrNoKey. leaseLeft is the time
-// remaining on the lease if this host has the lock, and 0 otherwise. The lock is guaranteed to last
-// for leaseLeft plus the duration in its hold options. CheckKey blocks only to confirm that a lock
-// is gone.
+// CheckKey returns the record of the caller's keyed lock on ino, or ErrNoKey. The lock is
+// guaranteed to last for leaseLeft plus the duration in its hold options. If the lock is not in
+// this host's current session, for example because it is an orphan, leaseLeft is 0.
+//
+// CheckKey does not block if the local view contains the lock. Otherwise it does a linearizable
+// read, in case the view is stale.
 func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
 	if h.deniesKeyedLocks.Load() {
 		return nil, 0, ErrNoKey
@@ -98,8 +100,8 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 // host whose state has diverged from the cluster's, and call Drain afterward.
 func (h *Host) DenyKeyedLocks() { h.deniesKeyedLocks.Store(true) }
 
-// KeyCheckTime is long enough for every holder of a keyed lock to call CheckKey once, and so to
-// notice that its lock was revoked.
+// KeyCheckTime is long enough for every holder of a keyed lock to notice a revocation. Holders find
+// out by polling CheckKey.
 const KeyCheckTime = 2 * time.Second
 
 // awaitKeyChecks delays shutdown if DenyKeyedLocks has been called. This gives the holders of keyed

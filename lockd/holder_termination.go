@@ -31,9 +31,8 @@ func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
 	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
 }
 
-// limitWait is called if a lock is revoked after its holder has died, while the host is waiting for
-// the processes that the holder left behind. The host then waits at most one more session TTL for
-// them to exit.
+// limitWait limits the wait for a dead holder's surviving processes to one more session TTL. It is
+// called when the holder's lock is revoked during that wait.
 func (e *holderTermination) limitWait(why string) {
 	select {
 	case e.killReason <- why:
@@ -55,9 +54,9 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// termination returns the termination in progress for l's holder, or nil. l may be either the lock
-// that was lost or its substitute. The lost lock needs this reference because the holder closes
-// that lock's descriptor to signal that it has stopped working.
+// termination returns the termination in progress for l's holder, or nil. It works on both the lost
+// lock and its substitute. The holder signals that it has stopped by closing the lost lock's
+// descriptor, so that close must be able to find the termination.
 func (l *Lock) termination() *holderTermination {
 	if l.rare == nil {
 		return nil
@@ -65,8 +64,8 @@ func (l *Lock) termination() *holderTermination {
 	return l.rare.termination
 }
 
-// isTerminatedOnLoss reports whether the host waits for the holder to stop if the lock is lost.
-// That is the case if the lock is fenced, or if the holder has promised to stop on its own (see
+// isTerminatedOnLoss reports whether revoking l involves waiting for its holder to stop. That is
+// true of fenced locks, and of locks whose holder has promised to stop on its own (see
 // Host.SetGrace).
 func (l *Lock) isTerminatedOnLoss() bool {
 	return l.rare != nil && (l.rare.fencedHolder != nil || l.rare.grace > 0 && l.Mode() != 0)
@@ -100,8 +99,8 @@ func (h *Host) startTermination(l *Lock) *holderTermination {
 	return e
 }
 
-// terminateLostHolder terminates, in the background, a holder that has lost its lock, and then
-// releases the lock.
+// terminateLostHolder terminates, in the background, a holder that has lost its lock. Afterward, it
+// makes the lock available to others.
 func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 	if e.id != 0 && h.session.id() == 0 {
 		e.grace = 0 // the session is lost, so no substitute can protect a grace period
@@ -112,10 +111,9 @@ func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 	})
 }
 
-// killAndAwaitExit waits up to one session TTL for a holder to stop after it has lost its lock. The
-// holder signals that it has stopped working by closing its descriptor. For an unfenced holder,
-// that is enough. A fenced holder must also be dead, so it is killed after the close or at the end
-// of its grace period, whichever comes first.
+// killAndAwaitExit waits up to one session TTL for a holder to stop after losing its lock. An
+// unfenced holder only has to close its descriptor. A fenced holder has to die: the guard kills it
+// as soon as the descriptor is closed or the holder's grace period is over.
 func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	limit := h.SessionTTL()
 	deadline, timeout := h.Now()+limit, time.NewTimer(limit)
@@ -142,10 +140,11 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	}
 }
 
-// releaseFencedLock frees a fenced lock whose descriptor was unlocked or closed. If the holder is
-// alive, the lock is freed immediately. If the holder has died, the lock is kept until the guard
-// has killed the processes that the holder left behind. The caller must hold the mutex, which
-// releaseFencedLock releases.
+// releaseFencedLock frees a fenced lock after an unlock or a close. If the holder is alive, the
+// lock is freed immediately. Otherwise it is kept until the guard has killed the holder's surviving
+// processes.
+//
+// The mutex must be locked on entry, and is unlocked on return.
 func (h *Host) releaseFencedLock(e *holderTermination) {
 	h.mu.AssertHeld()
 	h.startHolderTask()
@@ -177,10 +176,10 @@ func (h *Host) finishTermination(e *holderTermination) {
 	e.freeLock()
 }
 
-// revokeIfInGracePeriod revokes a fenced lock that is being closed while the lease is about to
-// expire. It applies only to holders that have set a grace period, as `lockfs run` does. Such a
-// holder stops on its own when the lease runs low, and closes its descriptor. This must not count
-// as a normal release, because the holder's other processes still have to be killed.
+// revokeIfInGracePeriod treats the close of a fenced lock as a revocation if the lease is about to
+// expire. It applies only to holders that have promised to stop on their own (see SetGrace), as
+// `lockfs run` does. Such a holder closes its descriptor when the lease runs low. A normal release
+// would leave its other processes running.
 func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) {
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
@@ -200,10 +199,12 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	}
 }
 
-// RevokeUnclosed revokes the locks of a descriptor that was still open when its mount went away. It
-// affects only a holder that is fenced or has called SetGrace. The holder's lock and byte ranges
-// are reported as lost, but they keep excluding others until the holder is dead. Call
-// RevokeUnclosed before Release.
+// RevokeUnclosed handles a descriptor that was still open when its mount went away. Call it before
+// Release.
+//
+// If the holder is fenced or has promised to stop on its own (see SetGrace), RevokeUnclosed revokes
+// its lock and byte ranges. They are reported as lost, but keep excluding others until the holder
+// is dead. For any other holder, RevokeUnclosed does nothing.
 func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()

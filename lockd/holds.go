@@ -35,9 +35,9 @@ func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 	}
 }
 
-// findHold returns the caller's hold that matches the given HoldClaim. If a process still has the
-// lock, findHold waits up to orphanWaitTimeout for the lock to become an orphan. The process may
-// have closed its descriptor already, because close(2) does not wait for the daemon.
+// findHold returns the caller's hold that matches the given HoldClaim. If the hold is not an orphan
+// yet, findHold waits up to orphanWaitTimeout for it to become one. Its creator may have just
+// closed the descriptor, and close(2) returns before the daemon handles the close.
 func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
 	if !h.View().HasTimedLocks() {
 		return nil, ErrFormatLevel

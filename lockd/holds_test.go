@@ -9,7 +9,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// hold creates a hold with the given owner, as process 1's user.
+// hold creates a hold with the given owner. The hold belongs to UID 1001, the user of call(1).
 func (r *rig) hold(ino uint64, mode queue.Mode, owner string) {
 	l := r.lock(ino, mode, 1)
 	r.must(r.h.SetHoldOptions(call(1), l, &statepb.Terms{Note: []byte(state.HoldLabel{Owner: owner}.String())}))

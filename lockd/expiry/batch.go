@@ -20,9 +20,9 @@ type BatchID struct {
 	Count     uint64 // sequence number within that tracker, starting at 1
 }
 
-// A Receipt acknowledges a batch of renewals by telling its sender the index of the resulting log
-// entry. It confirms that this entry was created after the batch was sent. The same is therefore
-// true of all earlier batches from the same [Tracker].
+// A Receipt acknowledges a batch of renewals by giving its sender the index of the resulting log
+// entry. It proves that the entry was created after the batch was sent. A receipt thus also covers
+// all earlier batches from the same [Tracker].
 type Receipt struct {
 	Batch BatchID
 	Index uint64
@@ -70,9 +70,9 @@ type ownRenewal struct {
 	index uint64 // log index from the batch's receipt; 0: no receipt yet
 }
 
-// These constants limit how many unacknowledged renewals the host remembers: batches from its
-// followers, and renewals of its own session. When a limit is exceeded, the oldest item is dropped.
-// By then, the host that sent it has already sent a newer one.
+// These constants limit how many unacknowledged renewals a host remembers. One applies to the
+// batches that it forwards for other hosts, and one to its own renewals. Dropping the oldest is
+// harmless, because a newer one has been sent by then.
 const (
 	maxFollowerBatches = 1 << 12
 	maxOwnRenewals     = 16
@@ -80,8 +80,8 @@ const (
 
 // RenewOwn queues a renewal of this host's own session. The view must be the host's current state.
 //
-// If the format level supports a [Batch] of renewals, TakeLeases returns r after r has taken
-// effect. Otherwise a SessionRenewed change confirms the renewal and carries r.Stamp.
+// To learn when the renewal has taken effect, call TakeLeases. At format levels that do not support
+// [Batch], watch for a SessionRenewed change with r.Stamp instead.
 func (t *Tracker) RenewOwn(now int64, r Renewal, view *state.View) {
 	if !view.HasRelays() {
 		t.Renew(now, r.Session, r.Stamp)
@@ -188,9 +188,9 @@ func (t *Tracker) TakeDeliveries() []Delivery {
 	return all
 }
 
-// TakeLeases returns the renewals of this host's session that have taken effect. Each one extends
-// the lease, which the host may measure from the renewal's Stamp. The view must be the host's
-// current state. Call TakeLeases after HandleChanges and AddReceipt.
+// TakeLeases returns the renewals of this host's session that have taken effect. The host may
+// measure its lease from the Stamp of any of them. The view must be the host's current state. Call
+// TakeLeases after HandleChanges and AddReceipt.
 func (t *Tracker) TakeLeases(view *state.View) (leases []Renewal) {
 	t.batches.renewals = slices.DeleteFunc(t.batches.renewals, func(own ownRenewal) bool {
 		if own.index == 0 || own.index > view.Index() {

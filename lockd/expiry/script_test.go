@@ -51,7 +51,7 @@ type script struct {
 	out  strings.Builder
 }
 
-// until advances the clock to end, printing and applying the commands that become due.
+// until advances the clock to the given time, printing and applying the commands that become due.
 func (r *script) until(t *testing.T, end int64) {
 	for {
 		at, ok := r.d.NextDue()

@@ -10,22 +10,22 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// These constants control how often the leader proposes renewals and expirations. Divide a
-// session's TTL by a constant to get the corresponding interval.
+// These constants control how often the leader proposes renewals and expirations. Each one is a
+// divisor that turns a session's TTL into an interval.
 const (
-	// TTL/renewalPausesPerTTL is the minimum interval between two renewal entries. It is also the
-	// minimum interval between two attempts to expire a session.
+	// renewalPausesPerTTL limits the leader to this many renewal entries per TTL, by setting the
+	// minimum interval between them. The same interval separates attempts to expire a session.
 	renewalPausesPerTTL = 10
-	// batchPausesPerTTL replaces renewalPausesPerTTL for renewal entries if the format level
-	// supports [Batch]. The shorter interval lets a batch be acknowledged well before the host
-	// repeats its renewal.
+	// batchPausesPerTTL is the limit on renewal entries per TTL at format levels that support
+	// [Batch]. It is higher than renewalPausesPerTTL, so that a batch is acknowledged well before a
+	// host repeats its renewal.
 	batchPausesPerTTL = 40
 	gatherTimesPerTTL = 100 // how long the first renewal waits for others to share its entry
 )
 
-// A deferred deadlock search is spread over several log entries. Between two such entries, the
-// leader pauses for as long as the first one took to apply, but within the limits below. This keeps
-// searches from using more than half of the log's time.
+// These constants bound the leader's pause after each log entry that continues a deferred deadlock
+// search. Within these bounds, the pause is as long as the entry took to apply. This leaves about
+// half of the time for other entries.
 const (
 	minSearchPause = int64(50 * time.Millisecond)
 	maxSearchPause = int64(2 * time.Second)
@@ -124,8 +124,8 @@ func (t *Tracker) StopLeading() {
 
 func (t *Tracker) IsLeader() bool { return t.isLeader }
 
-// HandleChanges processes applied changes, which must be passed in log order. view is the state
-// after them.
+// HandleChanges processes applied changes, which must be passed in log order. The view must show
+// the state that results from those changes.
 func (t *Tracker) HandleChanges(now int64, changes []state.Change, view *state.View) {
 	t.hasBatches = view.HasRelays()
 	t.stateClock.observe(now, view)
@@ -213,9 +213,9 @@ func (t *Tracker) notePending(now int64, session uint64) {
 	}
 }
 
-// Renew queues a renewal together with its stamp, which is the time of sending according to the
-// sender's clock. Unlike a renewal in a [Batch], it has its stamp written to the log. Only the
-// newest stamp of each session is kept.
+// Renew queues a renewal of a session, outside of any [Batch]. The stamp is the time at which the
+// renewal was sent, on the sender's clock, and is written to the log. Only the newest stamp of each
+// session is kept.
 func (t *Tracker) Renew(now int64, session uint64, stamp int64) {
 	t.notePending(now, session)
 	if old, exists := t.pending[session]; !exists || stamp > old {
@@ -234,8 +234,8 @@ func (t *Tracker) TakeRenewals() map[uint64]int64 {
 	return all
 }
 
-// NextDue returns when TakeDue will next return something, barring further input. ok is false if
-// nothing is scheduled.
+// NextDue returns the time at which TakeDue should next be called. Further input may change that
+// time. If nothing is scheduled, NextDue returns false.
 func (t *Tracker) NextDue() (at int64, ok bool) {
 	if !t.isLeader {
 		return 0, false
@@ -250,10 +250,9 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 	return at, at != math.MaxInt64
 }
 
-// renewalsDue returns when the pending renewals should be proposed. The leader collects renewals
-// for 1/100 of the shortest TTL among them, starting when the first one arrives. It also waits
-// until 1/10 of that TTL has passed since the previous renewal entry, or 1/40 if the format level
-// supports [Batch].
+// renewalsDue returns the time at which to propose the pending renewals. Two delays must both have
+// passed: a short one that lets more renewals join the first, and the minimum interval since the
+// previous renewal entry. Both are fractions of the shortest TTL among the pending renewals.
 func (t *Tracker) renewalsDue() int64 {
 	pause := int64(t.shortestTTL) / renewalPausesPerTTL
 	if t.hasBatches {

@@ -42,8 +42,9 @@ func AppendParent(buf []byte, ino uint64) []byte {
 	return strconv.AppendUint(append(buf, parentKey...), ino, 10)
 }
 
-// CutParent removes the parent field from a newline-terminated line, and returns the rest of the
-// line and the field's inode number. ino is 0 if the line has no such field.
+// CutParent undoes [AppendParent] on a newline-terminated history line. It returns the line without
+// its "parent=" field, and the directory's inode number from that field. The number is 0 if there
+// is no such field.
 func CutParent(line []byte) (rest []byte, ino uint64) {
 	rest, number, found := bytes.Cut(line, []byte(parentKey))
 	if !found {

@@ -117,7 +117,7 @@ func TestSizeIsBounded(t *testing.T) {
 	}
 }
 
-// A query that matches more than maxResultSize returns only the newest complete lines.
+// If the matching lines exceed maxResultSize bytes, a query returns only the newest lines that fit.
 func TestOversizedResultIsTruncated(t *testing.T) {
 	l := open(t, t.TempDir())
 	many := make([]string, 10000)

@@ -126,7 +126,8 @@ func (r *reader) matches(notice []byte) bool {
 	return len(rest) == 0 || rest[0] == ' ' || rest[0] == '/'
 }
 
-// noteHeld updates the set of held locks from a line that precedes the query's start time.
+// noteHeld tracks which locks were already held at the query's start time. It is called for history
+// lines from before that time.
 func (r *reader) noteHeld(line, notice []byte) {
 	kind, _, _ := bytes.Cut(notice, []byte{' '})
 	holder := string(fieldValue(notice, " by=")) + string(fieldValue(notice, " path="))
@@ -140,7 +141,8 @@ func (r *reader) noteHeld(line, notice []byte) {
 	}
 }
 
-// fieldValue returns the value of a notice's field. key includes the leading space and the "=".
+// fieldValue returns the value of a field in a notice. The key must be given with its delimiters,
+// as in " path=".
 func fieldValue(notice []byte, key string) []byte {
 	_, value, _ := bytes.Cut(notice, []byte(key))
 	value, _, _ = bytes.Cut(value, []byte{' '})

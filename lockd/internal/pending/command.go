@@ -28,8 +28,8 @@ type Command[L any] struct {
 	Lock      L      // the lock under which it commits a value, if any
 	Origin    any    // identifies the caller
 	Session   uint64 // the only session in which it is valid; 0: any
-	// StartsEntry makes the command the first in its log entry. The entry then has enough space for
-	// the next command as well, so the two are applied together.
+	// StartsEntry makes the command the first in its log entry. Use it to keep two small commands
+	// together: otherwise an entry could reach its size limit between them.
 	StartsEntry bool
 	// OnLateResult is called if the result arrives after the caller has given up. It is not called
 	// if the host never sees the result.

@@ -12,23 +12,22 @@ const (
 	maxBytes    = 512 << 10
 )
 
-// These constants limit the entries in flight, that is, proposed but not yet committed. Commands
-// are batched, because the fixed cost of an entry on every host exceeds the cost of its commands.
-// The more entries are in flight, the more commands must be waiting before the next entry is
-// proposed:
+// These constants limit the entries in flight, that is, proposed but not yet committed. An entry
+// costs every host more than its commands do, so commands are batched. The more entries are in
+// flight, the larger the next batch must be:
 //
-//   - With one entry in flight, the waiting commands must at least equal those in flight.
-//   - With usualEntries or more, maxCommands commands must be waiting.
-//   - With maxEntries, nothing is proposed. More entries would delay session renewals, which go
-//     through the same log.
+//   - A second entry needs at least as many waiting commands as there are in flight.
+//   - To exceed usualEntries, an entry must be full (maxCommands).
+//   - maxEntries is never exceeded. More entries would delay session renewals, which go through the
+//     same log.
 const (
 	usualEntries = 2
 	maxEntries   = 4
 )
 
-// maxInFlightCommands limits the proposed commands that have no result yet. No further entry is
-// proposed while the host is at this limit. A host may apply entries more slowly than they commit.
-// Without the limit, a backlog would build up and delay the host's session renewals.
+// maxInFlightCommands limits the number of commands that are proposed but not yet applied. Without
+// it, a host that is slow to apply entries would build up a backlog, which would delay its session
+// renewals.
 const maxInFlightCommands = maxEntries * maxCommands
 
 // The backoff after a failed proposal starts at minPause and doubles up to maxPause.

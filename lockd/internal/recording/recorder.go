@@ -45,8 +45,8 @@ type Recorder struct {
 }
 
 // Event is a grant, conversion, release or loss of a lock. The fields mirror those of
-// [notice.Notice]. Each user may write only a limited amount of history, and the event counts
-// against the limit of the user in UID.
+// [notice.Notice]. The UID field says which user is charged for the event, because each user may
+// write only a limited amount of history.
 type Event struct {
 	Kind       notice.Kind
 	Mode       queue.Mode
@@ -73,8 +73,8 @@ type lockUse struct {
 	last   notice.Notice // the most recent event after first; zero if there is none
 	grants uint64
 	uid    uint32
-	// parent is the directory that contained the resource when the first of these events happened.
-	// It is 0 if the resource had no directory.
+	// parent is the inode number of the resource's directory when this record was created. It is 0
+	// for a resource outside any directory, such as the root.
 	parent uint64
 	comm   *atomic.Pointer[string] // the process name, read early because the process may exit
 }
@@ -113,9 +113,9 @@ func (r *Recorder) Note(e Event) {
 	}
 }
 
-// addUse creates the record of a process's activity on a resource, which lasts until the next write
-// to the history. If the process has no other such record, addUse also arranges for the process's
-// name to be read after Mu has been released.
+// addUse starts a record of one process's activity on a resource. Records are kept until the next
+// write to the history. For a process's first record, addUse also schedules a lookup of the process
+// name, to run without the mutex.
 func (r *Recorder) addUse(key lockUseKey) *lockUse {
 	if r.uses == nil {
 		r.uses, r.comms = make(map[lockUseKey]*lockUse), make(map[uint32]*atomic.Pointer[string])
@@ -169,8 +169,8 @@ func (r *Recorder) takeLines() []byte {
 	return lines
 }
 
-// takeUses drains the buffered events and returns them as history lines in time order. It drops the
-// lines of users who have used up their share of the history. The caller must hold Mu.
+// takeUses empties the buffer of recorded lock activity, and returns it as history lines in time
+// order. Lines that would exceed a user's rate limit are dropped. The caller must hold Mu.
 func (r *Recorder) takeUses() (lines []byte) {
 	type record struct {
 		*notice.Notice

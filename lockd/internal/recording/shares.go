@@ -84,8 +84,9 @@ func (s *userShares) admitBytes(uid uint32, bytes int, now int64) bool {
 	return true
 }
 
-// startInterval resets the counts of recorded pairs after a write to the history. It also deletes
-// the token buckets that have refilled completely, because a missing bucket counts as full.
+// startInterval resets the per-user counts of buffered records. It is called each time the buffer
+// is written to the history. It also deletes the token buckets that have refilled completely,
+// because a missing bucket counts as full.
 func (s *userShares) startInterval(now int64) {
 	s.uses, s.sharedUses = nil, 0
 	maps.DeleteFunc(s.fullAt, func(_ uint32, fullAt int64) bool { return fullAt <= now })

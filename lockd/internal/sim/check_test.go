@@ -47,9 +47,9 @@ type heldLock struct {
 	path []uint64 // from the root to its resource
 }
 
-// checkExclusion checks mutual exclusion across all hosts. The locks of different processes must
-// not conflict, and this includes their intents on ancestor directories. Two locks of the same
-// process must not conflict if they are on the same resource.
+// checkExclusion checks mutual exclusion across all hosts. Different processes must not hold
+// conflicting locks or intents. A single process must not hold conflicting locks on the same
+// resource.
 func (s *sim) checkExclusion() {
 	var all []heldLock
 	for _, h := range s.hosts {
@@ -108,8 +108,8 @@ func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 	return 0, 0, 0
 }
 
-// modeAt returns the mode that k holds at a resource on its path: the granted mode at k's own
-// resource, or the corresponding intent at an ancestor.
+// modeAt returns the mode that the lock holds at ino, which must be the locked resource or one of
+// its ancestors. At an ancestor, that mode is an intent.
 func (k *lock) modeAt(ino uint64) queue.Mode {
 	if ino == k.Ino {
 		return k.Mode
@@ -131,8 +131,8 @@ func (s *sim) checkToken(k *lock) {
 }
 
 // checkValue checks that a holder of PR or stronger sees the newest value. It tolerates an outdated
-// generation if the holder's host has not yet applied a rename or link of the file. Giving a file a
-// new path can increase its generation, and a lock does not always prevent that.
+// generation if the holder's host has yet to apply a rename or link of the file. Those operations
+// can increase the generation even while the file is locked.
 func (s *sim) checkValue(k *lock) {
 	if k.Mode < queue.PR {
 		return
@@ -256,14 +256,14 @@ func (s *sim) traceLocks(inos []uint64) {
 	}
 }
 
-// isExcludedBy reports whether the lock o blocks k's request. It looks up each lock's path in the
-// state as that lock's own host sees it.
+// isExcludedBy reports whether the lock o blocks the request k. Their hosts may have different
+// views of the tree, so each one's path is taken from its own host's view.
 func (k *lock) isExcludedBy(o *lock) bool {
 	return k.isExcludedAt(o, k.proc.h.view.Ancestors(nil, k.Ino), o.proc.h.view.Ancestors(nil, o.Ino))
 }
 
-// isExcludedAt is like isExcludedBy, but takes each lock's path as a list of inode numbers that
-// starts at the root. The first list is k's, and the second is o's.
+// isExcludedAt reports whether the lock o blocks the request k, given the path of each. A path is a
+// list of inode numbers that starts at the root. The path of k comes first.
 func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	for _, ino := range path {
 		want := k.Wanted.Intent()
@@ -277,12 +277,12 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 	return false
 }
 
-// isBehind reports whether k's request is blocked by an intent that another waiting request, o,
-// holds on a directory. The intent does not count if o would give it up to make way for k. o gives
-// it up only if both of these are true:
+// isBehind reports whether the request k is blocked by an intent of another waiting request, o. It
+// ignores intents that would be given up to make way for k. An intent on a directory is given up
+// only if both of these are true:
 //
-//   - k is a conversion, or comes from another host.
-//   - o's process holds no lock at or below the directory.
+//   - The blocked request is a conversion, or comes from another host.
+//   - The intent's process holds no lock at or below the directory.
 func (k *lock) isBehind(o *lock) bool {
 	if o.proc == k.proc {
 		return false
@@ -300,9 +300,8 @@ func (k *lock) isBehind(o *lock) bool {
 	return !queue.Compatible(want, o.Wanted.Intent())
 }
 
-// ownerHoldsAt reports whether k's process has a lock at or below a resource. If it does, the table
-// treats k's request as a conversion at that resource, because the process already has a lock or
-// intent there.
+// ownerHoldsAt reports whether the requesting process already has a lock at or below ino. The table
+// treats such a process's request as a conversion at ino.
 func (k *lock) ownerHoldsAt(ino uint64) bool {
 	return slices.ContainsFunc(k.proc.locks, func(l *lock) bool {
 		return l.modeAt(ino) >= queue.CR && (l == k || l.Ino != ino || k.Ino != ino) &&

@@ -79,16 +79,16 @@ func (w *writer) excludes(next *writer) bool {
 	})
 }
 
-// stopWriting stops the simulated process that writes while holding the lock k. It is called when k
-// is released.
+// stopWriting simulates that a holder stops its writes. It is called when the holder's lock is
+// released.
 func (k *lock) stopWriting() {
 	if k.writer != nil {
 		k.writer.diesAt, k.writer = k.proc.h.s.now, nil
 	}
 }
 
-// checkGuarded checks that k's holder is registered with the guard if the lock is fenced in the
-// leader's state.
+// checkGuarded checks that the guard knows about the holder of a fenced lock. The leader's state
+// determines whether the lock is fenced.
 func (s *sim) checkGuarded(k *lock) {
 	if k.writer == nil && k.onGrant == nil && !k.ended && k.proc.waitingLock != k && s.raft.view.FenceOf(k.Ino, k.Mode) != state.NoFence {
 		s.failf("%s:%v has %v of a fenced resource, and the guard does not know it", k.proc.h.name, k, k.Mode)
@@ -96,9 +96,9 @@ func (s *sim) checkGuarded(k *lock) {
 }
 
 // endFencedHolder takes a fenced lock away from its holder. This simulates a revocation, the expiry
-// of the lock's TTL, or the death of the process that took the lock. Another process may still be
-// writing under the lock. The guard needs some time to kill that writer, and a substitute keeps the
-// lock until then.
+// of the lock's TTL, or the death of the process that took the lock. The guard would need time to
+// kill the holder's remaining processes, so the simulated writes continue for a random delay. A
+// substitute keeps the lock until then.
 func (k *lock) endFencedHolder() {
 	h, s := k.proc.h, k.proc.h.s
 	s.Kills++
@@ -152,9 +152,9 @@ func (p *proc) changeFence() {
 	h.table.Request(&k.Lock, queue.EX, queue.NoQueue, table.OwnLocks{})
 }
 
-// mayEndSession reports whether a daemon may close an old session of its host. If the session has
-// fenced locks, it must be left to expire. A real daemon decides this once it has caught up with
-// the log.
+// mayEndSession reports whether a daemon may close an old session of its host. A session with
+// fenced locks must be left to expire. The check uses the leader's state, because a real daemon
+// would catch up with the log first.
 func (s *sim) mayEndSession(id uint64) bool {
 	if s.raft.view.HasFencedLocks(id) {
 		s.LeftToExpire++

@@ -66,9 +66,9 @@ func (h *host) extendDeadlines() {
 	}
 }
 
-// mayReclaim reports whether the process should adopt a keyed orphan lock, so that the lock's
-// previous holder can keep running. When it returns false, mayReclaim occasionally also proposes to
-// revoke the lock, as an operator might.
+// mayReclaim reports whether p should adopt a keyed orphan lock on behalf of the command that is
+// still running under it. This simulates `lockfs run --max-outage` recovering from an outage. When
+// mayReclaim returns false, it occasionally also proposes to revoke the lock, as an operator might.
 func (p *proc) mayReclaim(orphan *state.PersistentLock) bool {
 	s := p.h.s
 	switch j := s.jobs[orphan.Key()-1]; {
@@ -92,8 +92,9 @@ func (k *lock) stopJob() {
 	}
 }
 
-// checkTerms checks that an entry has respected all hold options: a keyed lock must not disappear
-// before its job's deadline unless it is revoked by force, and a hold must not expire early.
+// checkTerms checks that an entry has not removed a hold or a keyed lock too early. A hold must
+// last for its full duration. A keyed lock must last as long as its holder may keep running, unless
+// it is revoked by force.
 func (s *sim) checkTerms(before, after *state.View, changes []state.Change) {
 	for _, j := range s.jobs {
 		if j.isWorking() && after.FindKeyedLock(j.ino, j.key) == nil {

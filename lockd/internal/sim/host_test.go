@@ -155,9 +155,9 @@ func (h *host) repeat(d int64, do func()) {
 	h.schedule(h.s.rng.Int64N(d), again)
 }
 
-// openSession requests a session until the host has one. The lease is measured from the first
-// request that used the same nonce, so a late success would leave little of it. The host therefore
-// switches to a new nonce after a quarter of the TTL.
+// openSession requests a session until the host has one. Retries carry the same request ID (the
+// nonce), so the lease must be measured from the first attempt. To avoid starting with a nearly
+// expired lease, the host switches to a new nonce after a quarter of the TTL.
 func (h *host) openSession() {
 	h.session, h.unacked = 0, nil
 	h.nonce++
@@ -249,7 +249,7 @@ func (h *host) resend() {
 	}
 }
 
-// flush processes the table's proposals and events until it produces no more.
+// flush processes the table's proposals and events until none are left.
 func (h *host) flush() {
 	before := h.seq
 	h.needsCheck = h.needsCheck || h.table.HasOutput()

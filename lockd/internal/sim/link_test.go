@@ -30,8 +30,8 @@ func (p *proc) randomName(n *state.Node) []byte {
 	return []byte(n.Names()[p.h.s.rng.IntN(1+len(n.Links))])
 }
 
-// noteLinkRemoval handles the removal of a hard link. If another host removed the link,
-// noteLinkRemoval checks that no local lock should have prevented that.
+// noteLinkRemoval handles the removal of a hard link. It fails the test if another host removed the
+// link while a local lock was protecting the file's name.
 func (h *host) noteLinkRemoval(c *state.Change) {
 	h.s.LinkRemovals++
 	if c.Session != h.session {

@@ -206,9 +206,9 @@ func (p *proc) requestLockOf(n *state.Node) {
 	h.table.Request(&k.Lock, mode, flags, own)
 }
 
-// findOwn returns the process's other locks that could conflict with the request k. The result
-// either lists the locks or points to a table.ProcessIndex that contains them. Half of the
-// processes use an index, so that both forms are tested.
+// findOwn returns the requesting process's other locks that could conflict with a request in the
+// given mode. Half of the processes return them in a table.ProcessIndex and the rest in a list, so
+// that both forms are tested.
 func (k *lock) findOwn(mode queue.Mode) (own table.OwnLocks) {
 	p, t := k.proc, k.proc.h.table
 	isStranger := func(l *table.Lock) bool {
@@ -460,7 +460,8 @@ func (k *lock) checkGrant() {
 	s.checkValue(k)
 }
 
-// scheduleRelease releases the lock after a short delay, and not before its commit has a result.
+// scheduleRelease releases the lock after a short delay. If the holder is committing a value, the
+// release waits for the commit to finish.
 func (k *lock) scheduleRelease() {
 	h := k.proc.h
 	h.schedule(h.s.randomTime(ms), func() {
@@ -568,9 +569,9 @@ func (h *host) namesFile(n *state.Node) bool {
 	return false
 }
 
-// removeNode removes one of n's names. It normally calls Table.Pin to block new locks on n. An
-// unlink in the posix mount view does not need to, because the file's locks survive it. Semaphore
-// slots and fenced files are always pinned, however.
+// removeNode removes one of n's names. It blocks new locks on n in the meantime (see Table.Pin),
+// unless the unlink has POSIX semantics, which let the file's locks survive. Slots and fenced files
+// never get POSIX semantics.
 func (p *proc) removeNode(n *state.Node, posix bool) {
 	h := p.h
 	if n.Parent == 0 || n.Name == "slow" || n.Name == "tmp" {
@@ -594,8 +595,8 @@ func (p *proc) removeNode(n *state.Node, posix bool) {
 	})
 }
 
-// removeAgain retries an unlink in the posix mount view, after the first attempt has recalled other
-// hosts' locks.
+// removeAgain retries an unlink in the posix mount view. The first attempt failed because other
+// hosts had locks on the file. It also recalled those locks, so they may be gone by this time.
 func (p *proc) removeAgain(ino uint64) {
 	n := p.h.view.Node(ino)
 	if p.waitingLock != nil || p.awaitsAnswer || p.h.session == 0 || n == nil || p.h.s.draining {
@@ -629,9 +630,9 @@ func (p *proc) moveNode(n *state.Node, posix bool) {
 	})
 }
 
-// replaceFile renames a file over another one. It normally calls Table.Pin to block new locks. A
-// rename in the posix mount view does not need to, because the replaced file's locks survive it. If
-// either file is a semaphore slot or is fenced, however, both are always pinned.
+// replaceFile renames a file over another one. It blocks new locks on both files in the meantime
+// (see Table.Pin), unless the rename has POSIX semantics, which let their locks survive. A rename
+// that involves a slot or a fenced file never gets POSIX semantics.
 func (p *proc) replaceFile(n *state.Node, posix bool) {
 	h := p.h
 	over := p.randomNode()

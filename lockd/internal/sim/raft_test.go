@@ -207,10 +207,11 @@ func (r *raft) commitCommand(cmd *statepb.Command) []state.Change {
 	return r.commitEntry(state.EncodeEntry([]*statepb.Command{cmd}), r.s.now)
 }
 
-// checkRefusal checks that no host sends an invalid command. It allows two harmless exceptions:
+// checkRefusal is called when the state refuses a command as invalid, or because the host lacks the
+// lock. It fails the test, except in two harmless races:
 //
-//   - An InUse or SetRemovable command may refer to a lock that was released in the meantime.
-//   - A Release command may refer to an unlinked file that the host has just stopped keeping alive.
+//   - An InUse or SetRemovable command refers to a lock that was released in the meantime.
+//   - A Release command refers to an unlinked file that the host has just stopped retaining.
 func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 	var decoded statepb.Batch
 	if err := proto.Unmarshal(entry, &decoded); err != nil {

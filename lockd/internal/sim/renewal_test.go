@@ -40,10 +40,10 @@ func (h *host) sendRenewals() {
 	}
 }
 
-// handleReceipts processes the acknowledgments for batches of renewals. It forwards each
-// acknowledgment to the hosts whose renewals this host relayed, and extends this host's own lease.
-// An acknowledgment is delivered even if its recipient has restarted since sending the batch, so
-// the recipient must be able to ignore it.
+// handleReceipts processes the acknowledgments of renewals. It extends this host's lease, and
+// forwards the acknowledgments for renewals that this host relayed. Forwarding does not check
+// whether the recipient has restarted, so a new daemon may get acknowledgments meant for its
+// predecessor and must ignore them.
 func (h *host) handleReceipts() {
 	for _, d := range h.tracker.TakeDeliveries() {
 		h.sendTo(h.s.hosts[d.Sender], func(to *host) {
@@ -66,8 +66,8 @@ func (h *host) handleReceipts() {
 	}
 }
 
-// checkStamp checks that a lease does not start too late. The lease must start no later than the
-// commit of the session's last renewal.
+// checkStamp checks that a lease is measured from a time (r.Stamp) no later than the commit of the
+// session's last renewal. Otherwise the lease could outlast the session.
 func (h *host) checkStamp(r expiry.Renewal) {
 	x, _ := h.view.Session(r.Session)
 	if commit := h.localTimeAt(h.s.raft.commitTimes[x.Renewed-1]); r.Stamp > commit {

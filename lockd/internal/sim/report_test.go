@@ -155,14 +155,14 @@ func (h *host) answerSuspicions() {
 	h.answers = answered
 }
 
-// answeredRounds records a host's replies to one suspected deadlock. The hosts may have to reply
-// several times, in numbered rounds. The stuck field is the last round in which the host confirmed
-// the deadlock. The denied field is the last round in which it either confirmed or denied it.
+// answeredRounds records a host's replies to one suspected deadlock, which may take several
+// numbered rounds. The stuck field is the last round with a confirmation. The denied field, despite
+// its name, is the last round with any reply.
 type answeredRounds struct{ stuck, denied uint64 }
 
-// checkLinks reports whether this host's waits and locks in a suspected cycle still exist. Each
-// element of x.Links pairs a wait with the lock that blocks it. Bit i of the second result is set
-// if the holder of the lock in x.Links[i] is not waiting, and so could still release it.
+// checkLinks reports whether this host's part of a suspected cycle still exists. It also returns a
+// bit mask of the local locks that could still be released, because their holders are not waiting.
+// Bit i stands for the blocking lock in x.Links[i].
 func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 	for i, l := range x.Links {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
@@ -259,8 +259,9 @@ func (s *sim) linksExist(links []state.CycleLink) bool {
 	return true
 }
 
-// checkVictim checks that the cycle existed, that its victim is the youngest wait, and that the
-// cycle had no victim before.
+// checkVictim checks a deadlock that the state has just broken. The wait cycle must really have
+// existed, and the victim must be its youngest wait. None of its waits may have been chosen as a
+// victim earlier.
 func (s *sim) checkVictim(c *state.Change) {
 	s.Verdicts++
 	x := s.cycles[c.ID]

@@ -107,8 +107,8 @@ type counts struct {
 
 	Left, LeftLate, Adopted, Reclaimed, TimedOut int // persistent locks
 
-	// OverQuota counts the commands that exceeded a per-user limit. The other fields are running
-	// totals, to which each checkUsage call adds the current usage of the non-root users.
+	// OverQuota counts the commands that exceeded a per-user limit. The other fields add up samples
+	// of the non-root users' usage, so that requireAll can check that each kind of usage occurred.
 	OverQuota, UserBytes, UserRanges, UserLocks int
 
 	Fenced, FenceChanges, Kills, LeftToExpire int

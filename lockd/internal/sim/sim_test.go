@@ -20,8 +20,8 @@ const (
 type sim struct {
 	seed uint64
 	rng  *rand.Rand
-	// a separate random source for choosing the hosts' versions, so that those choices do not
-	// perturb the rest of the run
+	// versions is the random source for choosing the hosts' versions. It is separate from rng so
+	// that those choices do not perturb the rest of the run.
 	versions  *rand.Rand
 	now       int64
 	events    agenda
@@ -57,13 +57,14 @@ type config struct {
 	// These are the rates, per second, of host crashes, network partitions and daemon pauses (as
 	// with SIGSTOP).
 	crash, cut, pause float64
-	// holdLog is the rate, per second, at which a host stops applying entries for a while. depose
-	// is the rate at which the leader is deposed.
+	// These are fault rates, in occurrences per second. With holdLog, a host temporarily stops
+	// applying entries. With depose, the leader is deposed.
 	holdLog, depose float64
 	takeOver        float64 // rate per second at which a host's daemon is reloaded
-	// The snapshot field is the probability that a host catches up from a snapshot. The memory
-	// field is the probability that a crashed host had its log only in memory, and so restarts from
-	// its last snapshot.
+	// These are two probabilities:
+	//
+	//   - snapshot: a host catches up from a snapshot.
+	//   - memory: a crashed host loses its log, and restarts from its last snapshot.
 	snapshot, memory float64
 	stepInterval     int64   // mean time between two steps of a process
 	nestedLocks      float64 // probability that a process requests a further lock
@@ -136,8 +137,8 @@ func (s *sim) randomTime(mean int64) int64 { return int64(s.rng.ExpFloat64() * f
 
 func (s *sim) chance(p float64) bool { return s.rng.Float64() < p }
 
-// run creates the tree, runs the hosts with faults, drains the simulation, and checks the final
-// state.
+// run creates the tree and runs the hosts while injecting faults. It then stops the faults and new
+// requests, lets the cluster settle, and checks the final state.
 func (s *sim) run() {
 	s.raft = newRaft(s)
 	s.makeTree()

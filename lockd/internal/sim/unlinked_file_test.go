@@ -49,9 +49,9 @@ func (p *proc) lockOpenFile() {
 	})
 }
 
-// noteRemoval handles the removal of a file's name. If this host's session keeps the unlinked file
-// alive, the host adds it to h.unlinked. If the state has deleted the file entirely, the host saves
-// a copy, from which lockOpenFile can re-create it.
+// noteRemoval handles the removal of a file's name. If this host's session retains the file,
+// noteRemoval records the file in h.unlinked. If the file is gone from the state, noteRemoval saves
+// its last version, so that lockOpenFile can re-create it.
 func (h *host) noteRemoval(c *state.Change) {
 	if c.Unlinked && c.Session != h.session {
 		h.checkOutlivesName(c.Ino)

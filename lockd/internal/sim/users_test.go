@@ -28,8 +28,8 @@ func (s *sim) startUsers() {
 	}
 }
 
-// changeUsage changes what users are charged for: it changes n's owner, sets an attribute on it, or
-// locks or unlocks a byte range in it.
+// changeUsage proposes a random command on n that affects per-user usage: a chown, a setxattr, or a
+// byte-range lock or unlock.
 func (p *proc) changeUsage(n *state.Node) {
 	s, cmd := p.h.s, new(statepb.Command)
 	start := s.rng.Uint64N(8)
@@ -55,7 +55,7 @@ func (p *proc) changeUsage(n *state.Node) {
 	p.propose(cmd, nil)
 }
 
-// countOverQuota counts the results that report an exceeded per-user limit.
+// countOverQuota increments s.OverQuota if c says that a command exceeded a per-user limit.
 func (s *sim) countOverQuota(c state.Change, known bool) {
 	if known && c.Code == state.OverQuota {
 		s.OverQuota++

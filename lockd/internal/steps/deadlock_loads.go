@@ -12,9 +12,9 @@ import (
 // In the workloads in this file, every waiting request is part of a deadlock.
 
 // crowdInDeadlock is a workload in which many readers of a file all request a lock on its
-// directory. They deadlock, because each is blocked by the others' intents. Meanwhile, another user
-// has a separate deadlock. The host keeps confirming suspected deadlocks, and in the end each user
-// has only one waiter left.
+// directory. They deadlock, because each is blocked by the others' intents. Two processes of a
+// different user deadlock at the same time. The deadlocks are then broken until each user has only
+// one waiter left.
 func crowdInDeadlock(c *cluster, size int) {
 	host := c.open("host")
 	dir := c.makeDirectories(host, 1)[0]
@@ -52,7 +52,7 @@ func crowdsInRing(count int) func(*cluster, int) {
 	}
 }
 
-// ringOfProcesses makes many processes form one cycle, each waiting for the next one's lock.
+// ringOfProcesses is a workload with a single wait cycle through many processes.
 func ringOfProcesses(c *cluster, size int) { crowdsInRing(size)(c, size) }
 
 // familiesInDeadlock is a workload in which many processes lock files in one directory, and have
@@ -75,8 +75,8 @@ func familiesInDeadlock(c *cluster, size int) {
 	}
 }
 
-// reportDeadlocks reports deadlocked waits. It then denies the first suspicions, as a host would if
-// the waiting processes had other threads that could still release their locks.
+// reportDeadlocks sends reports of waits that are deadlocked. It denies a few of the resulting
+// suspicions, as a host would if other threads could still release the locks.
 func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	const first = 16
 	c.reportInBurst(host, waits[:first])
@@ -85,7 +85,8 @@ func (c *cluster) reportDeadlocks(host uint64, waits []*statepb.Reported) {
 	c.denyFewSuspicions(host)
 }
 
-// breakDeadlocks confirms suspected deadlocks until none is left.
+// breakDeadlocks confirms each suspected deadlock, which makes the state choose a victim. It
+// repeats this until no suspicions are left.
 func (c *cluster) breakDeadlocks(host uint64) {
 	const answersAtOnce = 64
 	c.expected = state.NotFound // breaking one deadlock may resolve several suspicions
@@ -97,9 +98,9 @@ func (c *cluster) breakDeadlocks(host uint64) {
 	}
 }
 
-// denyFewSuspicions declines to confirm each new suspected deadlock, until no new one is left. Each
-// denial can lead to further suspicions. Like a real host, it therefore stops early once the user
-// has many of them (see View.HasManySuspicions).
+// denyFewSuspicions replies "not a deadlock" to new suspicions. Each denial can produce further
+// suspicions, so the function loops. Like a real host, it stops when none is new or when too many
+// have piled up (see View.HasManySuspicions).
 func (c *cluster) denyFewSuspicions(host uint64) {
 	for !c.state.View().HasManySuspicions(0) {
 		list := slices.DeleteFunc(slices.Clone(c.state.View().Suspicions()), func(x *state.Suspicion) bool { return len(x.Replies) > 0 })

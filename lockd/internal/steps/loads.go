@@ -56,7 +56,7 @@ var loads = map[string]load{
 	"table-with-leaving":    {run: tableWithPendingOrphans, limit: 60_000, shortSize: 2000},
 }
 
-// The number of reports that a host puts into one command.
+// These constants say how many reports of each kind a host puts into one command.
 const (
 	waitsPerReport       = 64
 	locksPerReport       = 256
@@ -77,7 +77,8 @@ func waitsOfOneProcess(c *cluster, size int) {
 	c.withdraw(waiter, waits)
 }
 
-// waitsForDirectory makes many processes wait below a locked directory until their session expires.
+// waitsForDirectory is a workload in which many processes wait for a file below a locked directory.
+// Their host's session then expires.
 func waitsForDirectory(c *cluster, size int) {
 	host := c.open("host")
 	file := c.makeFiles(host, state.Root, 1)[0]
@@ -108,8 +109,8 @@ func sessionWithLocks(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// persistentLocks expires a session that has many persistent locks, and revokes the resulting
-// orphans.
+// persistentLocks is a workload in which a session with many persistent locks expires. Another host
+// then revokes the resulting orphans.
 func persistentLocks(c *cluster, size int) {
 	host, other := c.open("host"), c.open("other")
 	files := c.makeFiles(host, state.Root, size)
@@ -127,8 +128,8 @@ func persistentLocks(c *cluster, size int) {
 	c.requireNoLocks()
 }
 
-// rangesOfManyFiles puts a byte-range lock and a waiter on each of many files, and then expires the
-// session.
+// rangesOfManyFiles is a workload in which one host has a byte-range lock and a waiter on each of
+// many files. That host's session then expires.
 func rangesOfManyFiles(c *cluster, size int) {
 	host := c.open("host")
 	files := c.makeFiles(host, state.Root, size)
@@ -174,9 +175,9 @@ func moves(c *cluster, size int) {
 	c.send(other, move(dirs[0], state.Root, dirs[1]))
 }
 
-// semaphores is a workload that turns many directories into semaphores, and then moves as many
-// ordinary directories. The moves are made in the posix mount view, so each one must check whether
-// its directory contains a semaphore.
+// semaphores is a workload that creates many semaphores and then moves many unrelated directories.
+// The moves request POSIX semantics, which are not allowed for a directory that contains a
+// semaphore, so each move must check for one.
 func semaphores(c *cluster, size int) {
 	host := c.open("host")
 	dirs := c.makeDirectories(host, 2*size+1)

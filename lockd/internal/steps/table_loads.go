@@ -35,10 +35,10 @@ func tableWithOwners(c *cluster, size int) {
 	})
 }
 
-// tableWithProcessIndex is a workload in which one process locks many files in a directory. The
-// table tracks those locks in a table.ProcessIndex, as it does for any process with many locks. The
-// process then requests the directory once per file, and another process's lock blocks all of these
-// requests. Finally, the first process releases its locks.
+// tableWithProcessIndex is a workload for table.ProcessIndex, which tracks the locks of a process
+// that has many. One process locks many files in a directory, and then makes an equal number of
+// requests to lock the directory itself. Another process's lock blocks all of those requests.
+// Finally, the file locks are released.
 func tableWithProcessIndex(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir, tally := h.makeNode(state.Root), new(table.ProcessIndex)
@@ -148,8 +148,9 @@ func tableWithConverters(c *cluster, size int) {
 	})
 }
 
-// tableWithNullLocks is a workload that queues many requests for a directory. Only one lock in the
-// directory blocks them, but the directory also contains many NL locks, which do not.
+// tableWithNullLocks is a workload in which many requests wait to lock a directory. They are
+// blocked by a single PR lock on one of its files. Many other files in the directory have NL locks,
+// which block nothing.
 func tableWithNullLocks(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)
@@ -166,8 +167,8 @@ func tableWithNullLocks(c *cluster, size int) {
 
 // tableWithRetreats is a workload that forces many waiting requests to give up their intents (see
 // Table.wouldRetreat). In each round, process P holds a file, and process Q waits for it. P then
-// requests the file's directory, where Q must give up its intent to avoid a deadlock. Many
-// unrelated requests are waiting throughout.
+// requests a lock on the file's directory. Q must give up its intent there, or each would wait for
+// the other. Many unrelated requests are waiting throughout.
 func tableWithRetreats(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		h.addCrowd(size)
@@ -183,8 +184,9 @@ func tableWithRetreats(c *cluster, size int) {
 	})
 }
 
-// tableWithUpgrades is a workload in which a directory is locked in PR, and many readers of its
-// files wait to convert to EX. Each conversion is followed by a new request for the directory.
+// tableWithUpgrades is a workload in which a directory and many of its files are locked in PR. Each
+// file lock then waits to convert to EX. These conversions alternate with new PR requests for the
+// directory, which also have to wait.
 func tableWithUpgrades(c *cluster, size int) {
 	c.onTable(func(h *host) {
 		dir := h.makeNode(state.Root)

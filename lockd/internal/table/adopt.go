@@ -14,9 +14,9 @@ import (
 // include Persistent. A keyed lock keeps its token, because its holder never stopped using it.
 //
 // An adoption bypasses the queues, because the requests in them may be waiting for this very lock.
-// Applying the command immediately raises the host locks on the resource and its ancestors. Until
-// the result arrives, the table does not use the stronger modes for other grants, and proposes no
-// other change to those host locks.
+// The state simply raises the host locks on the resource and its ancestors. Until the result
+// arrives, the table grants nothing under the raised modes, and proposes no other change to those
+// host locks.
 func (t *Table) Adopt(l *Lock, orphan *state.PersistentLock, flags queue.Flags) {
 	defer t.processChanges()
 	r := t.findResource(l.Ino)

@@ -6,9 +6,9 @@ import "github.com/lockfs/lockfs/lockd/queue"
 // available. Availability also depends on other hosts, so such a request makes one try-lock attempt
 // per mode. If all fail, it waits for the original mode, unless the request is itself a try-lock.
 
-// waitAfterAlternates is set in waitState.alternates if a request may block. Such a request first
-// tries its fallback modes (queue.AltPR and queue.AltCW). If none is available, it waits for the
-// mode that was originally requested.
+// waitAfterAlternates marks a request that is willing to wait if none of its alternate modes
+// (queue.AltPR and queue.AltCW) is available. The request then waits for its original mode. The
+// flag is stored in waitState.alternates.
 const waitAfterAlternates queue.Flags = 1 << 15
 
 // tryNextAlternate retries a failed request in its next fallback mode (see queue.AltPR). It returns

@@ -63,9 +63,11 @@ func (t *Table) RestoreView(v *state.View) {
 }
 
 // dropAppliedCommands removes the pending commands up to sequence number seq, which the state has
-// already applied. Some of them may record a persistent lock whose grant is still waiting for the
-// result. dropAppliedCommands returns those for the caller to finish. In particular, the caller
-// must decrement hostLock.pendingLowers on each resource that they affect.
+// already applied.
+//
+// It returns the commands that make a grant persistent, because the caller has to finish those
+// grants. They are still counted in hostLock.pendingLowers, so the caller must also decrement those
+// counts.
 func (t *Table) dropAppliedCommands(seq uint64) (grants []pendingCommand) {
 	for len(t.pendingCommands) > 0 && t.pendingCommands[0].command.Seq != 0 && t.pendingCommands[0].command.Seq <= seq {
 		pending := t.pendingCommands[0]

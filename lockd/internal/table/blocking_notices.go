@@ -54,9 +54,9 @@ func (r *resource) noticeCandidateCount(mode queue.Mode) int {
 	return looks
 }
 
-// notifyOfRecall emits Blocking events for the locks that block another host's request at r. If r
-// is a directory, there may be many locks below it. Those locks are therefore notified only of the
-// first request in each mode, not of the requests queued behind it.
+// notifyOfRecall emits Blocking events for the local locks that conflict with a recall of r's host
+// lock. Notifying all the locks below a directory can be expensive, so they get an event only for
+// the first remote request in each mode.
 func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 	isFirst := r.recall.details != nil && !r.recall.details.notifiedModes[wanted]
 	if isFirst {
@@ -92,12 +92,12 @@ func (t *Table) notifyOfRecall(r *resource, wanted queue.Mode, by Requester) {
 // another process takes over the lock.
 func (t *Table) NotifyBlocking(l *Lock) { t.notifyFirstBlocked(l) }
 
-// NotifyOfReportedWaits emits Blocking events for remote requests that l blocks and that were
-// reported before l was granted. A recall identifies only the first blocked request, so the holder
-// would otherwise never hear of the rest.
+// NotifyOfReportedWaits tells a newly granted lock about the remote requests that it blocks. It
+// emits Blocking events based on the reports in v, because a recall identifies only the first
+// blocked request.
 //
-// Call it a short time after the grant, not immediately. Other hosts take a moment to withdraw the
-// reports of requests that have stopped waiting.
+// Call it a short time after the grant. Reports lag behind, so an immediate call could name
+// requests that have already stopped waiting.
 func (t *Table) NotifyOfReportedWaits(l *Lock, v *state.View) {
 	for mode, w := range t.ReportedWaitsBlockedBy(l, v) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: mode, Requester: Requester{Session: w.Session, PID: w.PID, Comm: w.Comm}, Ino: w.WaitsAt})
@@ -119,9 +119,9 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 	}
 }
 
-// notifyFirstBlocked emits Blocking events to tell the newly granted lock l which requests it
-// blocks. It checks l's resource and each of its ancestors. At each one, it reports the remote
-// request that recalled the host lock, if any, and only the first local request for each mode.
+// notifyFirstBlocked emits Blocking events for the newly granted lock l, at its resource and at
+// each ancestor. There is one event for a conflicting recall, and one for the first blocked local
+// request in each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
 	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
@@ -132,9 +132,9 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	t.notifyFirstBlockedAbove(l)
 }
 
-// notifyFirstBlockedAbove emits Blocking events to tell l which requests its intents block. At each
-// ancestor of l's resource, it reports the remote request that recalled the host lock, if any, and
-// only the first local request for each mode.
+// notifyFirstBlockedAbove emits Blocking events for the requests that are blocked by l's intents.
+// At each ancestor, there is one event for a conflicting recall, and one for the first blocked
+// local request in each mode.
 func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	intent := l.Mode.Intent()
 	if intent == queue.None {
@@ -150,8 +150,8 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 	}
 }
 
-// notifyOfEachMode emits Blocking events to tell l that it blocks the given requests. The list
-// holds one request for each mode, and all of them are waiting at r.
+// notifyOfEachMode emits a Blocking event for l about each of the given requests. The requests must
+// be waiting at r. The caller passes one request per mode.
 func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 	for _, w := range blocked {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.modeAt(r), Waiter: w, Ino: r.ino})

@@ -30,7 +30,8 @@ const (
 	timeShift                  = 4
 )
 
-// packTime converts a time in nanoseconds to the time bits of a modeUsage.
+// packTime returns a modeUsage that has the given time of last use, in nanoseconds, and a use count
+// of zero.
 func packTime(ns int64) modeUsage {
 	return modeUsage(ns/int64(time.Millisecond))<<timeShift | hasTimeBit
 }
@@ -67,14 +68,15 @@ func (u *cacheUsage) count(from queue.Mode) (n int) {
 }
 
 // isWrittenOnce reports whether the resource was used exactly once in a mode above NL, and that use
-// committed a value. The next process to want such a resource is probably on another host.
+// committed a value. Such a lock is not worth caching, because the value was probably written for
+// another host to read.
 func (u *cacheUsage) isWrittenOnce() bool {
 	return (*u.forMode(queue.PW)|*u.forMode(queue.EX))&valueWritten != 0 && u.count(queue.CR) == 1
 }
 
-// noteNeed records the current time as the last use of a mode of r, without increasing the mode's
-// use counter. The last argument is the time at which this use started. If the mode had been idle
-// for Config.IdleTimeout by then, the counter is reset.
+// noteNeed records that r was in use in the given mode until the current time, without incrementing
+// the use count. The since parameter is the time at which this use started. The count is reset if
+// the mode had been idle for Config.IdleTimeout before that.
 func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	m := r.usage.forMode(mode)
 	if m.age(t.now)-time.Duration(t.now-since) >= t.cfg.IdleTimeout {
@@ -83,8 +85,8 @@ func (t *Table) noteNeed(r *resource, mode queue.Mode, since int64) {
 	*m = packTime(t.now) | *m&(useCountMask|valueWritten)
 }
 
-// countUse counts one use of r in the given mode. It is called when a lock or intent is released.
-// The last argument is the time at which that lock or intent was acquired.
+// countUse records the release of a lock or intent on r. Modes that are used often stay cached
+// longer. The since parameter is the time at which the lock or intent was acquired.
 func (t *Table) countUse(r *resource, mode queue.Mode, since int64) {
 	t.noteNeed(r, mode, since)
 	if m := r.usage.forMode(mode); !m.isFrequent() {

@@ -115,15 +115,15 @@ const minReleaseBatch = 256
 // them.
 func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millisecond) }
 
-// NeedsTick reports whether host locks may have to be released or lowered within
-// Config.ShortIdleTimeout, so that the next Tick should come soon.
+// NeedsTick reports whether Tick should be called soon. That is the case if a host lock may have to
+// be released or lowered within Config.ShortIdleTimeout.
 func (t *Table) NeedsTick() bool {
 	return t.session != 0 && (t.isLoweringDueSoon() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
 }
 
-// releaseExpiredIdle releases one batch of idle host locks. A lock is released if it has timed out,
-// or if more than Config.MaxIdle locks are idle. Nothing is released while a full batch of commands
-// is still pending. NeedsTick reports whether more locks remain to be released.
+// releaseExpiredIdle releases idle host locks that have timed out or exceed Config.MaxIdle, least
+// recently used first. It releases a limited number per call, and none while too many commands are
+// pending. Later ticks release the rest.
 func (t *Table) releaseExpiredIdle() {
 	room := max(minReleaseBatch, (t.idleCount-t.cfg.MaxIdle)/minReleaseBatch)
 	if len(t.pendingCommands) >= room {

@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/quota"
 )
 
-// Check returns an error if an invariant is broken. It is for tests and simulations, which call it
-// between inputs.
+// Check returns an error if an invariant is broken. Tests and simulations call it between
+// operations on the table.
 func (t *Table) Check() error {
 	if len(t.passedLocks)+len(t.dirtyResources) > 0 {
 		return fmt.Errorf("table: %d passed locks and %d changed resources were not processed", len(t.passedLocks), len(t.dirtyResources))
@@ -144,9 +144,9 @@ func (c *checker) checkProcessIndexes() {
 	}
 }
 
-// checkWriteCounts checks that the counters in Config.WriteCounts do not miss any lock held in CW,
-// PW or EX. A counter may be too high, because RequireLoggedGrant keeps a resource counted until
-// the session ends.
+// checkWriteCounts checks that every lock held in CW, PW or EX is counted in Config.WriteCounts.
+// The counts may be too high: after an abandoned write, RequireLoggedGrant counts the resource as
+// write-locked until the session ends.
 func (c *checker) checkWriteCounts() {
 	w := c.t.cfg.WriteCounts
 	if w == nil {

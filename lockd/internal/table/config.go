@@ -45,7 +45,8 @@ type Config struct {
 	// UnusedWriteTimeout is the longest that an unused PW or EX lock stays cached. The default is 3
 	// s.
 	UnusedWriteTimeout time.Duration
-	// how long a try-lock waits for other hosts to respond to its recall; default 1 s
+	// TryLockTimeout is how long a try-lock waits for other hosts to respond to its recall. The
+	// default is 1 s.
 	TryLockTimeout time.Duration
 }
 

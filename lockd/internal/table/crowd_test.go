@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestCrowdIsNotifiedOnceForEachMode checks that a crowd of holders gets a Blocking event only for
-// the first request in each mode. It tests requests for the locked file and for the file's
-// directory.
+// TestCrowdIsNotifiedOnceForEachMode checks that a crowd of holders is not notified of every
+// request that it blocks. Only the first request in each mode causes Blocking events. The test runs
+// twice: with requests for the locked file, and with requests for its directory.
 func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 	const dir, file, crowd = 2, 3, maxRenotifiedBlockers + 1
 	for _, target := range []uint64{dir, file} {

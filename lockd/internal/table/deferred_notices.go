@@ -15,16 +15,17 @@ const (
 	visitsPerBatch = 256
 )
 
-// noticeCause identifies why the locks at and below a resource need blocking notices.
+// A noticeCause describes blocked requests whose blockers still have to be notified. The blockers
+// are locks at or below one resource.
 type noticeCause struct {
 	top      *resource
 	wanted   queue.Mode // mode requested at top; None if top was moved below a waiting request
 	isRemote bool       // the request comes from another host
 }
 
-// deferredNotices tracks Blocking events that are too numerous to emit immediately. To emit them
-// later, the table walks the affected subtree in batches, and notifies each lock that blocks the
-// request. The struct holds the walks that have yet to start, and the progress of the current one.
+// deferredNotices spreads out the work of telling a crowd of locks that they block a request. The
+// table walks the subtree that contains those locks, and emits Blocking events in batches. The
+// struct holds the walks that have yet to start, and the progress of the current one.
 type deferredNotices struct {
 	due        []noticeCause
 	requesters map[noticeCause]Requester // the latest requester for each cause in due
@@ -33,16 +34,15 @@ type deferredNotices struct {
 	cause     noticeCause
 	requester Requester
 	resources []*resource // not yet visited
-	// current is the resource being visited. Its list of holders is scanned backward, and the first
-	// locksLeft holders remain to be visited. The list may change between batches, but a holder
-	// only ever moves toward the front. It can therefore be visited twice, but never missed.
+	// current is the resource being visited. Its first locksLeft holders remain to be visited, from
+	// back to front. This order ensures that none is missed if the list changes between batches,
+	// because holders move only toward the front. Some may be visited twice.
 	current   *resource
 	locksLeft int
 }
 
-// deferIfMany postpones the blocking notices for the given cause if notifying the given number of
-// locks immediately would be too expensive. It reports whether it postponed them, in which case
-// NotifyDeferred sends them later.
+// deferIfMany postpones a set of Blocking events if there are too many locks to notify immediately.
+// It reports whether it did so. NotifyDeferred emits the postponed events later.
 func (d *deferredNotices) deferIfMany(locks int, cause noticeCause, by Requester) bool {
 	if locks <= maxRenotifiedBlockers || d.count+locks <= maxNoticesPerOutput {
 		return false
@@ -107,8 +107,8 @@ func (d *deferredNotices) enterNextResource() {
 	}
 }
 
-// hasWaiter reports whether the blocked requests that c describes may still be waiting. If none is,
-// there is no need to notify the holders.
+// hasWaiter reports whether any request that c describes may still be waiting. If it returns false,
+// the holders need not be notified.
 func (c noticeCause) hasWaiter() bool {
 	switch {
 	case c.wanted == queue.None:
@@ -119,8 +119,8 @@ func (c noticeCause) hasWaiter() bool {
 	return c.top.q.WantedCount(c.wanted) > 0
 }
 
-// notifyOfCause emits a Blocking event for l if l still blocks the request that t.notices.cause
-// describes. NotifyDeferred calls it for each lock that it visits.
+// notifyOfCause emits a postponed Blocking event for l, provided that l still blocks the waiting
+// request. That request is described by t.notices.cause.
 func (t *Table) notifyOfCause(l *Lock) {
 	c := t.notices.cause
 	held := l.Mode

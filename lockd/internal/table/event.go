@@ -13,20 +13,23 @@ type EventKind uint8
 
 const (
 	_ EventKind = iota
-	// Granted means that the request or conversion of Lock was granted in Mode, with Token.
+	// Granted means that a request or conversion was granted. The event carries the lock, its new
+	// mode and its fencing token.
 	Granted
-	// Refused means that a request or conversion failed. Event.Reason says why. Normally the lock
-	// keeps its previous mode. After a Persisting event, however, the table has already switched it
-	// to the requested mode. The lock then falls back to the strongest mode that both of those
-	// modes cover.
+	// Refused means that a request or conversion failed. Event.Reason says why. The lock normally
+	// keeps its previous mode.
+	//
+	// The exception is a lock that was already granted locally, but could not be made persistent
+	// (see Persisting). It gets the strongest mode that is covered by both its previous mode and
+	// the requested one.
 	Refused
 	// Blocking means that Lock blocks a request for Mode. If that request is local, Waiter
 	// identifies it. If it is on another host, Requester does.
 	Blocking
-	// Waiting means that a request has moved to the queue of another resource, Event.Ino, which has
-	// other locks too. (A request waits at each ancestor in turn, and finally at its own resource.)
-	// The caller should find out which of those locks belong to the requesting process, and pass
-	// them to SetOwnLocks.
+	// Waiting means that a request has moved on to the queue of Event.Ino, and is not the only lock
+	// there. (A request waits at each ancestor in turn, and finally at its own resource.) The
+	// caller should find the requesting process's locks in that queue, and pass them to
+	// SetOwnLocks.
 	Waiting
 	// Deadlock means that a request is waiting for a lock held by its own process; see
 	// SelfDeadlock. The caller decides whether another thread could still release that lock.
@@ -42,7 +45,8 @@ const (
 	// lock as persistent. A Granted, Refused or Lost event follows.
 	Persisting
 	// Orphaned means that the state is about to turn a persistent lock into an orphan. Event.Lock
-	// is the substitute that was passed to MakeOrphan, which has been removed from the table.
+	// is the substitute that was passed to MakeOrphan. The table has already removed that
+	// substitute.
 	Orphaned
 )
 
@@ -66,7 +70,8 @@ const (
 	NoLocks                    // a limit of locks or waiters was reached, here or in the cluster
 	NotFound                   // the resource does not exist
 	NoLease                    // the host has no session or is in jeopardy
-	// two persistent locks of the same owner would conflict
+	// Overlap means that granting the request would give one owner two conflicting persistent
+	// locks.
 	Overlap
 )
 
@@ -112,9 +117,9 @@ func requesterOf(c *state.Change) Requester {
 // Output holds the proposals and events that the table has produced since the last
 // [Table.TakeOutput].
 type Output struct {
-	// Proposals are the commands to propose, in order. The caller must set Session and Seq of each
-	// command in place before it next calls ApplyChange, because the table uses them to match
-	// results to commands.
+	// Proposals are the commands to propose, in order. The caller must set their Session and Seq
+	// fields before its next call to ApplyChange. It must modify these commands rather than copies,
+	// because the table reads those fields to match results to commands.
 	Proposals []*statepb.Command
 	Events    []Event
 }

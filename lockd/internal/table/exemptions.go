@@ -10,16 +10,16 @@ import (
 // exception: another lock on the same resource does block it. A process may have a million locks
 // below a directory, so the exemptions are updated incrementally when one lock changes.
 
-// An exemption keeps a waiting request from being blocked by another lock of the same process. It
-// applies at one resource, and covers either the other lock itself or that lock's intents.
+// An exemption lets a waiting request ignore another lock of the same process at one resource. It
+// applies either to that lock itself or to the lock's intents on the resource.
 type exemption struct {
 	isEntry bool // the lock holds or waits at the resource where the request waits
 	intents [2]uint32
 }
 
-// exemptions caches what a waiting request may ignore at one resource: the locks and intents of its
-// own process. The parts field has one exemption for each of the process's locks. The entries field
-// lists the exempt locks from all parts, and the intents field is the sum of their exempt intents.
+// exemptions caches the locks and intents that cannot block a waiting request, because they belong
+// to the same process. It is valid for a single resource. The parts field has the contribution of
+// each of the process's locks, and the entries and intents fields hold the totals.
 type exemptions struct {
 	resource *resource
 	parts    []exemption // in the order of ownLocks
@@ -27,8 +27,8 @@ type exemptions struct {
 	intents  [2]uint32
 }
 
-// exemptionBy returns the exemption that keeps the request l from being blocked at r by o, another
-// lock of the same process.
+// exemptionBy determines how much of another lock of the same process a request may ignore at r.
+// The request is l, and the other lock is o.
 func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	if o.resource == nil || o.resource == l.resource && r == l.resource {
 		return exemption{}
@@ -36,9 +36,9 @@ func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
 
-// unindexedIntents returns the intents at r that the request l may ignore because they belong to o,
-// a lock of the same process. If o is in the [ProcessIndex] that was passed with the request, the
-// intent for o's held mode is left out, because the index already counts it.
+// unindexedIntents returns the CR and CW intent counts that the lock o has at r. It omits any
+// intent that is already counted in the [ProcessIndex] of the request l. Both must belong to the
+// same process.
 func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 	n := o.intentsAt(r)
 	if n != [2]uint32{} && t.isIndexedFor(l, o) {
@@ -92,8 +92,8 @@ func (t *Table) exemptionsAt(l *Lock, r *resource) queue.Request[*Lock] {
 	return req
 }
 
-// updateExemption recomputes one of the cached exemptions of the request l, so that l is not
-// blocked by another lock of the same process. i is that lock's index in l.ownLocks(). The queue is
+// updateExemption refreshes a waiting request's cache of the locks and intents that it may ignore.
+// Only the part for l.ownLocks()[i], another lock of the same process, is recomputed. The queue is
 // not updated.
 func (t *Table) updateExemption(l *Lock, i int) {
 	x, o := l.waiting.exemptions, l.ownLocks()[i]

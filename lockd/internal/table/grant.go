@@ -40,8 +40,8 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	return true
 }
 
-// takeIntents adds an intent on every ancestor of r and returns true. If any of them cannot be
-// granted immediately, it adds none and returns false.
+// takeIntents adds an intent on every ancestor of r and returns true. If one of the intents cannot
+// be granted immediately, it adds none and returns false.
 func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	for a := r.parent; a != nil; a = a.parent {
 		if _, ok := a.q.TryGrant(queue.Request[*Lock]{Holder: l, Mode: intent, Intent: true}); !ok {
@@ -56,10 +56,9 @@ func (t *Table) takeIntents(l *Lock, r *resource, intent queue.Mode) bool {
 	return true
 }
 
-// returnIntents rolls back the intents that were just added on r's ancestors. It works upward from
-// r's parent and stops just below the given ancestor. Passing a nil ancestor rolls back all of
-// them, including the root's. The rollback cannot make a waiter grantable, because none was
-// grantable before the intents were added.
+// returnIntents rolls back the intents that takeIntents has just added above r. It stops below the
+// ancestor a, or continues through the root if that ancestor is nil. The rollback cannot make a
+// waiter grantable, because none was grantable before the intents were added.
 func (t *Table) returnIntents(r, a *resource, intent queue.Mode) {
 	for p := r.parent; p != a; p = p.parent {
 		p.q.ReleaseIntent(intent)
@@ -95,14 +94,13 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 	}
 }
 
-// replaceGrant sets l's granted mode and replaces the intents of the old mode with those of the new
-// one. The last argument is true if l already has the new intents.
+// replaceGrant sets l's granted mode and updates l's intents to match. The taken flag says that l
+// already has the new intents.
 //
-// The order of the steps matters if l's process has another request waiting. A queue only counts
-// intents. To see whether that request is blocked, it takes the total count and subtracts the
-// process's own intents. A new intent must therefore be added to the total before it is added to
-// the process's count. An old one must be removed in the opposite order. Otherwise the queue would
-// overlook another process's intent and grant a conflicting lock.
+// The order of the steps matters if l's process has another request waiting. A queue does not know
+// who owns each intent. To count those of other processes, it subtracts the process's own count
+// from the total. So the total must be the first to increase and the last to decrease. Otherwise
+// the queue could overlook another process's intent and grant a conflicting lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
 	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
 	if l.Mode != queue.None {

@@ -43,9 +43,9 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 	return list
 }
 
-// ImportSession takes over the previous daemon's session during a reload. v is the last view that
-// the previous table saw. The given commands are those that the session has proposed, but that v
-// does not reflect yet. The table must be empty.
+// ImportSession takes over the previous daemon's session during a reload. The table must be empty.
+// The view v must be the last one that the previous table saw. The unanswered slice lists the
+// session's commands that were still pending in that view.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
 	t.session, t.tokenBase = session, v.TokenBase()
 	t.resetWriteCounts(session)
@@ -83,9 +83,8 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 // restorePendingCommand tracks a command that the previous daemon's table proposed. If the command
 // lowers a host lock, that lock counts as lowered already, as it did in the previous table.
 //
-// If the command raises a host lock, the new table does not know which request needed that. When
-// the result arrives, the table attributes the command to the first waiter, but only if that waiter
-// needs exactly what the command asked for.
+// If the command raises a host lock, the new table does not know for which waiter. It treats the
+// result as the first waiter's, but only if that waiter needs exactly what the command asked for.
 func (t *Table) restorePendingCommand(cmd *statepb.Command) {
 	pending := pendingCommand{command: cmd}
 	lower := func(ino uint64, keep uint32, raise *statepb.Step) {

@@ -21,15 +21,16 @@ type hostLock struct {
 	raiseIsTryLock    bool
 	raiseIsConversion bool
 	nullRequested     bool // a request for NL is proposed in addition to the waiting raise
-	// ignoredRaises is how many of the cluster's next grants must not reset tokenCount.
-	// Table.RequireLoggedGrant needs a grant that comes after all commands proposed so far, and
-	// these grants may have been requested too early for that.
+	// ignoredRaises is the number of upcoming raises that must not be used for local grants above
+	// CR. After a write to the value is abandoned, the next holder needs a raise that follows that
+	// write in the log. Raises that were already under way may precede it. See
+	// Table.RequireLoggedGrant.
 	ignoredRaises uint8
 	inUnusedModes bool // the resource is in Table.unusedModes
 
-	// pendingLowers counts the pending commands that may lower the lock. None of them goes below
-	// keptMode. A command that raises the lock counts too, because it first lowers the lock to the
-	// mode that local locks are using.
+	// pendingLowers counts the pending commands that may lower the lock. The lock will be at least
+	// as strong as keptMode after each of them. Raises count too, because a raise also gives up any
+	// cached mode that local locks are not using.
 	pendingLowers uint32
 	pendingRaises uint32 // how many of pendingLowers are raises
 	tokenCount    uint32 // grants of PW and EX since the last raise, part of the token
@@ -105,9 +106,9 @@ func (t *Table) reconcileHostLock(r *resource) {
 	t.cacheOrRelease(r)
 }
 
-// ceilingOf returns the strongest mode that r's queue may grant right now. That is the host lock's
-// mode, reduced by anything that suspends local grants, such as jeopardy, a call to Table.Pin, a
-// recall, or having run out of fencing tokens.
+// ceilingOf returns the strongest mode that r's queue may currently grant. This is normally the
+// mode of the host lock. It can be weaker, or None, for example during jeopardy or a recall, while
+// r is pinned (see Table.Pin), or when the fencing tokens have run out.
 func (t *Table) ceilingOf(r *resource) queue.Mode {
 	if t.grantsFrozen || r.isDeferred || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
 		return queue.None
@@ -123,15 +124,14 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 }
 
 // canConvertHead reports whether the first waiter is a conversion that may be granted despite a
-// recall. The argument is the mode of the host lock.
+// recall. The host lock's mode, passed in has, must cover the conversion.
 //
-// A holder keeps its lock while it waits for a conversion. If the conversion had to wait for the
-// other host, and that host for the lock, they would deadlock. Conversions therefore go ahead of a
-// recall.
+// Conversions go ahead of a recall to avoid a deadlock: the recalling host waits for the lock,
+// which stays held until the conversion is granted.
 //
-// An NL lock, however, blocks no other host. A conversion from NL goes ahead only if another
-// holder's conversion is waiting behind it. Otherwise two processes that take turns converting from
-// NL would keep the host lock forever.
+// An NL lock blocks no other host, so its conversion goes ahead only if it is holding up the
+// conversion of a stronger lock. Otherwise two processes that take turns converting from NL would
+// keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {
@@ -141,13 +141,13 @@ func (r *resource) canConvertHead(has queue.Mode) bool {
 		slices.ContainsFunc(head.Holder.ownLocks(), func(o *Lock) bool { return o.resource == r && o.Mode >= queue.CR })
 }
 
-// raiseIsFutile reports whether it would be pointless to raise the host lock for the given waiting
-// request, because a local lock still blocks that request.
+// raiseIsFutile reports whether raising the host lock for a waiter is pointless, because a local
+// lock still blocks that waiter.
 //
-// The last argument is true if the host is giving up a mode that the request needs, but could not
-// use because of a local lock. raiseIsFutile remembers such a request, and keeps returning true for
-// it as long as a local lock blocks it. Otherwise the hosts would take the lock from each other
-// forever, and a deadlock would never last long enough to be detected.
+// The unused flag says that the host had the necessary mode, but is giving it up without having
+// granted the waiter. From then on, raiseIsFutile returns true for that waiter as long as a local
+// lock blocks it. Otherwise hosts could pass the lock back and forth forever without using it, and
+// a deadlock would never last long enough to be detected.
 func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool) bool {
 	if unused {
 		r.host.futileRaiseWaiter = next.Holder
@@ -155,10 +155,11 @@ func (t *Table) raiseIsFutile(r *resource, next queue.Entry[*Lock], unused bool)
 	return r.host.futileRaiseWaiter == next.Holder && t.isBlockedByHolder(next.Holder, r)
 }
 
-// nextToRaiseFor returns the waiter that determines how r's host lock is raised next. The second
-// result is false if there are no waiters. Normally the first waiter is chosen. But if the first
-// waiter is blocked by some process's locks, a later request from that process may be chosen
-// instead.
+// nextToRaiseFor returns the waiter for which r's host lock should be raised next. It returns false
+// if there are no waiters.
+//
+// That is normally the first waiter. If a local lock blocks it, however, a later request from the
+// same process may be able to overtake it, and is then chosen instead.
 func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock], bool) {
 	if t.isPaused {
 		if e, ok := t.firstUnpausedToRaiseFor(r, has); ok {
@@ -177,10 +178,11 @@ func (t *Table) nextToRaiseFor(r *resource, has queue.Mode) (queue.Entry[*Lock],
 	return head, true
 }
 
-// dropStaleRaise checks whether the host's outstanding request to raise r's host lock matches what
-// the next waiter needs. If not, it clears the table's record of the request and returns true. The
-// caller must then propose a command that replaces or cancels the request. If the request's own
-// command has no result yet, the request is kept as long as any waiter may need it.
+// dropStaleRaise abandons a raise of r's host lock that does not match what the next waiter needs.
+// If it returns true, the caller must propose a command that replaces or cancels the raise.
+//
+// As an exception, a raise that the state has not applied yet is kept as long as any waiter may
+// need it.
 func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lock], waiting bool) (stale bool) {
 	switch {
 	case r.host.raiseMode == queue.None:
@@ -203,9 +205,8 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 	return stale
 }
 
-// requestNull acquires the host lock in NL for a local NL request, even though the state has yet to
-// grant a stronger mode for an earlier waiter. NL conflicts with nothing, so the request should not
-// have to wait for that grant.
+// requestNull requests the host lock in NL while a raise to a stronger mode is still queued in the
+// state. NL conflicts with nothing, so a local NL request should not have to wait for that raise.
 func (t *Table) requestNull(r *resource) {
 	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return

@@ -31,13 +31,13 @@ func walkLocksBelow(r *resource, yield func(*Lock) bool) bool {
 	return true
 }
 
-// intentHolders yields the locks and requests that have an intent at r. It visits at most maxLooks
-// resources and locks in total.
+// intentHolders yields the locks and requests that have an intent at r. It walks the tree below r,
+// and gives up after visiting maxLooks resources and locks.
 //
-// A directory may have very many children that contribute no intents, because their locks are only
-// cached or in NL. To avoid visiting them all, the walk stops as soon as it has accounted for the
-// directory's intent count. It also moves the children that do contribute to the front of the child
-// list, which speeds up the next walk.
+// A directory may have many children whose locks are only cached or in NL, and so have no intents.
+// To avoid visiting those, the walk leaves a directory as soon as it has found all of that
+// directory's intents. It also moves the children with intents to the front, to speed up the next
+// walk.
 func (r *resource) intentHolders(maxLooks int) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		w := intentWalk{top: r, visitsLeft: maxLooks, yield: yield}
@@ -51,8 +51,9 @@ type intentWalk struct {
 	yield      func(*Lock) bool
 }
 
-// walkBelow yields the locks and requests below dir that have an intent at the directory where the
-// walk started. It returns false if the visit limit is reached or the consumer stops iterating.
+// walkBelow searches the subtree below dir, and yields the locks and requests that have an intent
+// at w.top. It returns false if the search must stop, because w.visitsLeft has run out or w.yield
+// has returned false.
 func (w *intentWalk) walkBelow(dir *resource) bool {
 	var lastMoved *resource
 	for c, left := dir.firstChild, dir.intentCount(); c != nil && left > 0; {
@@ -74,7 +75,8 @@ func (w *intentWalk) walkBelow(dir *resource) bool {
 	return true
 }
 
-// visitResource is like walkBelow, but yields only from r's own queue.
+// visitResource yields those of r's holders and waiters that have an intent at w.top. It returns
+// false if the search must stop.
 func (w *intentWalk) visitResource(r *resource) bool {
 	for l := range r.q.ConflictingHolders(queue.EX) { // all holders except those in NL
 		if !w.visitLock(l, r) {
@@ -89,8 +91,8 @@ func (w *intentWalk) visitResource(r *resource) bool {
 	return true
 }
 
-// visitLock yields l if l has an intent at the directory where the walk started. l must be in r's
-// queue. The result is false if the visit limit is reached or the consumer stops iterating.
+// visitLock yields a holder or waiter of r, provided that it has an intent at w.top. It returns
+// false if the search must stop, because w.visitsLeft has run out or w.yield has returned false.
 func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
 	place := l.resource // a conversion may be in two queues, but is yielded only once
 	if l.Mode.Intent() == queue.None {
@@ -101,8 +103,8 @@ func (w *intentWalk) visitLock(l *Lock, r *resource) bool {
 	return w.visitsLeft >= 0 && (!isHolder || w.yield(l))
 }
 
-// intentsAbove returns the number of intents that the locks and requests at and below r have on r's
-// parent.
+// intentsAbove returns how many of the intents on r's parent come from r's subtree, including r
+// itself.
 func (r *resource) intentsAbove() (n int) {
 	for m := queue.CR; m <= queue.EX; m++ {
 		n += r.q.GrantCount(m)
@@ -115,9 +117,9 @@ func (r *resource) intentsAbove() (n int) {
 	return n
 }
 
-// intentsAt returns how many intents o has at r: first in CR, then in CW. A lock has an intent for
-// the mode that it holds, and may already have acquired one for the mode that it is waiting for.
-// The result is zero unless r is an ancestor of o's resource.
+// intentsAt returns o's intent counts at r, as the pair {CR, CW}. A lock has an intent for the mode
+// that it holds, and may already have one for the mode that it is waiting for. Both counts are zero
+// unless r is an ancestor of o's resource.
 func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	if o.resource == nil || !o.resource.isBelow(r) {
 		return n
@@ -130,8 +132,8 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 	return n
 }
 
-// intentsOf returns the number of CR and CW intents that a lock in the given mode has at each
-// ancestor.
+// intentsOf returns the intent that a lock in the given mode needs on an ancestor, as the pair of
+// counts {CR, CW}.
 func intentsOf(mode queue.Mode) (n [2]uint32) {
 	if m := mode.Intent(); m != queue.None {
 		n[intentIndex(m)] = 1
@@ -145,7 +147,6 @@ func addIntents(a, b [2]uint32, sign int) [2]uint32 {
 	return [2]uint32{a[0] + uint32(sign)*b[0], a[1] + uint32(sign)*b[1]}
 }
 
-// intentCount returns the number of intents on r.
 func (r *resource) intentCount() int { return r.q.IntentCount(queue.CR) + r.q.IntentCount(queue.CW) }
 
 // intentIndex maps an intent mode to its index in a [2]uint32 of counts: 0 for CR and 1 for CW.

@@ -24,8 +24,9 @@ func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	}
 }
 
-// RequestsOf yields the waiting requests and conversions for one resource: first those in its own
-// queue, then those waiting at an ancestor. The table must not change during the iteration.
+// RequestsOf yields the waiting requests and conversions for one resource. Those in the resource's
+// own queue come first, followed by those that are still waiting for an intent on an ancestor. The
+// table must not change during the iteration.
 func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		first := t.firstWaitingFor[ino]
@@ -129,9 +130,9 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
-// Place returns a waiting request's position in the queue where it is waiting. The boolean is true
-// if the request is among the conversions, which are granted before new requests. The number orders
-// the requests within each of those two groups; lower numbers are granted earlier.
+// Place returns a waiting request's position in its current queue. Conversions are granted before
+// new requests, and have the first result set to true. Among requests of the same kind, a lower
+// rank is granted earlier.
 func (t *Table) Place(l *Lock) (first bool, rank int64) {
 	if l.waitResource() == nil {
 		return false, 0

@@ -15,8 +15,8 @@ type Lock struct {
 	UID  uint32
 	User any // for the caller's use
 
-	// OutlivesName is set if the lock allows its file to be unlinked, and stays valid afterward.
-	// Otherwise the file cannot be unlinked while the lock is held.
+	// OutlivesName allows the file to be unlinked while the lock is held. The lock stays valid
+	// after the unlink. Without this flag, the lock prevents unlinking.
 	OutlivesName bool
 
 	isPersisting, isBecomingOrphan bool // see persistent.go
@@ -91,8 +91,8 @@ func (l *Lock) waitResource() *resource {
 	return l.waiting.resource
 }
 
-// ownLocks returns the other locks that are known to have the same owner as l. It returns nil if l
-// has no pending request.
+// ownLocks returns the other locks of l's process, as recorded for l's pending request. They are
+// recorded only while a request is pending; at other times the result is nil.
 func (l *Lock) ownLocks() []*Lock {
 	if l.waiting == nil {
 		return nil

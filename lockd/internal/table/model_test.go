@@ -55,8 +55,8 @@ func (m *tableModel) pick(t *rapid.T, what string, ok func(*Lock) bool) *Lock {
 	return rapid.SampledFrom(some).Draw(t, what)
 }
 
-// findOwn returns the other locks of l's owner, which is identified by its PID. It chooses at
-// random whether to use a ProcessIndex for them.
+// findOwn returns the other locks that have the same PID as l. It chooses at random between
+// returning a plain list and using a ProcessIndex.
 func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 	var tally *ProcessIndex
 	if rapid.Bool().Draw(m.t, "with tally") {
@@ -66,8 +66,8 @@ func (m *tableModel) findOwn(l *Lock, mode queue.Mode) OwnLocks {
 }
 
 // findOwn returns the requesting process's other locks that could conflict with l's request, as
-// lockd would find them. The isOwn callback reports whether a lock belongs to that process. If the
-// index argument is not nil, findOwn also adds the process's held locks to it.
+// lockd would find them. The isOwn callback reports whether a lock belongs to that process. If
+// tally is not nil, the process's held locks are added to that index.
 func findOwn(t *Table, l *Lock, mode queue.Mode, tally *ProcessIndex, isOwn func(*Lock) bool) OwnLocks {
 	if !t.DependsOnOwners(l, mode) {
 		return OwnLocks{}
@@ -209,8 +209,8 @@ func (m *tableModel) applyCommand(cmd *statepb.Command) {
 	m.tab.ApplyChange(state.Change{Kind: state.CommandDone, Session: 7, Seq: cmd.Seq})
 }
 
-// modeAt returns the mode that l would need at a node in order to hold the given mode: that mode at
-// l's own node, its intent at an ancestor, and None elsewhere.
+// modeAt returns what a lock in the given mode would need at a node. That is the mode itself at l's
+// resource, the matching intent at an ancestor, and None elsewhere.
 func (m *tableModel) modeAt(l *Lock, mode queue.Mode, node uint64) queue.Mode {
 	if node == l.Ino {
 		return mode
@@ -266,8 +266,8 @@ func (m *tableModel) checkLocks(t *rapid.T) {
 }
 
 // checkBlockers checks that Table.Blockers agrees with two other methods. It must list the host
-// lock if and only if WaitsForHostLock returns true. The same goes for another process's lock and
-// IsBlockedBy.
+// lock exactly when WaitsForHostLock returns true. It must list another process's lock exactly when
+// IsBlockedBy returns true for that lock.
 func (m *tableModel) checkBlockers(l *Lock) {
 	isListed := make(map[*Lock]bool)
 	for b := range m.tab.Blockers(l, 1000) {
@@ -280,8 +280,8 @@ func (m *tableModel) checkBlockers(l *Lock) {
 	}
 }
 
-// mayWait reports whether l has a legitimate reason to wait: either l or another request waiting at
-// the same resource is blocked.
+// mayWait reports whether l has a legitimate reason to wait. Either l is blocked itself, or it may
+// be queued behind a blocked request at the same resource.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
 		return m.isBlockedBy(l, o) || o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
@@ -289,10 +289,11 @@ func (m *tableModel) mayWait(l *Lock) bool {
 	})
 }
 
-// isBlockedBy reports whether o blocks l, either with a held lock or with the intents of a waiting
-// request. A waiting request gives up its intents to make way for a conversion, so normally they do
-// not block one. They do if o's process already has a lock or intent at the node where l is
-// waiting.
+// isBlockedBy reports whether o blocks the request l, either as a held lock or through its intents
+// as a waiting request.
+//
+// The intents of a waiting request normally yield to a conversion. The exception is when o's
+// process already has a lock or intent at the node where l is waiting.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
 	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
 }

@@ -12,20 +12,21 @@ import (
 //   - One conflicting lock on the same resource is enough to detect a self-deadlock.
 //   - One lock with a sufficient intent on a directory lets the request pass that directory.
 
-// sampleSize is the number of similar locks that are kept to represent a larger group of one
-// process's locks (see SampleOwnLocks). It is more than one because the process may release some of
-// them while its request waits.
+// sampleSize is how many locks are kept as a sample when a requesting process has many equivalent
+// ones (see SampleOwnLocks). One would be too few, because the process may release some locks while
+// it waits.
 const sampleSize = 16
 
 // SampleOwnLocks reduces a list of the requesting process's other locks to a representative subset,
-// in place. l's resource must have no children.
+// in place. The resource of l must have no children.
 //
 // Locks are grouped by their mode and by their nearest common ancestor with l's resource, and a few
 // are kept from each group. Waiting requests are always kept, and so are locks on the ancestors of
 // l's resource.
 //
-// The process may later release the sampled locks but keep others. If SelfDeadlock first returns a
-// lock for l and later returns nil, the caller must therefore search for the process's locks again.
+// SelfDeadlock sees only the sample. If the process releases the sampled locks but keeps others,
+// the deadlock seems to be gone. Whenever SelfDeadlock stops returning a lock for l, the caller
+// must therefore search for the process's locks again.
 func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	isOnPath := make(map[uint64]bool)
 	for ino := l.Ino; ino != 0; ino, _ = t.cfg.Tree.Parent(ino) {
@@ -50,9 +51,9 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	})
 }
 
-// takeSample picks at most sampleSize locks to represent a list of locks with the same resource and
-// mode. It always picks the last element. It skips any other lock that has the NoDlckBlk flag,
-// because deadlock detection ignores such locks.
+// takeSample picks at most sampleSize locks from a list of locks with the same resource and mode.
+// It avoids locks with the NoDlckBlk flag, which deadlock detection ignores. The last element is
+// picked regardless of its flags, so a nonempty list never gives an empty sample.
 func takeSample(locks []*Lock) (sample []*Lock) {
 	for i := len(locks) - 1; i >= 0 && len(sample) < sampleSize; i-- {
 		if sample == nil || locks[i].Flags&queue.NoDlckBlk == 0 {

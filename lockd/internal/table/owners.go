@@ -9,37 +9,38 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// OwnLocks identifies the other locks of the process that makes a request. A lock may appear in
-// both fields.
+// OwnLocks identifies the locks that a requesting process already holds or waits for. A lock may
+// appear in both Locks and Index.
 type OwnLocks struct {
 	Locks []*Lock       // see [Table.PotentialConflicts]
 	Index *ProcessIndex // see [Table.OmitIndexed]; may be nil
 }
 
-// copyOwn returns a copy of the OwnLocks that are stored with l's pending request. The copy is
-// needed if the request is withdrawn and then submitted again.
+// copyOwn returns the other locks of l's process, as recorded for l's pending request. Withdrawing
+// a request discards that record, so a caller that wants to resubmit the request must copy it
+// first.
 func (l *Lock) copyOwn() OwnLocks { return OwnLocks{slices.Clone(l.ownLocks()), l.processIndex()} }
 
-// DependsOnOwners reports whether the outcome of a request depends on which processes own the other
-// local locks. The request is for l in the given mode, and is a conversion if l is held. The result
-// is true if the request would have to wait at a resource that has other local holders or waiters.
-// That resource may be an ancestor of l's.
+// DependsOnOwners reports whether the table needs to know the requesting process's other locks
+// before l requests the given mode. If l is held, the request is a conversion. The result is true
+// if the request would have to wait where there are other local holders or waiters, possibly at an
+// ancestor.
 //
 // Ownership matters even if only the host lock blocks the request. Suppose that a local process
-// holds db/x, and another host is waiting for EX on db. If the process requests db/y, it needs an
-// intent on db. Queuing it behind the other host, like a request from any other process, would
-// cause a deadlock.
+// holds db/x, so that another host has to wait for EX on db. The process then requests db/y, which
+// needs an intent on db. If that request queued behind the other host, each would wait for the
+// other.
 func (t *Table) DependsOnOwners(l *Lock, mode queue.Mode) bool {
 	return t.contestedResource(l, mode) != nil
 }
 
-// PotentialConflicts returns the locks that could block a request for l in the given mode. Whether
-// they do depends on which process owns them; see DependsOnOwners. The caller determines which of
-// them belong to the requesting process, and passes those to Request, Convert or SetOwnLocks.
+// PotentialConflicts returns the locks that might block l from getting the given mode, depending on
+// which process owns them (see DependsOnOwners). The caller picks out those of the requesting
+// process, and passes them to Request, Convert or SetOwnLocks.
 //
-// The result covers the first resource where the request would wait. It contains that resource's
-// holders, the locks held below it, and the requests waiting there. There may be many waiting
-// requests, so the caller supplies an iterator over the ones to consider.
+// Only the first resource where l would wait is considered. The result consists of that resource's
+// holders, intent holders and waiters. There may be many waiters, so the caller supplies an
+// iterator over the ones to consider.
 func (t *Table) PotentialConflicts(l *Lock, mode queue.Mode, waiting iter.Seq[*Lock]) (rivals []*Lock) {
 	r := t.contestedResource(l, mode)
 	if r == nil {
@@ -146,9 +147,9 @@ func (r *resource) isContested(l *Lock, mode queue.Mode) bool {
 // SetOwnLocks tells the table which of a waiting request's potential conflicts belong to the
 // requesting process.
 //
-// The table keeps any locks that earlier calls listed outside the subtree where l is waiting. Those
-// locks may be the reason why l could acquire an intent on an ancestor. If they were forgotten, l
-// would give up that intent to make way for another host, only to acquire it again immediately.
+// The new set replaces earlier ones only within the subtree where l is waiting. Locks elsewhere are
+// remembered, because l may owe its intent on an ancestor to them. Without them, l would give up
+// that intent for another host, only to acquire it again immediately.
 func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	at := l.waitResource()
 	if at == nil {
@@ -169,8 +170,8 @@ func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	t.processChanges()
 }
 
-// replaceOwnLocks replaces the set of locks known to have the same owner as l's request. It does
-// not update the queues.
+// replaceOwnLocks records the given locks as belonging to the same process as l's pending request,
+// and forgets those recorded earlier. It does not update the queues.
 func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	if l.waiting == nil {
 		return
@@ -186,8 +187,8 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	}
 }
 
-// addMutualOwnLocks tells the other waiting requests of l's process that l belongs to their
-// process. Otherwise l would block them after it has been granted.
+// addMutualOwnLocks adds l to the ownLocks list of each other waiting request of the same process.
+// Otherwise l, once granted, would block those requests as if it belonged to a different process.
 func (t *Table) addMutualOwnLocks(l *Lock) {
 	for _, o := range l.ownLocks() {
 		if o.waitResource() != nil {
@@ -216,19 +217,20 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether l's process already has an intent or a lock at r. A lock on r itself
-// counts only if it is CR or stronger and l requests a resource below r. (If l requests r itself,
-// such a lock can block l like anyone else's.) The intents of waiting requests do not count,
-// because they are given up when they block a conversion (see retreat.go).
+// ownerHoldsAt reports whether l's process already holds an intent or a lock at r.
+//
+// A lock on r must be CR or stronger to count. It does not count if l also requests r, because
+// locks on the same resource conflict even within a process. Nor do the intents of waiting requests
+// count, because those yield to conversions (see retreat.go).
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
 
-// convertsAt reports whether l's request counts as a conversion at r, and so goes ahead of new
-// requests. That is the case if l is already held at r, as a lock or an intent, or if ownerHoldsAt
-// finds another lock of the same process there. r must be l's resource or one of its ancestors.
+// convertsAt reports whether l's request gets the priority of a conversion in r's queue, ahead of
+// new requests. It does if l already has a lock or intent at r, or if another lock of the same
+// process does (see ownerHoldsAt). The resource r must be l's own or one of its ancestors.
 func (t *Table) convertsAt(l *Lock, r *resource) bool {
 	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
 }
@@ -242,10 +244,10 @@ func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	})
 }
 
-// isBlockedByOtherTask reports whether another task of l's process holds the directory r in a mode
+// isBlockedByOtherTask reports whether another task of l's process holds a lock on the directory r
 // that conflicts with l's intent. A task is a part of a process, such as a goroutine; see
-// Lock.Task. A request can normally skip r's queue if its process already has an intent at r. If
-// another task blocks it, however, it must queue.
+// Lock.Task. If so, l must wait in r's queue, even though a process that already has an intent at r
+// can normally skip that queue.
 func (t *Table) isBlockedByOtherTask(l *Lock, r *resource) bool {
 	if l.Task == 0 {
 		return false
