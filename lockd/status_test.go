@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// TestLongestWait checks the age of the oldest lock or byte-range wait, including after a reload
-// that replays the waits in a different order.
+// TestLongestWait checks that LongestWait returns the age of the oldest waiting request, whether it
+// is for a lock or a byte range. The result must survive a reload that replays the requests in a
+// different order.
 func TestLongestWait(t *testing.T) {
 	bubble(t, func(r *rig) {
 		a, b := r.make("/a"), r.make("/b")

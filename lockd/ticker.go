@@ -24,8 +24,7 @@ type ticker struct {
 	probes      probes
 	lastAliveAt atomic.Int64 // when all probes last succeeded
 
-	// The fields below are guarded by core.mu. Until the time in fastUntil, the ticker runs at its
-	// short interval, fastTick.
+	// The fields below are guarded by core.mu.
 	fastUntil int64 // tick every fastTick until this time
 	isSlow    bool  // the next tick may be more than fastTick away
 	wakeDue   bool  // wake runTicker as soon as the mutex is released

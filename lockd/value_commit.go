@@ -20,10 +20,11 @@ func (h *Host) CheckSpace(uid uint32, n *state.Node, size int) error {
 	return cmp.Or(v.CheckCapacity(n.UID, 0, more).Err(), v.CheckReserve(uid, n, state.Usage{Bytes: more}).Err())
 }
 
-// Commit stores or modifies a value and returns its new generation. l is the committing
-// descriptor's lock, or nil in the posix mount view. Commit returns ErrLost if l is lost, even if
-// that happens while the commit is in flight. A commit that was applied before the loss remains in
-// effect.
+// Commit applies a change to a file's value and returns the value's new generation.
+//
+// l is the lock under which the change is made, or nil in the posix mount view. Commit returns
+// ErrLost if l is lost, even while the commit is in flight. A commit that was applied before the
+// loss remains in effect.
 func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint64, err error) {
 	if l != nil {
 		if err := h.CheckLock(l); err != nil {

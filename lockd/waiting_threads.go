@@ -66,8 +66,8 @@ func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 	return err == nil && info.Started == began
 }
 
-// minSoleReleaserLimit is the lowest threshold for pruning the threadRegistry.soleReleasers map.
-// Exited threads are left in the map as long as it has at most this many elements.
+// minSoleReleaserLimit is the size up to which the threadRegistry.soleReleasers map is never
+// scanned for threads that have exited.
 const minSoleReleaserLimit = 64
 
 // SetSoleReleaser declares that, while the calling thread waits, no other thread of its process

@@ -31,8 +31,8 @@ func (s *State) releaseLock(op *statepb.Release, done *Change) {
 	}
 }
 
-// lowerLock lowers a session's host lock on a contended resource, and records the resulting grants.
-// The last two arguments are the current mode and the new one.
+// lowerLock lowers a session's host lock on a contended resource from mode `have` to mode `keep`.
+// It records any grants that result.
 func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, keep queue.Mode) {
 	if have == keep {
 		return
@@ -62,13 +62,13 @@ func (s *State) lowerLock(ino uint64, c *contendedLock, session uint64, have, ke
 	s.scheduleSearchesAt(ino, session)
 }
 
-// promoteBlockedBy retries promotion after a session has withdrawn its conversion, or lowered its
-// lock while converting. Promotion moves a conversion ahead of an earlier one that its own lock
-// blocks (see [queue.Queue.Promote]). The session's lock, previously held in the given mode, may
-// have prevented this for the conversions that it blocked.
+// promoteBlockedBy gives the conversions that a session was blocking another chance to be promoted
+// (see [queue.Queue.Promote]). Two conversions that block each other cannot be promoted. That may
+// change when one of their sessions withdraws its conversion or lowers its lock. mode is the mode
+// that this session held before.
 //
-// A conversion with the QueCvt flag asks to stay behind earlier ones, but is retried too. Snapshots
-// do not preserve that flag, so hosts would disagree if the result depended on it.
+// The QueCvt flag is ignored here. Snapshots do not preserve it, so hosts would disagree if the
+// result depended on it.
 func (s *State) promoteBlockedBy(ino uint64, c *contendedLock, mode queue.Mode) {
 	if !s.cur.PromotesConversions() {
 		return
@@ -145,8 +145,7 @@ func (s *State) dropSessionLock(ino, session uint64, reason Reason) {
 // invalid if the session held PW or EX, and starts the resource's lock delay, if any. Neither
 // happens if the host closed the session itself.
 //
-// The result is the resource's lock if it has been modified but not yet stored, and otherwise nil.
-// The caller must pass a non-nil result to storeContended.
+// A non-nil result is a modified lock, which the caller must save with storeContended.
 func (s *State) invalidateAndDelay(ino, session uint64, reason Reason) *contendedLock {
 	mode := s.cur.HostLock(ino, session)
 	if reason == ReasonLeft {

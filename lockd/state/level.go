@@ -12,8 +12,8 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // level.
 const (
 	FirstLevel = 1 // up to commit 2620714
-	// NewestLevel is the highest level that this binary supports. The View methods that check the
-	// level, and xattrRules, document what each level adds.
+	// NewestLevel is the highest format level that this binary supports. To learn what each level
+	// adds, see xattrRules and the View methods in this file.
 	NewestLevel = 5
 )
 
@@ -68,8 +68,8 @@ func (v *View) HasSetAttrByWriter() bool { return v.level >= 4 }
 // HasLinks reports whether the format level supports hard and symbolic links.
 func (v *View) HasLinks() bool { return v.level >= 4 }
 
-// HasUserLimits reports whether the format level reserves part of each limit for root, and supports
-// per-user limits. See [Usage].
+// HasUserLimits reports whether the format level supports per-user limits (see [Usage]). Such a
+// level also reserves some of the cluster's capacity for the root user.
 func (v *View) HasUserLimits() bool { return v.level >= 4 }
 
 // HasSynchronousRevoke reports whether every host waits for the state to drop a persistent lock's
@@ -96,7 +96,8 @@ func (v *View) HasTimedLocks() bool { return v.level >= TimedLockLevel }
 // keyed locks.
 const TimedLockLevel = 5
 
-// carriesUserLimit reports whether a command sets any field that requires HasUserLimits.
+// carriesUserLimit reports whether a command sets any of the fields that were added for per-user
+// limits. Older format levels lack these fields; see [View.HasUserLimits].
 func carriesUserLimit(c *statepb.Command) bool {
 	limits, persist := c.GetSetLimits(), c.GetPersist()
 	return limits.GetUserNodes()|limits.GetUserBytes()|persist.GetLimit()|persist.GetUserLimit()|

@@ -17,8 +17,8 @@ type Limits struct {
 	XattrLen  uint64 // bytes in one extended attribute's value
 	XattrsLen uint64 // bytes in all of a node's extended attributes, names included
 	Sessions  uint64
-	// Ranges limits the number of byte-range locks and waits of one session. A new lock needs space
-	// for two ranges, because it may split an existing lock.
+	// Ranges limits how many byte ranges a session may hold or wait for. A new lock needs capacity
+	// for two ranges, because it may split an existing one.
 	Ranges    uint64
 	HostLocks uint64 // host locks per session, held or awaited
 	UserNodes uint64 // nodes per non-root user; 0: no per-user limit

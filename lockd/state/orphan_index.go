@@ -11,9 +11,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/internal/ordered"
 )
 
-// orphanIndex speeds up the search for an orphan lock on a resource that has many of them. The
-// byKind and byToken trees may omit the oldest orphan lock on each resource. Few resources have
-// more than one, so in most clusters these trees are empty.
+// orphanIndex speeds up searches on resources that have many orphan locks. A resource's oldest
+// orphan lock is looked up directly, so byKind and byToken need not contain it. Few resources have
+// a second one, so these two trees are usually empty.
 type orphanIndex struct {
 	byKind, byToken *btree.BTreeG[*PersistentLock]
 	// byExpiry contains all orphan locks that have a duration, ordered by expiry. Those whose
@@ -77,9 +77,9 @@ func findNext(tree *btree.BTreeG[*PersistentLock], from PersistentLock) (next *P
 	return next
 }
 
-// OldestOrphanLocks yields the oldest orphan lock on a resource for each combination of mode, host,
-// user and kind (plain, keyed, hold, or hold with an owner). The oldest lock of all is looked up
-// separately and yielded first, so its combination may be yielded twice.
+// OldestOrphanLocks yields the oldest lock from each group of similar orphan locks on a resource.
+// The locks in a group have the same mode, host, user and kind (plain, keyed, hold, or hold with an
+// owner). The oldest lock of all comes first. Its group may be represented twice.
 func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 	return func(yield func(*PersistentLock) bool) {
 		oldest := v.firstPersistentLock(ino, OrphanHolder)

@@ -17,8 +17,9 @@ func (s *State) leaveLock(op *statepb.LeaveLock, done *Change) {
 	}
 }
 
-// orphanPersistentLock turns a persistent lock into an orphan lock, and lowers the host locks of
-// its former session until they are compatible with the orphan. It reports whether the lock exists.
+// orphanPersistentLock turns a persistent lock into an orphan lock, and reports whether the lock
+// exists. An orphan does not belong to its former session, so that session's host locks could
+// conflict with it. They are lowered until they are compatible.
 func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	p := s.makeOrphanLock(key)
 	if p == nil {
@@ -34,8 +35,8 @@ func (s *State) orphanPersistentLock(key PersistentKey) bool {
 	return true
 }
 
-// makeOrphanLock transfers a persistent lock to OrphanHolder and returns the orphan lock, or nil if
-// the key does not exist. The caller must then lower the session's host locks.
+// makeOrphanLock turns a persistent lock into an orphan lock and returns it, or returns nil if
+// there is no such lock. The caller must then lower the former session's host locks.
 func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	p, ok := s.deletePersistent(key)
 	if !ok {

@@ -21,16 +21,17 @@ import (
 //	              ◄────────    lock    ◄──────────────────────────────   │ RevokeOrphanLock
 //	            EndPersistence                       Adopt               ▼ deleted
 
-// OrphanHolder is the pseudo-session that holds all orphan locks. Its host lock on a resource
-// covers the orphan locks on that resource, and the intents of the orphan locks below it. The
-// queues therefore treat orphan locks like any host's locks, except that they are never recalled.
+// OrphanHolder is the pseudo-session that holds all orphan locks. Like a real session, it has host
+// locks on the locked resources and on the directories above them. The queues treat these like any
+// other host locks, except that they are never recalled.
 const OrphanHolder uint64 = math.MaxUint64
 
-// PersistentKey identifies a persistent lock. For orphan locks, IDs are never reused, and increase
-// in the order in which the locks were orphaned.
+// PersistentKey identifies a persistent lock. A lock gets a new ID when it becomes an orphan. These
+// new IDs always increase, so they order orphan locks by age.
 type PersistentKey struct{ Ino, Session, ID uint64 }
 
-// PersistentLock is a persistent lock of a process, or an orphan lock.
+// PersistentLock records a lock that survives the loss of its process or host. It may still be
+// held, or may already be an orphan.
 type PersistentLock struct {
 	PersistentKey
 	Mode    queue.Mode
@@ -147,9 +148,9 @@ func (v *View) modesOnPath(p *PersistentLock) iter.Seq2[uint64, queue.Mode] {
 	}
 }
 
-// persistentModes tracks which modes a session's host lock on a resource must keep covering. For
-// each resource and session (including OrphanHolder), it counts the persistent locks and their
-// intents by mode.
+// persistentModes counts each session's persistent locks and their intents, by resource and mode.
+// The counts determine how far a host lock may be lowered. OrphanHolder is counted like any other
+// session.
 type persistentModes map[resourceSession][queue.EX + 1]int32
 
 func countPersistentModes(v *View) persistentModes {
@@ -172,8 +173,8 @@ func (m persistentModes) add(v *View, p *PersistentLock, by int32) {
 	}
 }
 
-// neededMode returns the weakest host lock on ino that a session needs for its persistent locks. It
-// must cover both the locks on ino itself and the intents of the locks below ino.
+// neededMode returns the weakest mode that covers a session's persistent locks on ino, including
+// the intents of those below ino. The session's host lock must be at least this strong.
 func (m persistentModes) neededMode(ino, session uint64) (needed queue.Mode) {
 	for mode, count := range m[resourceSession{ino, session}] {
 		if count > 0 {
@@ -256,10 +257,11 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 	}
 }
 
-// checkPersistable returns OK if p may be recorded as persistent. One process can hold a directory
-// and a file below it in conflicting modes, but only one of those locks may be persistent. If both
-// became orphan locks, they would no longer have a common owner. Each would then block the other,
-// and neither could be adopted.
+// checkPersistable returns OK if p may be recorded as persistent.
+//
+// A process can hold a directory and a file below it in conflicting modes, but only one of the two
+// locks may be persistent. As orphans, they would have no common owner, so each would block any
+// request to adopt the other.
 func (s *State) checkPersistable(p *PersistentLock) Code {
 	if n := s.cur.Node(p.Ino); n == nil || n.IsUnlinked() {
 		return NotFound

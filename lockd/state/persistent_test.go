@@ -8,8 +8,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// parsePersistence parses a script command for the persistent lock with the given ID. Commands on
-// orphan locks use the oldest one on the resource.
+// parsePersistence parses a script command that acts on a persistent lock. id identifies the lock
+// within its session. Scripts cannot name an orphan lock, so "adopt" and "revoke" pick the
+// resource's oldest orphan.
 func (r *script) parsePersistence(verb string, ino uint64, id uint32, mode queue.Mode, terms *statepb.Terms) any {
 	orphan := new(PersistentLock)
 	for p := range r.state.cur.PersistentLocks(ino) {

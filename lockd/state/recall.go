@@ -8,13 +8,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// modeRecalls maps each granted mode to the recalls that holders of that mode receive, so that they
-// need not be computed for every holder. A session's lock is never recalled for its own request, so
-// an element does not apply to the session whose request it names.
+// modeRecalls caches a resource's recalls by granted mode, because holders of the same mode block
+// the same requests. Each mode has two recalls; see forMode. A holder is never recalled for its own
+// request, so a holder that is also waiting may need different recalls.
 type modeRecalls [queue.EX + 1][2]recall
 
-// forMode returns the recalls that a holder of the given mode receives: one for the first ordinary
-// request that the mode blocks, and one for the first try-lock. m may be nil.
+// forMode returns the two recalls for a holder of the given mode. One is for the first blocked
+// try-lock, and the other is for the first blocked request of any other kind. m may be nil.
 func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	if m != nil {
 		r = m[mode]
@@ -22,9 +22,9 @@ func (m *modeRecalls) forMode(mode queue.Mode) (r [2]recall) {
 	return r
 }
 
-// updateRecalls recomputes which ordinary request and which try-lock each holder blocks first. It
-// calls notify, in session order, for each holder for which either has changed. It must be called
-// after copyQueue, and returns its cost in steps.
+// updateRecalls recomputes the recalls of c's holders, and returns its cost in steps. If a holder's
+// recalls have changed, it passes that holder to the notify callback, in session order. It must be
+// called after copyQueue.
 func (c *contendedLock) updateRecalls(notify func(h *lockHolder, before [2]recall)) (steps int) {
 	old := c.modeRecalls
 	c.modeRecalls, steps = c.findModeRecalls()
@@ -63,9 +63,8 @@ func (c *contendedLock) findModeRecalls() (m *modeRecalls, steps int) {
 }
 
 // holdersToRecheck returns the holders whose recalls may have changed, ordered by session. Usually
-// these are just the holders whose own lock or request has changed. But a change to the first
-// request that a mode blocks affects every holder of that mode. If that includes any additional
-// holder, the result is all holders.
+// these are just the holders whose own lock or request has changed. If the recalls for a whole mode
+// have changed, it may return all holders.
 func (c *contendedLock) holdersToRecheck(old *modeRecalls) (list []*lockHolder) {
 	sessions := c.changed
 	for mode := queue.CR; mode <= queue.EX; mode++ {
@@ -108,7 +107,8 @@ func (s *State) emitRecalls(ino uint64, c *contendedLock, h *lockHolder, before 
 	}
 }
 
-// recallChange returns the Recall change for r, or RecallCancelled if r is zero.
+// recallChange returns a Change that announces the recall r to a holder. If r is zero, the Change
+// cancels the holder's previous recall instead.
 func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Change {
 	change := Change{Kind: Recall, Session: holder, Ino: ino, OtherSession: r.waiter, Wanted: r.wanted, IsTryLock: kind == recallTryLock}
 	if r.waiter == 0 {
@@ -119,9 +119,9 @@ func (c *contendedLock) recallChange(ino, holder uint64, kind int, r recall) Cha
 	return change
 }
 
-// firstRecalls returns the two recalls for a holder that blocks the given sessions. One names the
-// first of those sessions with an ordinary request, and the other names the first with a try-lock.
-// The second result is the cost in steps.
+// firstRecalls computes a holder's recalls from the sessions that it blocks, and returns the cost
+// in steps too. A holder gets at most two recalls: one for the first try-lock that it blocks, and
+// one for the first request of any other kind.
 func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, steps int) {
 	steps = c.waiters.Len() / stepLookup // in the worst case, the queue scans all waiters
 	for session := range blocked {

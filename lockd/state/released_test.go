@@ -39,8 +39,8 @@ type releasedReply struct {
 	Snapshot []byte
 }
 
-// stepEdits holds, for each released version, the source patches that make it report how many steps
-// an entry has spent, as spentSteps does in this version.
+// stepEdits holds the source patches that add step reporting to each released version. A patched
+// version reports the same counts as spentSteps.
 var stepEdits = map[released.Version][]released.Edit{
 	released.V04: {
 		{File: "lockd/state/entry_steps.go", Old: "s.workSteps = s.stepsPerEntry", New: "commandSteps, s.workSteps = s.stepsPerEntry-s.workSteps, s.stepsPerEntry"},

@@ -38,7 +38,8 @@ func (e Event) String() string {
 	return fmt.Sprintf("event %d", uint8(e))
 }
 
-// The maximum list lengths in the Watch and Tell commands.
+// Limits on the size of the commands that relay notices between hosts. A Watch command lists at
+// most MaxWatches resources, and a Tell command carries at most MaxNotices notices.
 const (
 	MaxWatches = 64
 	MaxNotices = 1024

@@ -41,12 +41,13 @@ type ReportDetails struct {
 	Mode         queue.Mode // held or requested
 }
 
-// Process describes the process that owns a lock. The fields reflect the time of the lock's report.
+// Process describes the process that owns a lock, as of the time when the lock was reported.
 type Process struct {
 	Tgid uint32 // process ID; 0 if unknown
 	UID  uint32
-	// Started distinguishes processes with the same ID. It is the start time in a host-specific
-	// unit, or an arbitrary number if the ID is unknown.
+	// Started is the process's start time, in a host-specific unit. It distinguishes processes that
+	// have the same Tgid. If Tgid is 0, Started instead holds a substitute ID that the host
+	// assigned.
 	Started uint64
 	Comm    string // the name of the requesting thread
 }
@@ -60,9 +61,9 @@ type WaitDetails struct {
 	RangeID          uint64      // for a byte range, the ID of the wait
 	FirstIndex       uint64      // log index of the wait's first report
 
-	// HeldByParents lists the locks of processes that are blocked in wait(2) until the waiting
-	// process exits. Those locks cannot be released while this request is waiting. Unlike the locks
-	// in HeldLocks, they can block this request itself.
+	// HeldByParents lists the locks of processes that are blocked in wait(2) until the requester
+	// exits. These locks cannot be released while the request waits. They are not the requester's
+	// own, so unlike HeldLocks, they can also block the request.
 	HeldByParents []ReportKey
 }
 
@@ -108,11 +109,10 @@ const (
 	maxListedLocks = 4096
 )
 
-// parseReport converts a report from its wire format to a Report. The bool result is false if the
-// report is invalid.
+// parseReport converts a report from its wire format, and returns false if it is invalid.
 //
-// The last argument is either nil or the details of a similar report. To save memory, a held lock's
-// Report points to those details if they are equal to its own.
+// To save memory, the report of a held lock reuses `near` as its ReportDetails if the contents are
+// equal. `near` may be nil.
 func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Report, bool) {
 	r := &Report{ReportKey: ReportKey{Ino: p.Ino, Session: session, ID: p.Id}, ReportDetails: near, Since: p.Since, Token: p.Token}
 	details := ReportDetails{
@@ -207,8 +207,8 @@ func (s *State) applyReport(op *statepb.Report, done *Change) {
 	}
 }
 
-// setReport stores a report, replacing any with the same key, and schedules a search for the cycles
-// that it may have completed.
+// setReport stores a report, replacing any with the same key. The new report may create a wait
+// cycle, so setReport also schedules a deadlock search.
 func (s *State) setReport(r *Report) {
 	old := s.cur.Report(r.ReportKey)
 	if old != nil {
@@ -257,7 +257,7 @@ func (s *State) dropReport(k ReportKey) {
 	s.dropSuspicionsWith(k)
 }
 
-// firstReport returns the first report of a session about a resource, or nil.
+// firstReport returns the lowest-numbered report that a session has sent for a resource, or nil.
 func (v *View) firstReport(ino, session uint64) *Report {
 	if r := v.reports.Next(ReportKey{Ino: ino, Session: session}); r != nil && r.Session == session {
 		return r
@@ -265,8 +265,8 @@ func (v *View) firstReport(ino, session uint64) *Report {
 	return nil
 }
 
-// dropNodeReports removes the reports for a removed node, until the entry runs out of steps. The
-// remaining reports are kept until their hosts withdraw them.
+// dropNodeReports discards the reports for a deleted node. If the step budget runs out, the
+// remaining reports stay until their hosts withdraw them.
 func (s *State) dropNodeReports(ino uint64) {
 	first := ReportKey{Ino: ino}
 	for r := s.cur.reports.Next(first); r != nil && s.hasSteps(); r = s.cur.reports.Next(first) {
@@ -279,7 +279,7 @@ func (s *State) dropNodeReports(ino uint64) {
 //
 //   - conflicting locks on or below w.WaitsAt, the resource where w is queued
 //   - requests ahead of w in its host's queue
-//   - requests that are queued below w.WaitsAt and hold a conflicting intent on it
+//   - requests for that resource's descendants, if they already hold a conflicting intent on it
 //
 // It omits byte ranges, and other hosts' requests that are queued at w.WaitsAt. It may miss locks
 // in a large directory; see maxScannedBelow.
@@ -317,14 +317,13 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 	}
 }
 
-// maxOwnReports limits how many reports Blockers scans when it looks for requests ahead of a wait
-// in its host's queue. Blockers scans that host's oldest reports, because they include the front of
-// the queue. Without the limit, listing the blockers of each request in a long queue would scan the
-// whole queue every time.
+// maxOwnReports limits how many reports Blockers scans to find earlier requests from the same host.
+// Without a limit, listing a long queue would take quadratic time. The oldest reports are scanned
+// first, because they include the front of the queue.
 const maxOwnReports = 1024
 
-// locksAndOwnWaits yields the locks on the resource where w is queued. It then yields the waiting
-// requests among the oldest maxOwnReports reports that w's host has sent for that resource.
+// locksAndOwnWaits yields the locks on the resource where w is queued, followed by the waits of w's
+// host for that resource. In a long queue, it yields only the oldest waits; see maxOwnReports.
 func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 	return func(yield func(*Report) bool) {
 		wantsMore := true

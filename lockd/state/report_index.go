@@ -26,9 +26,9 @@ type reportIndex struct {
 	// than one report only if its host misbehaves.
 	rangeWaits map[rangeWaitAt][]*Report
 
-	// A streak is a run of consecutive waits from one process in a host's queue. The two trees
-	// below keep track of streaks. They omit waits with the NoDlckBlk flag, which deadlock
-	// detection treats as blocking nothing.
+	// blockingWaits omits the waits with the NoDlckBlk flag, which deadlock detection treats as
+	// blocking nothing. streakHeads divides blockingWaits into streaks. A streak is a run of
+	// consecutive waits from one process in a host's queue.
 	blockingWaits *btree.BTreeG[*Report] // the waits without NoDlckBlk, in queue order
 	streakHeads   *btree.BTreeG[*Report] // the first wait of each streak, in queue order
 
@@ -42,9 +42,10 @@ type rangeWaitAt struct {
 	rangeWaitKey
 }
 
-// A delayedRelease links a lock to a waiting request that delays the lock's release. A request has
-// that effect if its process inherited the lock or is converting it, or if the lock's holder is
-// waiting for that process to exit.
+// A delayedRelease records that a waiting request delays the release of a lock. This happens if:
+//   - the requester inherited the lock;
+//   - the request is a conversion of the lock; or
+//   - the lock's holder is waiting for the requester to exit.
 type delayedRelease struct {
 	lock ReportKey
 	wait *Report
@@ -167,14 +168,13 @@ func (g *reportIndex) rangeWaitReport(ino uint64, w *RangeWait) *Report {
 	return nil
 }
 
-// maxDeadEndLocks limits how many locks isDeadEnd checks. If a resource has more, isDeadEnd assumes
-// that its waits may be part of a cycle.
+// maxDeadEndLocks limits the cost of isDeadEnd. If a file has more locks than this, isDeadEnd gives
+// up and assumes that the file may be involved in a deadlock.
 const maxDeadEndLocks = 16
 
-// isDeadEnd reports whether the waits on a file can be ruled out as part of a cycle. Those waits
-// depend only on the file's lock holders and on earlier waits in the same queue. They can therefore
-// be ruled out if no holder is waiting for anything. Locks in the releasable set are ignored,
-// because their holders could still release them.
+// isDeadEnd reports whether a deadlock search can skip the waits on a file. It can if none of the
+// file's holders is waiting for anything, because no cycle can then pass through the file.
+// `releasable` lists locks to ignore, because their holders could still release them.
 func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bool) bool {
 	n, ends := 0, true
 	v.reports.ScanLocks(ino, func(h *Report) bool {
@@ -188,8 +188,8 @@ func (g *reportIndex) isDeadEnd(v *View, ino uint64, releasable map[ReportKey]bo
 // minReport has the lowest possible ReportKey. It is used as a lower bound in B-tree searches.
 var minReport Report
 
-// delayedKeys returns the keys of the locks whose release this wait delays, except for the locks
-// that the waiting process acquired itself.
+// delayedKeys yields the keys in r.HeldLocks and r.HeldByParents. These locks cannot be released
+// while r is waiting.
 func (r *Report) delayedKeys() iter.Seq[ReportKey] {
 	return func(yield func(ReportKey) bool) {
 		for _, keys := range [...][]ReportKey{r.HeldLocks, r.HeldByParents} {
@@ -227,8 +227,8 @@ func isEmpty(waits iter.Seq[*Report]) bool {
 }
 
 // processKey returns a search key that sorts before a process's locks (ReportHeld) or waits
-// (ReportWait). To avoid an allocation for every reported lock, it always returns the same memory.
-// The key is therefore valid only until the next call.
+// (ReportWait). It reuses a single Report to avoid allocating, so the key is valid only until the
+// next call.
 func (g *reportIndex) processKey(session uint64, tgid uint32, kind ReportKind) *Report {
 	g.searchDetails.Tgid, g.searchDetails.Kind = tgid, kind
 	g.searchKey = Report{ReportKey: ReportKey{Session: session}, ReportDetails: &g.searchDetails}

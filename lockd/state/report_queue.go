@@ -39,7 +39,6 @@ func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
 	})
 }
 
-// hasWaits reports whether a resource has waits.
 func (g *reportIndex) hasWaits(at uint64) bool {
 	found := false
 	g.waits.AscendGreaterOrEqual(firstWaitKey(at), func(r *Report) bool {
@@ -74,8 +73,8 @@ func (g *reportIndex) isFirstWait(w *Report) bool {
 	return head == nil || isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil
 }
 
-// isSameStreak reports whether two adjacent waits in a queue belong to the same process. Either may
-// be nil.
+// isSameStreak reports whether two adjacent waits in a queue come from the same process. A run of
+// such waits is called a streak. It returns false if either wait is nil.
 func isSameStreak(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
 
 func (g *reportIndex) addToStreak(w *Report) {
@@ -94,9 +93,8 @@ func (g *reportIndex) removeFromStreak(w *Report) {
 	}
 }
 
-// updateStreakHead records whether w starts a new streak, that is, a run of consecutive waits from
-// one process. The first argument is the wait directly ahead of w in the queue. Either wait may be
-// nil.
+// updateStreakHead records whether w starts a streak, which is a run of consecutive waits from one
+// process. `ahead` is the previous wait in the queue, or nil. If w is nil, nothing happens.
 func (g *reportIndex) updateStreakHead(ahead, w *Report) {
 	switch {
 	case w == nil:
@@ -114,8 +112,8 @@ func waitAhead(waits *btree.BTreeG[*Report], w *Report) (ahead *Report) {
 	return ahead
 }
 
-// waitBehind returns the wait in the given tree that directly follows w in its host's queue, or
-// nil.
+// waitBehind returns the next wait after w in the same host's queue, or nil. It considers only the
+// waits in the given tree.
 func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 	waits.AscendGreaterOrEqual(w, findNeighbor(w, &behind))
 	return behind

@@ -39,9 +39,9 @@ func (a waitByMode) less(b waitByMode) bool {
 	return cmp.Or(cmp.Compare(a.ino, b.ino), cmp.Compare(a.mode, b.mode), cmp.Compare(a.key.Session, b.key.Session), a.key.compare(b.key)) < 0
 }
 
-// WaitsBlockedBy yields examples of the reported waits that a session blocks on a resource. The
-// held argument is the mode of that session's lock or intent. For each conflicting mode that other
-// sessions are waiting for, it yields the mode and one such wait.
+// WaitsBlockedBy yields a sample of the reported waits that conflict with a session's lock or
+// intent on a resource. `held` is the mode of that lock or intent. The sample has one wait for each
+// conflicting mode that other sessions have requested.
 func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[queue.Mode, *Report] {
 	return func(yield func(queue.Mode, *Report) bool) {
 		for from := (waitByMode{ino: ino}); v.reports.waits.Len() > 0; {

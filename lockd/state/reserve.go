@@ -10,9 +10,11 @@ import (
 // owns. The user's host prevents this with a check before it proposes a command. Only the few
 // commands that are already in flight can slip past that check.
 
-// CheckReserve keeps other users from consuming root's reserved capacity by growing a root-owned
-// node. It returns NoSpace if root owns n, uid is not root, and the growth would reach into the
-// reserve. Otherwise it returns OK. n may be nil.
+// CheckReserve protects the capacity that is reserved for the root user. Growth is charged to a
+// node's owner, so other users could otherwise use up the reserve by writing to root's files.
+//
+// It returns NoSpace if root owns n, uid is not root, and the growth would use reserved capacity.
+// Otherwise it returns OK. n may be nil.
 func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	if n == nil || n.UID != quota.Root || uid == quota.Root {
 		return OK
@@ -24,10 +26,11 @@ func (v *View) CheckReserve(uid uint32, n *Node, more Usage) Code {
 	return v.checkLimit(quota.Limit{Total: v.limits.Bytes}, uid, bytes, 0, more.Bytes)
 }
 
-// GrowthBy returns the existing node that a command would grow, and by how much. The node is nil if
-// no existing node can grow. The results are meant for [View.CheckReserve], which checks only
-// root-owned nodes. If an Update writes several root-owned files, GrowthBy therefore returns one of
-// them and their combined growth.
+// GrowthBy returns the existing node that a command would grow, if any, and the amount of growth.
+// The results are meant to be passed to [View.CheckReserve].
+//
+// An Update can write several files, but only those that root owns matter to CheckReserve. GrowthBy
+// returns one of those files, and their combined growth.
 func (v *View) GrowthBy(c *statepb.Command) (n *Node, more Usage) {
 	switch op := c.Op.(type) {
 	case *statepb.Command_Make:

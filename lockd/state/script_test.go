@@ -14,11 +14,15 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// TestScripts runs the golden scripts in testdata/scripts. The `apply` and `entry` directives take
-// one command per line, and the commands refer to hosts by name:
+// TestScripts runs the golden scripts in testdata/scripts. Two directives apply commands, which are
+// listed one per line:
 //
 //	apply [t=SECONDS]       puts each command in its own log entry
 //	entry [t=SECONDS]       puts all commands in a single log entry
+//
+// A command starts with the name of its host, or with "-" if it needs no host. To save space, this
+// summary shows several commands per line:
+//
 //	HOST open [ttl=MS]      HOST leave|expire|restart|renew [clock=]    - tick [clock=]
 //	HOST mkdir|make PATH [perm=] [uid=] [lock]
 //	HOST ln PATH NEW-PATH    HOST symlink PATH TARGET [uid=]
@@ -45,14 +49,17 @@ import (
 //	- limits NAME=N...   - format uid gid    - barrier
 //	- host ID NAME [ADDRESS] [durable]    - unhost ID    - level to=LEVEL
 //
-// To change or move a fence, a host must first take a lock. Adding `held` to mv, xattr or rmxattr
-// declares that it has done so. `seq=N` overrides the sequence number. PATH may be #INO. The
-// directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`, `ranges`, `sessions`, `level`,
-// `hosts`, `usage` and `counts` print the state, and `getlk` looks for a conflicting byte range.
-// `limit steps=N` sets the step budget per entry.
+// PATH may be #INO, and `seq=N` overrides a command's sequence number. mv, xattr and rmxattr accept
+// `held`, which says that the host holds the lock that is required to change or move a fence.
 //
-// After every step, the invariants must hold, a replica restored from the previous step's snapshot
-// must have produced the same changes and digest, and earlier views must be unchanged.
+// The directives `reports`, `suspicions`, `deadlocks`, `tree`, `locks`, `ranges`, `sessions`,
+// `level`, `hosts`, `usage` and `counts` print the state. `getlk` looks for a conflicting byte
+// range, and `limit steps=N` sets the step budget per entry.
+//
+// After every step, the test checks that:
+//   - the invariants hold;
+//   - a replica restored from the previous snapshot produces the same changes and digest;
+//   - earlier views are unchanged.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		r := newScript(t)

@@ -72,8 +72,8 @@ func (s *State) openSession(op *statepb.OpenSession) Code {
 	return OK
 }
 
-// renewSessions records session renewals. The command also carries a reading of the leader's clock,
-// which determines the lock delays that have expired.
+// renewSessions applies a Renew command. It records the renewals, and uses the leader's time in the
+// command to expire lock delays.
 func (s *State) renewSessions(op *statepb.Renew) {
 	for _, r := range op.Renewals {
 		x := s.liveSession(r.Session)

@@ -76,9 +76,9 @@ func checkSavedFields(list ...*statepb.SavedReport) error {
 	return nil
 }
 
-// reportFromProto decodes a report that reportToProto wrote. It does not validate the report as it
-// would one from a host, because some reports would fail. A deadlock record, for example, describes
-// the holder of a byte range with an incomplete report.
+// reportFromProto decodes a report that reportToProto wrote. It skips the usual validation, because
+// a snapshot can contain incomplete reports. For example, a deadlock record uses one to describe
+// the holder of a byte range.
 func reportFromProto(p *statepb.SavedReport) (*Report, error) {
 	if p.GetReport() == nil {
 		return nil, fmt.Errorf("%w: an empty report", ErrCorrupt)

@@ -59,9 +59,8 @@ func (x subtreeHeights) height(ino uint64) (height int32) {
 	return height
 }
 
-// countEntry records that dir has gained or lost a child with the given height, that is, number of
-// levels below it. The last argument is 1 for a gain and -1 for a loss. If dir's own height changes
-// as a result, its ancestors are updated too.
+// countEntry records that dir has gained a child (by = 1) or lost one (by = -1). height is the
+// number of levels below that child. If dir's own height changes, its ancestors are updated too.
 func (s *State) countEntry(dir uint64, height, by int32) {
 	if dir == Root {
 		return

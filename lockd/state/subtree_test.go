@@ -62,9 +62,9 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 	})
 }
 
-// TestMoveRecallsInBatches moves a directory in which another session holds more locks than one
-// attempt can recall. Each attempt must recall another batch, and the move must succeed once all
-// the locks have been released.
+// TestMoveRecallsInBatches renames a directory that contains too many locks to recall in one batch.
+// Each attempt to rename it must recall another batch. The rename must succeed once all the locks
+// have been released.
 func TestMoveRecallsInBatches(t *testing.T) {
 	s, q := newFilledState(t, 0, false)
 	q.apply(t, s, 0, &statepb.RaiseLevel{Level: NewestLevel})

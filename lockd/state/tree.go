@@ -191,10 +191,9 @@ func (s *State) checkRemovable(n *Node, dir bool) Code {
 	return OK
 }
 
-// unlinkNode removes one name of a node. If it was the last name, the node is deleted along with
-// all its locks, including those of the session that removed it. The exception is a file that some
-// session keeps alive (see findRetainingSessions), which survives as an unlinked file, with its
-// locks.
+// unlinkNode removes one name of a node. Removing the last name normally deletes the node and every
+// session's locks on it. But if a session may still be using the file (see findRetainingSessions),
+// it survives as an unlinked file and keeps its locks.
 func (s *State) unlinkNode(n *Node, name string, r removal) {
 	if len(n.Links) > 0 {
 		s.removeLink(n, name, r.session)

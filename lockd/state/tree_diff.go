@@ -42,9 +42,9 @@ func (d *treeDiff) addRemoval(n *Node, isUnlinked bool) {
 
 // addCreation adds the changes for a node that is missing from the old view.
 //
-// The node may be an unlinked file that was deleted and later recreated for a host that still had
-// it open. Such a file has no name, so there is no NodeCreated change for it. A host may still have
-// its old attributes and value cached, so those are reported as changed.
+// An unlinked file can reappear in the state if a host still has it open. It has no name, so it
+// gets no NodeCreated change. Its attributes and value are reported as changed instead, because a
+// host may have cached old ones.
 func (d *treeDiff) addCreation(n *Node) {
 	if n.IsUnlinked() {
 		d.others = append(d.others, Change{Kind: AttrChanged, Ino: n.Ino}, Change{Kind: ValueCommitted, Ino: n.Ino, Generation: n.Generation})

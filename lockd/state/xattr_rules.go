@@ -64,9 +64,10 @@ func FindXattrRule(name string) (rule XattrRule, ok bool) {
 	return rule, ok
 }
 
-// LevelPermitsXattr reports whether the format level is high enough for an attribute. If it is not,
-// SetXattr fails with Invalid. Older versions, which do not know the attribute, fail in the same
-// way. All hosts therefore get the same result, and levelOf need not check attribute names.
+// LevelPermitsXattr reports whether the format level is high enough for an extended attribute.
+//
+// Below that level, SetXattr fails with Invalid, just as it does on older versions that do not know
+// the attribute. Because all hosts agree on that result, levelOf need not check attribute names.
 func (v *View) LevelPermitsXattr(name string) bool { return xattrRules[name].level <= v.level }
 
 // checkXattr reports whether an extended attribute is valid for the node. An attribute whose name

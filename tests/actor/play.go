@@ -8,9 +8,12 @@ import (
 	"testing"
 )
 
-// playLine matches one line of an actor script. It captures the actor's name, an optional suffix of
-// that name, the call and the expected result. The suffix & starts a call that should block, =
-// collects that call's result, and ! kills the actor.
+// playLine matches one line of an actor script. It captures the actor's name, an optional operator,
+// the call and the expected result. The operators are:
+//
+//	&  start a call that should block
+//	=  collect the result of that call
+//	!  kill the actor
 var playLine = regexp.MustCompile(`^(\w+)([&=!]?)\s*(.*?)\s*=>\s*(.*)$`)
 
 // Play runs the actor script in file (see the package comment for the format). The first actor

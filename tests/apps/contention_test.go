@@ -41,8 +41,8 @@ func recordToken(log string, token uint64) error {
 
 // TestAllLanguagesContendForOddKeys checks that the clients of all languages map each unusual key
 // to the same file, and exclude each other there. `lockfs run` holds each file until all the
-// clients are waiting for it. Every holder appends its fencing token to a log twice, so each log
-// must consist of pairs of increasing tokens.
+// clients are waiting for it. Each holder appends its fencing token twice to the key's log. The two
+// copies must be adjacent, and tokens must increase from one holder to the next.
 func TestAllLanguagesContendForOddKeys(t *testing.T) {
 	t.Parallel()
 	var contenders []string

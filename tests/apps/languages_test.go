@@ -26,16 +26,20 @@ func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{"client": runGoClient})
 }
 
-// A language is one of the client APIs under test. Each has a client program that accepts the
-// commands below. The program prints "ready" once it has opened DIR, and prefixes each error
-// message with the error's class name. If DIR ends in "/kept", the program opens it with the option
-// to keep values. SECONDS is the timeout, and may be "inf". VECTORS is a JSON file that lists keys.
+// A language is one of the client APIs under test. Its test program accepts these commands:
 //
 //	lock DIR KEY SECONDS START END    once the file START exists, takes the lock and prints "held";
 //	                                  once END exists, releases it and prints "released"
-//	lead DIR KEY                      prints "leader" and "deposed" for each term
-//	contend DIR VECTORS LOGS ROUNDS   locks every key in VECTORS, and appends each token twice to
+//	lead DIR KEY                      prints "leader" whenever it is elected, and "deposed"
+//	                                  whenever it loses leadership
+//	contend DIR VECTORS LOGS ROUNDS   locks each key, and writes its fencing token twice to
 //	                                  LOGS/N, where N is the key's index
+//
+// SECONDS is a timeout, and may be "inf". VECTORS is a JSON file that lists keys. If DIR ends in
+// "/kept", the program sets the KeepValues option of its client library.
+//
+// The program prints "ready" once it has opened DIR. Its error messages start with the error's
+// class name.
 type language struct{ name, client string }
 
 // python returns a command that runs Python with this checkout's package, without writing bytecode

@@ -45,7 +45,8 @@ func failJob(p *process) error {
 	return nil
 }
 
-// lockfsOutput runs lockfs and returns its standard output. An error includes its standard error.
+// lockfsOutput runs lockfs and returns its standard output. If the command fails, the returned
+// error includes what it wrote to stderr.
 func lockfsOutput(args ...string) (string, error) {
 	out, err := exec.Command(harness.Binary(), args...).Output()
 	if failure, hasExited := errors.AsType[*exec.ExitError](err); hasExited {

@@ -25,12 +25,12 @@ func countUnderKey(p *process) error {
 	})
 }
 
-// addOneUnderKey increments the number in a counter file, while the caller holds a lock on a
-// separate file, the key. It checks that nobody else changes the number in the meantime.
+// addOneUnderKey increments the number in a counter file. The caller must have locked a separate
+// file, the key. The function checks that nobody else changes the number in the meantime.
 //
-// A worker that has lost the key's lock must not write after the next holder. The function
-// therefore also locks the counter file around the write, and confirms under that lock that it
-// still holds the key.
+// The lock on the key can be lost at any time, and a late write would overwrite the next holder's.
+// To prevent that, the function locks the counter file too, and then checks that the key is still
+// locked before it writes.
 func addOneUnderKey(key, count int) error {
 	var before, after [9]byte
 	if _, err := unix.Pread(count, before[:], 0); err != nil {

@@ -156,8 +156,9 @@ func countInSlot(p *process) error {
 	return addOneAndUnlock(lockfs.LockSlot(context.Background(), filepath.Join(p.lockDir, "pool"), 2))
 }
 
-// countInPersistentSlot takes a persistent slot, orphans it, and then adopts it in order to release
-// it. Another worker on the same host may adopt the slot first.
+// countInPersistentSlot increments a counter in a semaphore slot, under a persistent lock. It then
+// orphans the lock, adopts it, and increments the counter again before unlocking. It is not an
+// error if another worker on the same host adopts the lock first.
 func countInPersistentSlot(p *process) error {
 	pool := filepath.Join(p.lockDir, "pool")
 	l, err := lockfs.LockSlot(context.Background(), pool, 2, ioc.Persistent)

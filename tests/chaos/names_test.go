@@ -44,9 +44,9 @@ func useLockFile(p *process) error {
 	return nil
 }
 
-// countByLink increments the counter under a lock that consists of a link to one of the worker's
-// own files. It alternates between hard and symbolic links. Such a lock survives a crash, so a
-// restarted worker continues with the lock that its predecessor held.
+// countByLink increments the counter, using a link as the lock. A worker takes the lock by linking
+// the name "lock" to a file of its own, alternating between hard and symbolic links. The link
+// survives a crash, so a restarted worker may find that it already holds the lock.
 func countByLink(p *process) error {
 	own, lock := filepath.Join(p.posixDir, p.host+"."+strconv.Itoa(os.Getuid())), filepath.Join(p.posixDir, "lock")
 	var mine, holder unix.Stat_t
@@ -116,8 +116,8 @@ func awaitNotice(p *process) (err error) {
 }
 
 // makeNameAndAwait creates a file, waits for an event about it, and then removes the file. It reads
-// events from p.fd, which is an inotify descriptor or a notice stream. The argument is the text
-// that follows the file's name in an event.
+// events from p.fd, which is an inotify descriptor or a notice stream. `end` is the character that
+// terminates a file name in those events.
 func (p *process) makeNameAndAwait(end string) error {
 	name := "step-" + strconv.Itoa(p.steps)
 	path := filepath.Join(p.posixDir, p.name, name)

@@ -21,8 +21,8 @@ import (
 const (
 	outageWork = "max-outage"
 	maxOutage  = 15 * time.Second
-	// longestOutage is the longest outage that a command under `lockfs run --max-outage` survives,
-	// measured from the last session renewal. After that time, the command gets its first signal.
+	// longestOutage is how long `lockfs run --max-outage` lets its command run after the last
+	// session renewal. It then starts to terminate the command.
 	longestOutage = sessionTTL*95/100 + maxOutage - lease.DefaultGrace
 )
 
@@ -39,17 +39,16 @@ func writeThroughOutages(p *process) error {
 	return err
 }
 
-// cutJustShorter partitions a host for almost as long as its `lockfs run --max-outage` command can
-// tolerate. That limit, longestOutage, is measured from the last known renewal, which may precede
-// the partition by a quarter of a session TTL. The partition is therefore shortened by that much,
-// and by a small random amount.
+// cutJustShorter partitions a host for almost as long as `lockfs run --max-outage` can tolerate.
+//
+// longestOutage counts from the last renewal, which may already be a quarter of a session TTL old
+// when the partition starts. cutJustShorter subtracts that time, and a small random margin.
 func cutJustShorter(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4-rand.N(4*time.Second))
 }
 
-// cutJustLonger partitions a host for long enough that its `lockfs run --max-outage` command might
-// be terminated. The partition ends at a random time after the earliest possible termination, but
-// before the command's lock expires.
+// cutJustLonger partitions a host for so long that `lockfs run --max-outage` may terminate its
+// command. The duration is random, but too short for the command's lock to expire.
 func cutJustLonger(r *round, host int) {
 	cutUnderWriter(r, host, longestOutage-sessionTTL/4+rand.N(sessionTTL*3/2))
 }
@@ -66,9 +65,9 @@ func killUnderWriter(r *round, host int) {
 	r.withStayingWriter(host, "a crash", r.cluster.Hosts[host].Kill)
 }
 
-// withStayingWriter waits until a `lockfs run --max-outage` command on the given host holds the
-// lock, and then calls the cause callback to start an outage. It keeps that command running until
-// the command has either regained the lock or lost it.
+// withStayingWriter starts an outage while a `lockfs run --max-outage` command on the given host
+// holds the lock. It calls `cause` to start the outage. The command is told to keep writing until
+// the host has recovered, but it may lose the lock before then.
 func (r *round) withStayingWriter(host int, outage string, cause func()) {
 	r.expectLoss(host)
 	flag := flagPath(r.journals, harness.HostName(host)) + "-" + outageWork

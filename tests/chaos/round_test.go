@@ -14,7 +14,7 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// round is one run of all workloads on one cluster, under the faults of one kind.
+// round is one run of all workloads on one cluster, with one kind of fault injected.
 type round struct {
 	t        *testing.T
 	cluster  *harness.Cluster
@@ -211,9 +211,10 @@ func (r *round) finish() {
 	r.t.Logf("steps: %s; %d workers were started again", strings.Join(steps, ", "), r.restarts)
 }
 
-// checkCounts checks that the workers reported each counter value exactly once. In a round in which
-// locks are lost, gaps are allowed but duplicates are not. A commit can then be applied even though
-// it returns an error, so no worker reports its value.
+// checkCounts checks that the workers reported each counter value exactly once.
+//
+// If the round causes locks to be lost, values may be missing, but must still not repeat. A value
+// is missing if its commit took effect but returned an error to the worker.
 func (r *round) checkCounts(w *work, lines []string) {
 	counts := map[string][]int{}
 	for _, line := range lines {

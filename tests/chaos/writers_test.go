@@ -21,18 +21,19 @@ import (
 // appends a line to the workload's journal file, with the host name and a unique name for the
 // holder.
 
-// writerScript is a shell script that repeatedly appends a line to a file. Its arguments are LINE
-// JOURNAL FLAG. It exits once it has written at least shortWrites lines and neither the file FLAG
-// nor FLAG-<journal name> exists. It ignores SIGTERM.
+// writerScript is a shell script that takes the arguments LINE, JOURNAL and FLAG. It appends LINE
+// to the file JOURNAL at least shortWrites times, and continues for as long as a flag file exists.
+// The flag file is FLAG, or FLAG-<base name of JOURNAL>. The script ignores SIGTERM.
 const (
 	writerScript = `trap "" TERM; while echo "$0" >>"$1"; [ $((n += 1)) -lt 3 ] || [ -e "$2" ] || [ -e "$2-${1##*/}" ]; do sleep 0.04; done`
 	shortWrites  = 3
 )
 
-// writeUnderRun runs writerScript under `lockfs run`, and lets `lockfs run` inherit a descriptor of
-// the workload's directory. `lockfs run` does not wait for a new daemon if one of its descriptors
-// is on a dead mount. Without the descriptor, neither side could proceed, because checkWorkers
-// restarts the daemon only after this worker has exited.
+// writeUnderRun runs writerScript under `lockfs run`.
+//
+// If the daemon dies, `lockfs run` must exit rather than wait for a new one, because checkWorkers
+// restarts the daemon only after this worker has exited. writeUnderRun therefore lets it inherit a
+// descriptor on the mount. `lockfs run` gives up if it has a descriptor on a dead mount.
 func writeUnderRun(p *process) error {
 	if _, err := unix.FcntlInt(uintptr(p.dirFD), unix.F_SETFD, 0); err != nil {
 		return err
@@ -92,9 +93,9 @@ func (r *round) readJournals() map[string][]string {
 	return journals
 }
 
-// whileWritersStay injects a fault while a host's writer processes hold their locks. The function
-// argument injects the fault, and must make that host's session expire. The host's writers are told
-// to keep writing until writers on other hosts have taken over.
+// whileWritersStay calls `cause` while a host's writer processes hold their locks. That function
+// must make the host's session expire. The writers are told to keep writing until writers on other
+// hosts have taken over.
 func (r *round) whileWritersStay(host int, cause func()) {
 	name := harness.HostName(host)
 	flag := flagPath(r.journals, name)

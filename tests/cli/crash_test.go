@@ -13,12 +13,12 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// crashScript runs four writers, each of which increments a counter in its own file. After each
-// fsync returns, a writer records the value in $NOTES. It then takes a lock and records the fencing
-// token too. The writers exit when the daemon dies.
+// crashScript runs four writers until the daemon dies. Each writer repeatedly increments a counter
+// in its own file, calls fsync, and locks the file. It records each new value and each fencing
+// token in $NOTES.
 //
-// The writers use dd(1) because `echo > file` would hide a failed commit. That commit happens on
-// close, and the shell closes the file with dup2(2), which discards the error.
+// The writers use dd(1) because `echo > file` would hide errors. A value is committed when its file
+// is closed, and the shell closes the file with dup2(2), which discards any error.
 const crashScript = `
 cd "$M" || exit 1
 for w in 1 2 3 4; do

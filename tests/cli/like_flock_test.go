@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// signalCounter is a Python program that records the signals it receives in the file "seen", and
-// then exits with the code given as its argument.
+// signalCounter is a Python program that waits for signals, and writes their numbers to the file
+// "seen". It exits 0.7 s after the last signal. Its argument is the exit code.
 const signalCounter = `import signal, sys
 wanted = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 signal.pthread_sigmask(signal.SIG_BLOCK, wanted)
@@ -24,9 +24,9 @@ sys.exit(int(sys.argv[1]))
 `
 
 // A scenario is an interactive shell session that must behave the same with flock(1) and with
-// `lockfs run`. $L stands for either command, followed by the lock's path. Each step consists of
-// text to type and text to wait for. The programs record what they observe in a file named "seen",
-// and scenario.seen holds its expected contents.
+// `lockfs run`. Each step consists of text to type and text to wait for. $L expands to "flock PATH"
+// or "lockfs run PATH". The typed commands write their results to a file named "seen", whose
+// contents must match scenario.seen.
 type scenario struct {
 	name  string
 	steps [][2]string

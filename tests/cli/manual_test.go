@@ -247,7 +247,7 @@ func (o *pageOutput) wait(commands int, want *regexp.Regexp, plain func(string) 
 	}
 }
 
-// unmountBelow unmounts anything that a page left mounted below dir.
+// unmountBelow unmounts anything that the examples in a manual page left mounted below dir.
 func unmountBelow(t *testing.T, dir string) {
 	t.Helper()
 	file, err := os.Open("/proc/self/mounts")

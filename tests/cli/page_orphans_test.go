@@ -59,10 +59,9 @@ func TestPageShowsHoldsAndJobs(t *testing.T) {
 	}
 }
 
-// TestPageHidesBlockersOfHiddenFiles checks that the status page does not reveal locks on files
-// that not every user can reach. This must hold even if those locks block a request for the root
-// directory. One such lock is below a directory with mode 700, and the other is below one with mode
-// 705.
+// TestPageHidesBlockersOfHiddenFiles checks that the status page does not reveal locks in private
+// directories, even if they block a request for the root directory. A directory is private if any
+// user is denied access, so the test covers both mode 700 and mode 705.
 func TestPageHidesBlockersOfHiddenFiles(t *testing.T) {
 	d, a := startHTTP(t)
 	d.shell(t, `cd $M && mkdir -m 700 secret1 && mkdir -m 705 secret2 && touch secret{1,2}/volume && : <secret1/volume@ex,persistent`)

@@ -10,8 +10,8 @@ import (
 const hostileNames = `cd $M && mkdir '<script>owned=1<' && exec 20<>'<script>owned=1</script>' 21<>'<img src=x onerror=owned=1>' \
 	22<>$'new\nline' 23<>$'gnp.\u202eevil' 24<>$'bytes\xff'`
 
-// hostileTexts is the text that the status page must display for the files that hostileNames locks.
-// It has one line per file, in the order in which the script locks them.
+// hostileTexts lists the file names from the hostileNames script, as the status page must display
+// them. They are in the order in which the script locks them.
 const hostileTexts = `/<script>owned=1</script>
 /<img src=x onerror=owned=1>
 /new\nline

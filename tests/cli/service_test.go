@@ -108,9 +108,9 @@ func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	await("WATCHDOG=1")
 }
 
-// TestOldDaemonFailsIfNewDaemonDies kills the new daemon during a reload. systemd may still regard
-// the old daemon as the service's main process. The old daemon must therefore exit with an error,
-// so that systemd restarts the service.
+// TestOldDaemonFailsIfNewDaemonDies kills the new daemon while the old one is waiting for it to
+// finish a reload. The old daemon must exit with an error. systemd may still regard it as the main
+// process, and the error makes systemd restart the service.
 func TestOldDaemonFailsIfNewDaemonDies(t *testing.T) {
 	d, _, await := startService(t)
 	next, _ := beginReload(t, d, await)

@@ -187,12 +187,11 @@ func (w *terminal) awaitNoProcess(args ...string) {
 	})
 }
 
-// continueLineReader brings the stopped job that runs the lineReader script to the foreground. It
-// waits until the shell has printed the job's command line, after which the shell does not read
-// input.
+// continueLineReader resumes the stopped lineReader script with `fg`. It waits until the shell has
+// printed the job's command line, so that further input goes to the script and not to the shell.
 //
-// Having the script announce itself from a SIGCONT trap would not work. If the signal arrives just
-// before read(2), bash runs the trap only after the next line of input.
+// The script cannot announce itself from a SIGCONT trap instead. If the signal arrives just before
+// read(2), bash runs the trap only after the next line of input.
 func (w *terminal) continueLineReader() {
 	w.t.Helper()
 	w.typeText("fg\r")

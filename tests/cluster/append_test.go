@@ -247,9 +247,9 @@ func spliceFile(from, to, length int) (n int, err error) {
 	return n, nil
 }
 
-// appendRecord appends a record to a file, and then checks the descriptor's offset. The way
-// argument selects the method: lseek and write, O_APPEND, or copy_file_range. The log argument is
-// the file's current contents.
+// appendRecord appends a record to a file, and then checks the descriptor's offset. `way` selects
+// the method: lseek and write, O_APPEND, or copy_file_range. `log` holds the file's current
+// contents.
 func (c copyTargets) appendRecord(fd, way int, log, record []byte) (err error) {
 	end := int64(len(log) + len(record))
 	switch way % 3 {
@@ -280,7 +280,7 @@ func (c copyTargets) appendRecord(fd, way int, log, record []byte) (err error) {
 	return nil
 }
 
-// appendWithFlag sets O_APPEND for a single write.
+// appendWithFlag appends a record by temporarily setting O_APPEND with fcntl(2).
 func appendWithFlag(fd int, record []byte) error {
 	if err := seekTo(fd, 0); err != nil {
 		return err

@@ -31,8 +31,8 @@ func TestOnlyOneHostClaimsAJob(t *testing.T) {
 	}
 }
 
-// claimProgram checks that exactly one host wins when several race to rename the same job. It
-// creates jobs numbered from N-1 down to 1, and renames each through all the mounts concurrently.
+// claimProgram checks that exactly one host wins when several race to rename the same node. It
+// creates nodes numbered from N-1 down to 1, and renames each through all the mounts concurrently.
 // KIND is "file" or "directory". FROM and TO are the prefixes of the old and new paths.
 //
 // Arguments: KIND FROM TO N MOUNT…

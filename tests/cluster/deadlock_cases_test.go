@@ -7,8 +7,10 @@ import (
 )
 
 // participant is a shell that takes a lock and then requests one that another participant holds.
-// All its commands run in the same shell. They use three directories: $K in the lock view, $Q for
-// the same directory in the posix view, and $W outside the mounts.
+// Its commands can use these variables:
+//   - $K is the test's directory in the lock view.
+//   - $Q is the same directory in the posix view.
+//   - $W is a work directory outside the mounts.
 type participant struct {
 	host    int
 	setup   string // takes the first lock
@@ -41,13 +43,13 @@ const (
 	// parent holds the lock and waits for the child.
 	closedBeforeCommand = `%[3]s -o $K/%[1]s sh -c "touch $W/%[1]s; until [ -e $W/%[2]s ]; do sleep 0.02; done; exec flock $K/%[2]s true"`
 
-	// rangeHolder starts a single-threaded process that locks a byte range of the file "r". Running
-	// letPythonRequest then makes the process request a flock on the file "a".
+	// rangeHolder starts a single-threaded process that locks a byte range of the file "r". When
+	// the letPythonRequest script runs, the process calls flock on the file "a".
 	rangeHolder = `python3 $W/holder.py r a & until [ -e $W/has ]; do sleep 0.02; done`
 
-	// threadedHolder starts a process that locks the file "a". Running letPythonRequest then makes
-	// the process request the file "b". A second thread releases "a" after the number of seconds
-	// substituted for %s.
+	// threadedHolder starts a process that locks the file "a". When the letPythonRequest script
+	// runs, the process tries to lock the file "b" too. A second thread releases "a" after the
+	// number of seconds substituted for %s.
 	threadedHolder   = `python3 $W/holder.py a b %s & until [ -e $W/has ]; do sleep 0.02; done`
 	letPythonRequest = `touch $W/go; wait $!`
 
@@ -55,10 +57,9 @@ const (
 	lockByLastingChild = `python3 -c 'import fcntl, os; fcntl.flock(8, fcntl.LOCK_EX); os.system("touch $W/has; ` +
 		`until [ -e $W/go ]; do sleep 0.02; done")' & until [ -e $W/has ]; do sleep 0.02; done`
 
-		// replaceChildByHeir is a script that makes the child process started by lockByLastingChild
-		// exit. The script then waits until listings attribute the lock to another process that
-		// shares the descriptor. It must not run on the child's host; it signals the child through
-		// a file in the shared directory $W.
+		// replaceChildByHeir is a script that tells the child process of lockByLastingChild to
+		// exit. It then waits until listings show an heir as the lock's holder. It must run on a
+		// different host from the child.
 	replaceChildByHeir = `isListed() { sleep 0.1; $BIN ls $K/a | grep -q python; }; ` +
 		`until isListed; do :; done; touch $W/go; while isListed; do :; done; `
 

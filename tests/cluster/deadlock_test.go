@@ -135,8 +135,8 @@ func waitFirstAnswer(participants []participant) (int, harness.Result) {
 }
 
 // mustAllSucceed waits for every participant's request to finish, and checks that each was granted.
-// The exception is a request whose command includes killWaiterLater, which may die of SIGTERM
-// instead. Each participant releases its locks once its request has finished.
+// Each participant then releases its locks. A command that uses the killWaiterLater script may be
+// killed by SIGTERM instead of succeeding.
 func mustAllSucceed(t *testing.T, participants []participant) {
 	t.Helper()
 	for len(participants) > 0 {

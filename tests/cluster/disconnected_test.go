@@ -69,8 +69,8 @@ func TestLinkDown(t *testing.T) {
 }
 
 // TestPausedHost pauses a host's daemon for longer than the session TTL, while processes on that
-// host hold locks. Their requests block in the meantime, and must fail when the daemon resumes,
-// because the locks are lost.
+// host hold locks. Calls on the locked descriptors block during the pause. They must fail when the
+// daemon resumes, because the locks are lost.
 func TestPausedHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})

@@ -103,8 +103,9 @@ func TestExclusion(t *testing.T) {
 // semaphore's files whenever lockfs allows it. Two commands must never run in the same slot.
 func testSlots(t *testing.T, c *harness.Cluster) {
 	work := t.TempDir()
-	// The script passes each `lockfs run` an open descriptor of the mount (8<$M). If the daemon
-	// dies, that descriptor makes `lockfs run` give up instead of waiting for a new daemon.
+	// The script passes each `lockfs run` a descriptor on the mount (8<$M), so that it exits if the
+	// daemon dies. `lockfs run` normally waits for a new daemon, but not if it has inherited a
+	// descriptor on a dead mount.
 	const script = `
 		inside='flock -n $WORK/$LOCKFS_SLOT sh -c "echo $LOCKFS_SLOT >>$WORK/runs; sleep 0.01" || echo two in $LOCKFS_SLOT >>$WORK/wrong'
 		over() { [ -e $WORK/stop ] || [ -e $T/killed ]; }

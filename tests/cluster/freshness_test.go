@@ -119,10 +119,12 @@ func checkMoved(dir string) error {
 	return nil
 }
 
-// namesAfterProgram runs the named scenario from freshnessCases N times. THERE is a mount on the
-// host that makes the change. HERE and BESIDE are two mounts on the host that must see it.
+// namesAfterProgram checks that one host sees the changes that another host makes to a directory.
 //
 // Arguments: CASE THERE HERE N BESIDE
+//
+// CASE names a scenario in freshnessCases, which is run N times. The change is made through the
+// mount THERE. HERE and BESIDE are two mounts on the observing host.
 func namesAfterProgram(args []string) int {
 	n := int(parseNumber(args[3]))
 	return clientproc.Run(func() error {

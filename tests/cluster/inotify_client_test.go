@@ -259,8 +259,8 @@ func addLateWatch(watch int, there, here string) error {
 	return err
 }
 
-// replaceFile replaces a file by renaming a new one over it on one host, and waits until another
-// host sees the new file. The arguments are the file's paths on those two hosts.
+// replaceFile replaces a file on one host, using rename(2), and waits until a second host sees the
+// new file. `there` is the file's path on the first host, and `here` is its path on the second.
 func replaceFile(there, here string) error {
 	var made, seen unix.Stat_t
 	err := errors.Join(unix.Mknod(there+".new", unix.S_IFREG|0o644, 0), unix.Rename(there+".new", there), unix.Stat(there, &made))

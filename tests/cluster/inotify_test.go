@@ -156,10 +156,9 @@ func testEventsOfWatchedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testEmptyMarkers checks that closing an empty file after opening it for writing produces a
-// CLOSE_WRITE event on another host. If the file is closed again soon afterwards, the daemon delays
-// the second event. It must still deliver that event before the file is renamed, and before a
-// reload.
+// testEmptyMarkers checks that opening an empty file for writing and closing it produces a
+// CLOSE_WRITE event on another host. If this happens twice in quick succession, the daemon delays
+// the second event. A rename of the file, or a reload, must first deliver the delayed event.
 func testEmptyMarkers(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "markers")
 	a, b := c.Hosts[0], c.Hosts[1]
@@ -369,8 +368,8 @@ func testEventDelay(t *testing.T, c *harness.Cluster) {
 		clientproc.Start(t, "inotify-delay", c.Hosts[0].LockMount+"/latency", c.Hosts[1].LockMount+"/latency", "200"))
 }
 
-// logDelays waits for a client that prints delays in nanoseconds to exit, and logs their median and
-// 99th percentile.
+// logDelays logs the median and 99th percentile of the delays that a client prints, in nanoseconds.
+// It first waits for the client to exit.
 func logDelays(t *testing.T, name string, p *clientproc.Process) {
 	t.Helper()
 	var delays []time.Duration
@@ -405,8 +404,9 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path
-// lookup. The call succeeds, and the watch reports that the file was deleted.
+// testWatchOfReplacedFile has another host replace a file in the middle of inotify_add_watch(2),
+// just after the kernel has resolved the path. The call must succeed, and the watch must report
+// that the file was deleted.
 func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "late")
 	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {

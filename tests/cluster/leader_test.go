@@ -107,8 +107,10 @@ func TestDirectoryLockIsGrantedUnderLoad(t *testing.T) {
 	}
 }
 
-// lockRepeatedlyProgram DIR NAME opens and closes NAME, which may be an alias with a mode, in a
-// tight loop. It prints a line every hundred iterations.
+// lockRepeatedlyProgram opens and closes the file DIR/NAME in a tight loop, and prints a line every
+// hundred iterations. NAME may be an alias that selects a mode.
+//
+// Arguments: DIR NAME
 func lockRepeatedlyProgram(args []string) int {
 	n := 0
 	return clientproc.Run(func() error {

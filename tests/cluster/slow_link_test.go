@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSlowLink stops a host, commits values on another, and restarts the first host behind a link
-// so slow that the transfer takes longer than raft's timeout for one message. The host must still
-// receive the values, from the log, or in a snapshot if the log has been truncated.
+// TestSlowLink checks that a restarted host can catch up over a very slow link. The transfer takes
+// longer than raft's timeout for one message. The test covers catching up from the log and from a
+// snapshot.
 func TestSlowLink(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Network: true})

@@ -84,8 +84,9 @@ func TestLeaveDomainTogether(t *testing.T) {
 	}
 }
 
-// TestProgramOnTwoHosts runs a libo2dlm program that increments a counter on two hosts
-// concurrently. No increment is lost, even when one host leaves the domain first.
+// TestProgramOnTwoHosts runs the same libo2dlm program concurrently on two hosts. Both copies
+// increment a shared counter. No increment may be lost, even if one copy finishes and cleans up
+// while the other is still running.
 func TestProgramOnTwoHosts(t *testing.T) {
 	t.Parallel()
 	program, preload := buildProgram(t, "counter.c")

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// With synctest.Test in place of Test, this test crashes under the race detector.
+// TestGoroutinesCanFireTimersConcurrently checks that faketime.Test avoids the race detector crash
+// that the package comment describes. The same code crashes under synctest.Test.
 func TestGoroutinesCanFireTimersConcurrently(t *testing.T) {
 	before := runtime.GOMAXPROCS(0)
 	Test(t, func(*testing.T) {

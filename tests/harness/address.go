@@ -9,8 +9,9 @@ import (
 	"github.com/lockfs/lockfs/tests/loopaddr"
 )
 
-// ChangeAddress assigns a new loopback address to a daemon of a Cluster, which takes effect at its
-// next start. The daemon must have exited. It returns the new IP address, without a port.
+// ChangeAddress assigns a new loopback IP address to the daemon and returns it, without a port. The
+// daemon must belong to a Cluster and must have exited. It uses the new address when it next
+// starts.
 func (d *Daemon) ChangeAddress(t testing.TB) string {
 	t.Helper()
 	ip := loopaddr.ReserveNet() + ".1"

@@ -24,8 +24,8 @@ const (
 // EnterMountNamespace re-executes the test binary in a new mount namespace. The original process
 // exits with the child's exit code, and the call returns only in the child.
 //
-// A new mount namespace gets a copy of every mount in its parent. If the tests used the machine's
-// namespace, any unrelated process that created a namespace would keep their mounts alive.
+// This hides the tests' mounts from the rest of the machine. Otherwise, any unrelated process that
+// created a mount namespace would get copies of those mounts, and would keep them alive.
 //
 // Without permission to create a namespace, the function simply returns. The tests then lack
 // permission to mount anything, so there is nothing to isolate.

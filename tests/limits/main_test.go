@@ -45,9 +45,9 @@ func take(t testing.TB, d *harness.Daemon, uid int, thing string) taker {
 	return takeFrom(t, d, uid, thing, 0)
 }
 
-// takeFrom is like take, but lets the caller choose the number of the first item. The process
-// numbers the items that it consumes, such as files, consecutively. Processes that start at
-// different numbers can therefore work on different files.
+// takeFrom is like [take], but starts at the given index. The helper process that it starts works
+// on numbered items, such as files. Different starting indexes let several helpers use different
+// items.
 func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int) taker {
 	t.Helper()
 	x := taker{shell: d.Shell(t)}
@@ -60,7 +60,7 @@ func takeFrom(t testing.TB, d *harness.Daemon, uid int, thing string, first int)
 
 func (x taker) end() { x.shell.MustRun(`kill $taker; cat <&9`) }
 
-// usage returns a user's usage of a resource, as reported in .lockfs/status.
+// usage returns one of a user's usage counters from .lockfs/status, selected by name.
 func usage(d *harness.Daemon, uid int, resource string) int {
 	for word := range strings.FieldsSeq(d.Status()[fmt.Sprint("user-", uid)]) {
 		if value, ok := strings.CutPrefix(word, resource+"="); ok {

@@ -95,9 +95,9 @@ func TestReloadWithFullMemoryKeepsWaitsAndRemovedFiles(t *testing.T) {
 	})
 }
 
-// The memory requirements that the manual states. ownMemory is what the daemon itself needs.
-// limitsMemory is what it needs on top of that with the default limits and 1 GiB of client memory,
-// when all of those are reached.
+// The daemon's memory requirements, as stated in the manual. ownMemory is the baseline.
+// limitsMemory is the extra memory needed once all default limits are reached and 1 GiB of client
+// memory is in use.
 //
 // In addition, a daemon needs:
 //   - 384 bytes per open file with an unread notice;

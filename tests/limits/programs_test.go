@@ -217,7 +217,8 @@ func holdCrowd(name string) {
 	threads.Wait()
 }
 
-// crowdProgram calls holdCrowd, prints a line, and keeps the locks.
+// crowdProgram takes thousands of locks (see holdCrowd), prints "held", and keeps the locks for an
+// hour.
 func crowdProgram(args []string) int {
 	becomeUser(args)
 	holdCrowd(args[1])

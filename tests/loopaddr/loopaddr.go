@@ -14,15 +14,15 @@ import (
 	"syscall"
 )
 
-// Fixed ports for a host to listen on. By default, the kernel assigns no ephemeral ports below
-// 32768.
+// Fixed ports for a host to listen on. They cannot collide with ephemeral ports, which by default
+// start at 32768.
 const (
 	Port       = 7420 // for connections from other hosts
 	GossipPort = 7421
 )
 
-// reservationPort is the port used to reserve a network. A process reserves one by listening on
-// this port at the network's address .254, and keeps listening until it exits.
+// reservationPort is the port that marks a /24 loopback network as taken. A test process reserves
+// the network 127.x.y.0 by listening on this port at 127.x.y.254 until it exits.
 const reservationPort = 7400
 
 var (

@@ -80,9 +80,9 @@ func writeTwiceProgram(args []string) int {
 	return 0
 }
 
-// writeAroundChildProgram opens the file given as its argument with an EX lock. It writes "ONE",
-// and runs a child that inherits the descriptor. At the end of its standard input, it writes "TWO"
-// and closes the file.
+// writeAroundChildProgram writes to a locked file both before and after running a child process
+// that inherits the descriptor. It writes "ONE", runs the child, and waits for EOF on standard
+// input. It then writes "TWO" and closes the file. The program's argument is the file's path.
 func writeAroundChildProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR|unix.O_TRUNC)
 	exitOnError(err)
@@ -207,9 +207,11 @@ func fcntlProgram(args []string) int {
 	return 0
 }
 
-// waitWhileClosingProgram PATH waits for a whole-file fcntl lock in one thread, while another
-// thread keeps closing duplicates of the descriptor. When the lock is granted, it closes the file,
-// prints "closed" and waits to be killed.
+// waitWhileClosingProgram waits for a whole-file fcntl lock in one thread, while another thread
+// keeps closing duplicates of the descriptor. Once the lock is granted, the program closes the
+// file, prints "closed" and waits to be killed.
+//
+// Arguments: PATH
 func waitWhileClosingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)
@@ -358,8 +360,10 @@ func flockProgram(args []string) int {
 	return 0
 }
 
-// pollErrorProgram waits in poll(2) for an error on an inherited descriptor, whose number is its
-// argument. It prints "lost" if the error indicates a lost lock.
+// pollErrorProgram waits in poll(2) for an error on the inherited descriptor FD. It prints "lost"
+// if the error indicates a lost lock.
+//
+// Arguments: FD
 func pollErrorProgram(args []string) int {
 	fd, err := strconv.Atoi(args[0])
 	exitOnError(err)

@@ -73,8 +73,8 @@ func TestContendedKeyNeverFails(t *testing.T) {
 }
 
 // TestKeysOfOneDirectoryAreCreatedInParallel opens several new lock files in one directory with the
-// alias option `create`. The host must propose all of the files without waiting for any to be
-// applied. With O_CREAT, it would propose the second file only after applying the first.
+// alias option `create`. The host must send all the create commands without waiting for a result.
+// With O_CREAT, the kernel would allow only one creation at a time.
 func TestKeysOfOneDirectoryAreCreatedInParallel(t *testing.T) {
 	t.Parallel()
 	hosts, s, other := startKeyHosts(t)

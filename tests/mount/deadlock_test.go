@@ -31,8 +31,8 @@ func testCrossedLocks(t *testing.T, one, two *harness.Shell) {
 	}
 }
 
-// mustListDeadlock checks that the host lists exactly one deadlock, with two waits, and that its
-// victim was waiting for the file a.
+// mustListDeadlock checks that the host lists exactly one deadlock, with two waits. The refused
+// request must be the one for the file "a".
 func mustListDeadlock(t *testing.T, s *harness.Shell) {
 	t.Helper()
 	s.WaitUntil("grep -q ^deadlock $M/.lockfs/deadlocks")
@@ -110,10 +110,11 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 }
 
 // TestDetachedHeirOvertakesDirectoryWaiter has a detached process inherit the lock on one file,
-// while an unrelated process waits for the file's directory. The detached process must be able to
-// lock a second file in that directory, ahead of the waiter. The daemon detects the inherited lock
-// by comparing descriptors, and limits the rate of these comparisons per user. The second lock must
-// be granted even when the process's try-locks exceed that rate.
+// while an unrelated process waits for the file's directory. The heir must be able to lock a second
+// file in that directory, ahead of the waiter.
+//
+// The daemon recognizes an heir by comparing descriptors, which is rate-limited per user. The test
+// also makes thousands of try-locks to exceed that limit. They must still be granted.
 func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

@@ -64,10 +64,9 @@ func TestDlmfsContract(t *testing.T) {
 	b.MustRun("exec 8<&-; rm $D/dom/a; rmdir $D/dom")
 }
 
-// TestDlmfsKeepsNoNameOutsideDomains creates a file through the `dlmfs` view, in a subdirectory of
-// a domain (a top-level directory). That view normally holds an NL lock on each file that it
-// creates, to keep other hosts from deleting the file. It must not do so in such a subdirectory,
-// which only another view can create.
+// TestDlmfsKeepsNoNameOutsideDomains checks that the `dlmfs` view leaves no NL lock on a file that
+// it creates in a nested directory. The view uses such locks to keep other hosts from deleting its
+// lock files. But lock files exist only directly inside a domain, which is a top-level directory.
 func TestDlmfsKeepsNoNameOutsideDomains(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "dlmfs", "lock").Shell(t)

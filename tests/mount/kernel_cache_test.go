@@ -74,8 +74,8 @@ func TestLockedReadIsFresh(t *testing.T) {
 	}
 }
 
-// rereadProgram opens the file given as its argument once. For each line of input, it then rereads
-// and prints the value. It reads under a shared flock, unless the line is "plain".
+// rereadProgram opens the file given as its argument, and keeps it open. For each line of input, it
+// rereads and prints the value. It reads under a shared flock, unless the line is "plain".
 func rereadProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDONLY)
 	exitOnError(err)

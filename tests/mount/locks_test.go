@@ -242,8 +242,8 @@ func TestConversionDeadlock(t *testing.T) {
 	}
 }
 
-// TestDirectoryLockBlocksFilesBelow locks a directory in EX. A request below it waits, even in the
-// weakest mode.
+// TestDirectoryLockBlocksFilesBelow checks that an EX lock on a directory blocks requests for the
+// files inside it, even in a mode as weak as CR.
 func TestDirectoryLockBlocksFilesBelow(t *testing.T) {
 	t.Parallel()
 	for _, name := range []string{"$M/db/.lock@ex", "$M/db@ex"} {

@@ -37,9 +37,9 @@ func TestSharedMapping(t *testing.T) {
 	}
 }
 
-// storeUnderLocks is a Python program that takes three paths to one file. It maps the first two and
-// writes through the mappings, without calling msync(2). After each unlock or conversion, it reads
-// the file through the third path and prints the result.
+// storeUnderLocks is a Python program that locks a file and modifies it through memory mappings,
+// without calling msync(2). After each unlock or conversion, it prints what a reader sees. Its
+// arguments are three paths of the same file: two to map, and one to read.
 const storeUnderLocks = `
 import fcntl, mmap, os, subprocess, sys
 a, b = (os.open(path, os.O_RDWR | os.O_NONBLOCK) for path in sys.argv[1:3])
@@ -155,9 +155,9 @@ func changeMappingProgram(args []string) int {
 	return 0
 }
 
-// storeInViewLock is a Python program that maps a file in the `lock` view and writes to the
-// mapping. After each of three unlocks, it prints what a reader sees. If the mmap or the third
-// round fails, it prints the error instead.
+// storeInViewLock is a Python program that maps a file in the `lock` view. Three times, it locks
+// the file, writes to the mapping, unlocks the file, and prints what a reader sees. If mmap or the
+// last repetition fails, it prints the error instead.
 const storeInViewLock = `
 import fcntl, mmap, os, sys
 fd = os.open(sys.argv[1], os.O_RDWR)

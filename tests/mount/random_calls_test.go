@@ -111,8 +111,10 @@ done 2>/dev/null
 	s.MustRun("rm -rf $M/a $M/b $M/d; test -z \"$(ls $M)\"; touch $M/a; flock -n $M/a true")
 }
 
-// randomCallsProgram SEED… makes random calls until it is killed. Most of them fail, so it ignores
-// their errors.
+// randomCallsProgram makes random system calls on the mounts until it is killed. Most of them fail,
+// so it ignores their errors.
+//
+// Arguments: SEED…
 func randomCallsProgram(args []string) int {
 	var seed uint64
 	for _, a := range args {

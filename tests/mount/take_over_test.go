@@ -191,8 +191,10 @@ var takeOverScenes = map[string]takeOverScene{
 	},
 }
 
-// listSlowlyProgram DIRECTORY FILE reads the first names of a directory, creates FILE.ready, waits
-// until FILE exists, and reads the rest.
+// listSlowlyProgram pauses in the middle of listing a directory. After reading one batch of
+// entries, it creates FILE.ready and waits until FILE exists. It then reads the remaining entries.
+//
+// Arguments: DIRECTORY FILE
 func listSlowlyProgram(args []string) int {
 	fd, err := unix.Open(args[0], unix.O_RDONLY|unix.O_DIRECTORY, 0)
 	exitOnError(err)
@@ -234,10 +236,11 @@ func TestTakeOver(t *testing.T) {
 	}
 }
 
-// TestGrantDuringATakeOver blocks an open(2) call on a lock, and releases that lock while the
-// waiter's mounts are suspended for a reload. The new daemon must grant the request. The value has
-// grown during the wait, so the daemon must update the kernel's cached file size before it replies.
-// It can do that only by accessing its own mount.
+// TestGrantDuringATakeOver releases a lock while the waiter's mounts are suspended for a reload.
+// The new daemon must grant the waiting open(2) call.
+//
+// The value grows during the wait. Before it replies, the new daemon must therefore access its own
+// mount to refresh the file size that the kernel has cached.
 func TestGrantDuringATakeOver(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock")

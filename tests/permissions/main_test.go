@@ -224,8 +224,8 @@ func (a *attempt) changeTimes() (times [2]unix.StatxTimestamp) {
 // form, the text "DIR" is replaced by the name of the scratch directory.
 func (a *attempt) path(name string) string { return a.pathIn(a.mount.name, name) }
 
-// setupPath is like path, but uses the unrestricted mount, through which root sets up and inspects
-// files.
+// setupPath is like [attempt.path], but always uses the mount named "lock", which has no access
+// restrictions. The test uses that mount to set up and inspect files.
 func (a *attempt) setupPath(name string) string { return a.pathIn("lock", name) }
 
 func (a *attempt) pathIn(mount, name string) string {

@@ -164,8 +164,8 @@ func dropsSetID(change step) step {
 	}
 }
 
-// findsNoAlias returns a check that the given name refers to the user's real file, and is not
-// treated as an alias. The check opens the name, and fails if the open takes a lock.
+// findsNoAlias returns a step that verifies that a name is treated as an ordinary file, and not as
+// an alias. The step opens the name, and fails if doing so takes a lock.
 func findsNoAlias(name string) step {
 	return func(a *attempt) error {
 		fd, err := a.open(a.path(name), read)
@@ -241,8 +241,8 @@ func seesEvent(stream string) step {
 	}
 }
 
-// askHistory returns the last hour's events in a's scratch directory. Its argument is the path of
-// .lockfs/history on the mount to query.
+// askHistory returns the last hour's events for the attempt's scratch directory. It queries the
+// given .lockfs/history file.
 func (a *attempt) askHistory(file string) (string, error) {
 	fd, err := a.open(file, readWrite)
 	if err == nil {
@@ -327,8 +327,8 @@ func addSetID(a *attempt) {
 	must(os.WriteFile(a.pathIn("posix", "job"), []byte("old"), 0))
 }
 
-// giveForeignGroup assigns root's group to the file, and to any file later created in the
-// directory.
+// giveForeignGroup assigns root's group to the attempt's "job" file and scratch directory. Files
+// that are later created in that directory inherit the group.
 func giveForeignGroup(a *attempt) {
 	must(unix.Chown(a.setupPath(""), -1, root))
 	must(unix.Chmod(a.setupPath(""), a.dirPerm|unix.S_ISGID))
@@ -346,7 +346,7 @@ func addLinks(a *attempt) {
 
 func makeSubdirs(a *attempt) { must(os.MkdirAll(a.setupPath("sub/inner"), 0o755)) }
 
-// giveFile returns a setup function that creates a file owned by the user.
+// giveFile returns a setup function that creates a file owned by the unprivileged test user.
 func giveFile(name string) func(*attempt) {
 	return func(a *attempt) {
 		path := a.pathIn("posix", name)
@@ -370,10 +370,10 @@ func makeHistoryOfFormerDir(a *attempt) {
 
 func removeJob(a *attempt) { must(unix.Unlink(a.setupPath("job"))) }
 
-// lookUpBeforeJobExists obtains a descriptor that refers to a placeholder inode instead of the file
-// "job". It removes the file, opens the alias "job@ex,create" with O_PATH, and then recreates the
-// file. If the descriptor is reopened later, the kernel checks only the placeholder's permissions,
-// not those of the real file.
+// lookUpBeforeJobExists opens the alias "job@ex,create" with O_PATH while the file "job" is
+// missing, and then recreates the file. The daemon makes up attributes for an alias whose file does
+// not exist. If the descriptor is later used to open the file, the kernel checks those made-up
+// permissions instead of the real ones.
 func lookUpBeforeJobExists(a *attempt) {
 	must(unix.Chmod(a.setupPath(""), 0o777))
 	removeJob(a)

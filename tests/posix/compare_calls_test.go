@@ -148,9 +148,9 @@ func formatOutcome(err error, what ...any) string {
 	return strings.TrimSpace(fmt.Sprintln(what...))
 }
 
-// path returns the path of a file in the directory. It avoids filepath.Join, which would turn the
-// name "." into the directory's own path. A random call could then remove the directory or create a
-// file next to it, whereas the kernel refuses to remove or rename a path that ends in ".".
+// path returns the path of a file in the directory. It avoids filepath.Join, which would drop a
+// final ".". The kernel refuses to remove or rename a path that ends in ".", and that keeps random
+// calls from affecting the directory itself or its parent.
 func (s *comparedDir) path(name string) string { return s.root + "/" + name }
 
 // do makes a call and returns, as text, the parts of its result that must be the same on every file

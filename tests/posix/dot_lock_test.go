@@ -6,8 +6,8 @@ import (
 )
 
 // TestFilesNamedDotLock creates files and directories named .lock in the `posix` view, where that
-// is an ordinary name. In the `lock` view, DIR/.lock still refers to the directory's lock file. The
-// real entry appears in listings there, but removal is the only operation that reaches it.
+// is an ordinary name. The `lock` view lists such a file and can remove it. For all other
+// operations in that view, DIR/.lock still means the directory's lock file.
 func TestFilesNamedDotLock(t *testing.T) {
 	t.Parallel()
 	daemons := startHosts(t)

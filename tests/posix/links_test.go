@@ -7,8 +7,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// catchUp is a command prefix that waits until the shell's host has applied all changes and
-// invalidated its kernel's caches.
+// catchUp is a prefix for shell commands that must see other hosts' changes. It waits until the
+// local host has applied all changes and invalidated the kernel's caches.
 const catchUp = `flock $P/sync true; `
 
 // mustFail runs a command and checks that it fails with the given message in its output.
@@ -68,9 +68,12 @@ func TestLinks(t *testing.T) {
 	b.MustRun(catchUp + `test $(stat -c %h two) = 127 && cd / && rm -r $M/d`)
 }
 
-// TestWritesSurviveLink creates a hard link to a file that has uncommitted writes. The link's name
-// previously belonged to a file with a higher generation. A generation must never repeat at a path,
-// so linking raises this file's generation. The commit must still succeed.
+// TestWritesSurviveLink checks that creating a hard link does not make a file's pending commit
+// fail.
+//
+// The link reuses the name of a deleted file that had a higher generation. Generations must never
+// repeat at a path, so the link raises this file's generation. The commit must not mistake that for
+// a concurrent write.
 func TestWritesSurviveLink(t *testing.T) {
 	t.Parallel()
 	out := harness.Start(t, "lock", "posix").Shell(t).MustRun(`cd $M; for i in 1 2 3; do echo $i >b; done; rm b; echo old >a

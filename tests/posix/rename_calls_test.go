@@ -16,9 +16,9 @@ import (
 )
 
 // TestEveryKindOfRenameIsRecognized checks that the daemon can tell when a LOOKUP is part of a
-// rename, whichever call made the rename. The daemon needs to know this so that only one host
-// succeeds when several rename the same file (see TestOnlyOneHostClaimsAJob). The test blocks the
-// LOOKUP by pausing the daemon, and calls process.IsInRename itself, as the daemon would.
+// rename, including renames through io_uring and 32-bit system calls. Otherwise, the kernel could
+// report success to two hosts that rename the same file (see TestOnlyOneHostClaimsAJob). The test
+// blocks the LOOKUP by pausing the daemon, and then calls process.IsInRename itself.
 func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 	t.Parallel()
 	fixture.NeedRoot(t)

@@ -15,8 +15,11 @@ import (
 	"github.com/lockfs/lockfs/tests/clientproc"
 )
 
-// The kinds of change that a client makes. It prints "> KIND FILE N" before each change, and "<
-// KIND FILE N TOKEN" once the call has returned.
+// The kinds of change that a client makes. The client logs each change in two lines, where N is the
+// change's number:
+//
+//	> KIND FILE N          before the call
+//	< KIND FILE N TOKEN    after the call has returned
 const (
 	// valueChange sets a file's value to the file's name and the change's number N. The value is
 	// committed by close(2) if N is odd, and by fsync(2) if N is even.

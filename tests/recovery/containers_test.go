@@ -28,9 +28,9 @@ func waitUntilIdle(t *testing.T, d *harness.Daemon, r harness.Process) {
 	harness.WaitUntil(t, margin, "the run that has handed over is idle", func() (string, bool) { return d.Log(), isIdle(r) })
 }
 
-// mustEnd sends SIGTERM to a former daemon that has handed over to a newer container, and checks
-// that it exits with code 0. Such a process re-executes itself after the handover, and briefly has
-// no signal handler. It is therefore also allowed to die from the signal.
+// mustEnd sends SIGTERM to a former daemon that has handed over to a newer container. The process
+// must either exit with code 0 or be killed by the signal. The latter can happen because it
+// re-executes itself after the handover, and briefly has no signal handler.
 func mustEnd(t *testing.T, r harness.Process) {
 	t.Helper()
 	r.Terminate()
@@ -79,8 +79,9 @@ func TestRollingUpdate(t *testing.T) {
 	}
 }
 
-// TestKilledContainerIsReplaced kills a daemon. Its successor finds a copy of the dead mount in its
-// own mount namespace, and must replace the mount in all namespaces.
+// TestKilledContainerIsReplaced kills a daemon and starts another, each in a separate mount
+// namespace that simulates a container. The new container starts with a copy of the dead mount. Its
+// daemon must replace that mount both inside and outside the container.
 func TestKilledContainerIsReplaced(t *testing.T) {
 	d := prepareApart(t)
 	d.Start(containerArgs("first")...)

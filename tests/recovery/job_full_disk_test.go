@@ -7,9 +7,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestJobThatFillsTheDiskRecordsItsFailure checks that a job is listed as failed even if it has
-// filled the daemon's disk. There is no space to add the failure to the job's history at that time,
-// so the job's next run must add it.
+// TestJobThatFillsTheDiskRecordsItsFailure checks that `lockfs jobs` shows a job as failed even if
+// it has filled the daemon's disk. The job's history cannot grow while the disk is full, so the
+// next run must add the missing record.
 func TestJobThatFillsTheDiskRecordsItsFailure(t *testing.T) {
 	t.Parallel()
 	dir := mountSmallDisk(t, "40m")

@@ -36,10 +36,10 @@ func changeNamesProgram(args []string) int {
 	})
 }
 
-// TestKilledUnderNames kills the daemon while twelve clients change names in one directory through
-// two mounts. The daemon notifies the other mount's kernel of each change, so at any moment most
-// clients, and the daemon itself, are waiting for the kernel's directory lock. All clients must
-// exit, and a new daemon must be able to start.
+// TestKilledUnderNames kills the daemon while twelve clients modify one directory through two
+// mounts. The daemon must notify the kernel of each change on behalf of the other mount. Most
+// clients, and the daemon itself, are therefore waiting for the kernel's directory lock at any
+// moment. All clients must exit, and a new daemon must be able to start.
 func TestKilledUnderNames(t *testing.T) {
 	t.Parallel()
 	const rounds, clients = 6, 12

@@ -16,7 +16,7 @@ import (
 //
 // The test saves the directory, restarts the daemon, and takes a lock in the new session. It then
 // kills the daemon and restores the saved directory, which lists only an older, unused mount. The
-// lock's holder is still running, so the next daemon must not close its session.
+// holder is still running, so the lock must survive the next start of the daemon.
 func TestRolledBackRecordEndsNoNewerSession(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: time.Hour})

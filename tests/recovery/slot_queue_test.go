@@ -6,9 +6,9 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// TestSlotWaiterRequeuesAfterItsPlaceExpires pauses the first process in a semaphore's queue until
-// the lock that reserves its position has expired. A slow reload has the same effect. When the
-// process resumes, it must queue again.
+// TestSlotWaiterRequeuesAfterItsPlaceExpires checks that a process queues for a semaphore again
+// after losing its place. The first place in the queue is a lock with a TTL, which can expire
+// during a slow reload. The test makes it expire by stopping the process.
 func TestSlotWaiterRequeuesAfterItsPlaceExpires(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "lock").Shell(t)

@@ -89,8 +89,9 @@ func (e Edit) apply(t testing.TB, dir string) {
 	}
 }
 
-// BuildFaulty builds the current lockfs binary with a deliberate bug, and returns its path. Its
-// state machine panics with "planted" after creating a file or directory named "fatal".
+// BuildFaulty builds the current lockfs binary with a deliberate bug, and returns the binary's
+// path. Creating a file or directory named "fatal" makes the state machine panic with the message
+// "planted".
 func BuildFaulty(t testing.TB) string {
 	t.Helper()
 	return buildOnce("faulty", func() string { return buildFaulty(t) })

@@ -11,9 +11,10 @@ import (
 )
 
 // BenchmarkFailOver measures how long a lock takes to pass from a failed host to a waiting command
-// on a second host. It simulates the failure with a partition, which looks the same to the other
-// hosts. Meanwhile, a third host runs a command under an unrelated lock. The "ended" metric counts
-// how often that command was terminated too.
+// on a second host. It uses a partition, which the other hosts cannot distinguish from a crash.
+//
+// Meanwhile, a third host runs a command under an unrelated lock. The "ended" metric counts how
+// often the failover caused that command to be terminated.
 func BenchmarkFailOver(b *testing.B) {
 	for _, ttl := range []time.Duration{10 * time.Second, 6 * time.Second, 5 * time.Second, 4 * time.Second, 3 * time.Second} {
 		for _, role := range []string{"follower", "leader"} {
@@ -41,8 +42,8 @@ func BenchmarkFailOver(b *testing.B) {
 }
 
 // failOver takes a lock on the given host, partitions that host, and later reconnects it. It
-// returns the time until a waiting command ran on a second host. It also reports whether a
-// bystander was terminated: a command that holds an unrelated lock on a third host.
+// returns the time from the start of the partition until a second host ran a command under the
+// lock. It also reports whether an unrelated command on a third host lost its own lock.
 func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (took time.Duration, isEnded bool) {
 	others := c.OtherHosts(host)
 	old, next, third := c.Hosts[host].Shell(b), c.Hosts[others[0]].Shell(b), c.Hosts[others[1]].Shell(b)

@@ -82,8 +82,8 @@ func TestReloadDoesNotProlongAHold(t *testing.T) {
 		return at
 	}
 
-	// step waits until the state's clock advances, by waiting for a short hold to expire. That
-	// advance also starts the countdown of any earlier hold.
+	// The step script returns once the state's clock has advanced. It detects this by letting a
+	// short hold expire. By then, the countdown of every existing hold has started.
 	const step = "$BIN hold $M/step --for 1ms && $BIN run $M/step true"
 	sh.MustRun("$BIN hold $M/freeze --for 1h && " + step)
 	before := end()

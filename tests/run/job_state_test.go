@@ -17,8 +17,9 @@ import (
 
 var jobSeed = flag.Uint64("job-seed", 0, "seed of TestJobsAgreeWithWhatHappened; 0: a random one")
 
-// jobPrelude defines the shell function attempt, which invokes a job once and injects a fault. It
-// records what happened in the files NAME.started, NAME.finished, NAME.err and NAME.code.
+// jobPrelude defines shell functions for the job tests. `attempt NAME …` runs the job NAME once and
+// injects a fault. It records what happened in the files NAME.started, NAME.finished, NAME.err and
+// NAME.code.
 const jobPrelude = `
 has_ended() { ! grep -qs '^State:.[^Z]' /proc/$1/status; }
 record() { getfattr --absolute-names -n user.lockfs-job $M/$1 2>&1; }
@@ -194,10 +195,12 @@ func (s site) checkAttempt(a jobAttempt, state, before, after []listedRun) strin
 	return ""
 }
 
-// TestWaitingRetryFailsIfItsPeriodNeverSucceeded has a --retry-failed invocation wait for another
-// run of a --once-per job, and that run fails. While the waiter is paused, the test records the
-// start of the next day's run, as a host whose clock is ahead would. The waiter's day has then
-// ended without a successful run, so the waiter must fail without running the job.
+// TestWaitingRetryFailsIfItsPeriodNeverSucceeded checks that --retry-failed does not rerun a job
+// after its --once-per period has ended.
+//
+// A second invocation of a daily job waits for the first, which fails. Before the second can retry,
+// the test records the start of the next day's run, as a host with a fast clock would. The second
+// invocation must then fail without running the job.
 func TestWaitingRetryFailsIfItsPeriodNeverSucceeded(t *testing.T) {
 	t.Parallel()
 	sh := newSite(t).shell(startSingleHost(t, "lock"))

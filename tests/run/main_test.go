@@ -59,8 +59,8 @@ func (s site) mustNotOverlap(name string) {
 }
 
 // nextHolder returns a command that locks $M/NAME and appends "new" to the file NAME in the working
-// directory. The command then keeps the lock for a while. A previous holder that is still running
-// therefore has time to write again and be detected.
+// directory. The previous holder writes to that file too. The command keeps the lock for a while,
+// so that a previous holder that is still running shows up after the "new" line.
 func nextHolder(name string) string {
 	return fmt.Sprintf(`$BIN run -q $M/%s -c 'echo new >>%[1]s; sleep 0.2'`, name)
 }

@@ -123,8 +123,8 @@ func TestLongOutageTerminatesTheCommandFirst(t *testing.T) {
 }
 
 // TestKeyedLockEndsWithItsCommand checks that a keyed lock is released no matter how its command
-// ends. The release must come only after the command has stopped writing. The test passes
-// --max-outage 1h, so a lock that was left behind would block it for an hour.
+// ends. The release must come only after the command has stopped writing. With --max-outage 1h, a
+// lock that is left behind makes the test hang.
 func TestKeyedLockEndsWithItsCommand(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -192,9 +192,11 @@ func TestOnlyForceTakesAKeptLock(t *testing.T) {
 }
 
 // TestOutageBeforeTheStartLeavesNoLock checks that `lockfs run --max-outage` leaves no keyed lock
-// behind if an outage begins while it is creating one. The test pauses the followers until the
-// session is lost. When they resume, they read the pending entry from their socket buffers and
-// commit it. The keyed lock is thus created after `lockfs run` has already lost its lock.
+// behind if an outage interrupts the lock's creation.
+//
+// The test pauses the followers until the session is lost. When they resume, they read the pending
+// entry from their socket buffers and commit it. The keyed lock is thus created too late for
+// `lockfs run` to use it.
 func TestOutageBeforeTheStartLeavesNoLock(t *testing.T) {
 	t.Parallel()
 	c, first, second := startOutageCluster(t, false)

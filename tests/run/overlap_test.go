@@ -9,9 +9,12 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// The holders table lists commands that write to the file $n while holding the lock $M/$n. The test
-// makes their host fail while they run. The optional harm field is a script that runs before that
-// failure and interferes with the command, whose PID is $job.
+// The holders table lists commands that keep writing to a file while they hold a lock. The test
+// runs each one and then makes its host fail. $n is the name of both the file and the lock, and $M
+// is the mount point.
+//
+// If `harm` is set, that script runs before the failure, to interfere with the command. $job is the
+// command's PID.
 var holders = map[string]struct{ command, harm string }{
 	"plain":          {command: `$BIN run $M/$n bash -c "$WRITER" $n`},
 	"closed":         {command: `$BIN run -o $M/$n bash -c "$WRITER" $n`},

@@ -65,10 +65,10 @@ $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
 $BIN hold --quiet --release timed && flock timed true`
 
-// addAndRemoveTransientHosts adds an automatic and an explicit host removal to the first host's
-// log. It starts and stops two hosts in turn, with --transient and the same name. The earlier one
-// is removed automatically when the later one joins. The later one is then removed with `lockfs
-// leave`.
+// addAndRemoveTransientHosts makes the first host's log contain both kinds of host removal,
+// automatic and explicit. It runs two --transient hosts with the same name, one after the other.
+// The earlier one is removed automatically when the later one joins. The later one is then removed
+// with `lockfs leave`.
 func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string) {
 	t.Helper()
 	for _, worker := range c.Hosts[1:] {

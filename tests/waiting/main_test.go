@@ -27,8 +27,9 @@ func TestMain(m *testing.M) {
 // goProgram takes a lock with the Go client, and uses the same exit codes as `lockfs run`. It locks
 // a plain file ("lock"), a semaphore slot ("slot"), or a name in a client.Locks directory ("key").
 //
-// Only the "key" form runs the script in $GATE, which blocks until it is time to make the request.
-// It opens the directory before that, as a server does at startup.
+// The "key" form imitates a server, which opens its directory at startup and requests locks later.
+// Between those two steps, it runs the shell script in $GATE, which lets the test delay the
+// request.
 //
 // Arguments: [-n] [-w DURATION] lock|slot|key PATH
 func goProgram(args []string) int {

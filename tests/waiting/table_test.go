@@ -17,12 +17,12 @@ const (
 	noQuorum    = 74
 )
 
-// The way type describes one method of taking a lock, in the form of shell scripts. The scripts can
-// use these variables:
+// A way is one method of taking a lock, written as shell scripts. The scripts can use these
+// variables:
 //   - $F is the lock's path.
 //   - $W is the timeout flag.
 //   - $GATE is a script that blocks until it is time to make the request.
-//   - $OUTAGE is "true" if the scenario delays even requests for free locks, and "false" otherwise.
+//   - $OUTAGE is "true" if no lock at all can be granted during the test, and "false" otherwise.
 type way struct {
 	name    string
 	command string
@@ -61,11 +61,13 @@ type condition struct {
 	exceptions map[exception]int
 }
 
-// An exception identifies requests whose expected exit code differs from the general rule in
-// [condition.want]. A request matches if all of these hold:
-//   - The name of its locking method starts with the way field. The longest such prefix wins.
-//   - It is made "before" or "during" the disruption under test, as the when field says.
-//   - Its timeout flag, such as -n, equals the limit field.
+// An exception selects requests whose expected exit code differs from the general rule in
+// [condition.want]. Its fields are:
+//   - way: a prefix of the locking method's name
+//   - when: whether the request is made "before" or "during" the disruption
+//   - limit: the request's timeout flag, such as -n
+//
+// If several exceptions match, the one with the longest prefix wins.
 type exception struct{ way, when, limit string }
 
 var conditions = []condition{
@@ -100,12 +102,10 @@ var conditions = []condition{
 	},
 }
 
-// withoutDaemon lists the requests whose expected exit code is a special case when the daemon goes
-// down:
-//   - A request made while the daemon is down fails. The exception is --once-per with a long -w,
-//     which waits because it is meant for jobs that start during boot.
-//   - A request that was already waiting fails if it came from the Go client. Unlike `lockfs run`,
-//     that client does not retry, but leaves the decision to the program.
+// withoutDaemon overrides the expected exit codes for tests in which the daemon goes down:
+//   - Requests fail if they are made while the daemon is down.
+//   - However, --once-per with a long -w waits, because it is meant for jobs that start during boot.
+//   - The Go client's earlier requests fail too. Unlike `lockfs run`, that client does not retry.
 var withoutDaemon = map[exception]int{
 	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
 	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
@@ -113,9 +113,9 @@ var withoutDaemon = map[exception]int{
 	{"once-per", "during", long}: granted,
 }
 
-// want returns the exit code that a request should have in scenario c, which delays grants for a
-// while. As a general rule, a request is granted if it has no timeout or a long one, and is refused
-// otherwise. c.exceptions overrides that rule.
+// want returns the expected exit code of a request under condition c. The arguments describe the
+// request, as in [exception]. By default, a request is granted if it has no timeout or a long one,
+// and is refused otherwise. c.exceptions overrides that rule.
 func (c condition) want(way, when, limit string) int {
 	for n := len(way); n >= 0; n-- {
 		if code, ok := c.exceptions[exception{way[:n], when, limit}]; ok {
@@ -151,9 +151,9 @@ func TestEveryWayWaitsAlike(t *testing.T) {
 	}
 }
 
-// test checks that every locking method exits with the expected code in scenario c, such as a
-// reload or a crash. It first queues requests for locks that are held. It then starts the scenario,
-// and makes more requests while the scenario lasts.
+// The test method checks the exit code for every way of taking a lock during a disruption, such as
+// a reload or a crash. It makes some requests before the disruption, for locks that are held, and
+// more requests during it.
 func (c condition) test(t *testing.T) {
 	options := harness.ClusterOptions{Hosts: c.hosts}
 	if c.hosts > 1 {

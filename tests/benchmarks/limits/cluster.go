@@ -50,7 +50,7 @@ type cluster struct {
 	err     error
 }
 
-// try calls f and records its error, unless an earlier step has failed.
+// try calls f and records its error. If an earlier step has failed, try does nothing.
 func (c *cluster) try(f func() error) {
 	if c.err == nil {
 		c.err = f()

@@ -43,13 +43,12 @@ func treeFile(top string, i int) string {
 	return filepath.Join(top, fmt.Sprint("d", i/filesPerDir), fmt.Sprint("f", i%filesPerDir))
 }
 
-// hold takes the given number of locks in helper processes, and waits until all the locks are held.
-// The processes run concurrently, and each takes an equal share.
+// hold takes the given number of locks in concurrent helper processes, and waits until all are
+// held. It returns a function that maps a file's index to the PID of its holder.
 //
-// The way argument says what to lock: the file at path (sameFile), each file in the tree at path
-// (treeFiles), or single bytes of those files (byteRanges). The suffix, such as "@pr", is appended
-// to each file name to form an alias. The returned function maps a file's index to the PID of its
-// holder.
+// `way` selects what to lock: the file at path (sameFile), each file below path (treeFiles), or
+// single bytes of those files (byteRanges). The suffix, such as "@pr", is appended to each file
+// name to form an alias.
 func (c *cluster) hold(way, path, suffix string, count int) (pidOf func(file int) int) {
 	share := (count + c.crowd - 1) / c.crowd
 	if way == byteRanges {

@@ -73,8 +73,8 @@ func waitersForFile(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// waitersBelowDirectory is the workload in which requests wait for many different files below a
-// directory that the leader has locked. size is the number of files.
+// waitersBelowDirectory is the workload in which the leader locks a directory, and another host
+// then waits for many files inside it. size is the number of files.
 func waitersBelowDirectory(c *cluster, size int) {
 	c.makeTree("tree", size)
 	build := func() {
@@ -95,8 +95,8 @@ func waitersBelowDirectory(c *cluster, size int) {
 	c.measureSessionEnd()
 }
 
-// waitersForCrowd is the workload in which many requests wait for a file that has many shared locks
-// on the same host. size is both the number of requests and the number of locks.
+// waitersForCrowd is the workload in which many requests wait for a file that has many shared
+// locks. The requests and the locks are all on one host, and both number `size`.
 func waitersForCrowd(c *cluster, size int) {
 	c.makeTree("tree", 1)
 	file := treeFile(c.path(worker, "tree"), 0)
@@ -105,8 +105,7 @@ func waitersForCrowd(c *cluster, size int) {
 }
 
 // waitersAboveCrowd is the workload in which many requests wait for a directory that contains many
-// locked files. The requests and the locks are all on one host. The size argument gives the number
-// of each.
+// locked files. The requests and the locks are all on one host, and both number `size`.
 func waitersAboveCrowd(c *cluster, size int) {
 	c.makeTree("tree", size)
 	c.hold(treeFiles, c.path(worker, "tree"), "@pr", size)
@@ -137,7 +136,8 @@ func (c *cluster) exitWaiters() {
 	c.killHolders()
 }
 
-// locksOfTree is the workload that locks every file of a tree. The mode argument is "EX" or "PR".
+// locksOfTree is the workload that creates `size` files below the directory `top`, and locks them
+// all. mode is "EX" or "PR".
 func locksOfTree(c *cluster, top, mode string, size int) {
 	c.makeTree(top, size)
 	var pidOf func(int) int

@@ -12,9 +12,9 @@ import (
 
 const (
 	maxGrowth = 15
-	// noise is roughly the CPU time that the daemons spend on renewals and garbage collection even
-	// when idle. The benchmark divides the CPU time of each measurement by that of a run one tenth
-	// the size. A divisor smaller than noise is rounded up to it.
+	// noise is the minimum baseline for comparing the CPU times of a small run and a large one.
+	// Even idle daemons spend about this much on renewals and garbage collection, so a smaller
+	// baseline would be meaningless.
 	noise = 30 * time.Millisecond
 	// If a run uses less CPU time in total than longRun, it is repeated, because a single garbage
 	// collection can distort a short phase. shortRuns is the total number of runs in that case.

@@ -202,7 +202,8 @@ type etcdClient struct {
 	impatient bool // calls time out after etcdTimeout; see the constant impatient
 }
 
-// etcdTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
+// etcdTimeout limits each call in the failover workload, so that the client can retry a stuck call.
+// See the constant impatient.
 const etcdTimeout = 300 * time.Millisecond
 
 // context returns the context for one call. It has a timeout only if c.impatient is set.

@@ -68,8 +68,8 @@ func measureFloor(dir string, duration time.Duration) (m measurement, err error)
 	return m, nil
 }
 
-// startFloorFollower starts a follower process for measureFloor, waits until it is ready, and
-// returns a socket connected to it.
+// startFloorFollower starts a follower process for the benchmark of the baseline commit rate
+// (measureFloor). It waits until the process is ready, and returns a socket connected to it.
 func startFloorFollower(dir string) (socket int, stop func() error, err error) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err != nil {

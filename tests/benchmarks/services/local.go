@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// withoutLockWorkloads returns a map for service.unsupported. It lists each workload that relies on
-// open(2) to take a lock, with the given reason for skipping it.
+// withoutLockWorkloads returns a value for service.unsupported that skips all workloads in which
+// open(2) takes a lock. Each workload is mapped to the given reason.
 func withoutLockWorkloads(reason string) map[string]string {
 	return map[string]string{"W2": reason, "W3": reason, "W4": reason, "W5": reason, "W6": reason, "W7": reason, "W8": reason,
 		"W9": reason, "kept": reason}

@@ -89,8 +89,8 @@ type missingPackage struct{ name string }
 
 func (m *missingPackage) Error() string { return m.name + " is not installed" }
 
-// findProgram looks up a program in PATH. The second argument is the Debian package that provides
-// the program. If the program is missing, the error names that package.
+// findProgram looks up a program in PATH. If it is missing, the error names the Debian package to
+// install, which is given by `of`.
 func findProgram(program, of string) (string, error) {
 	path, err := exec.LookPath(program)
 	if err != nil {

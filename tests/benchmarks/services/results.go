@@ -97,8 +97,8 @@ func (r *results) skip(workload string, clients int, s *service, reason string) 
 	r.cell(workload, clients, s).SkippedBecause = reason
 }
 
-// fail marks a cell as failed, which invalidates all of its rounds: the performance of a lock that
-// may not provide mutual exclusion is meaningless.
+// fail records that a workload has failed for one service and number of clients. This invalidates
+// its earlier measurements too, because the speed of a lock that may be broken is meaningless.
 func (r *results) fail(workload string, clients int, s *service, err error) {
 	r.skip(workload, clients, s, "failed: "+strings.SplitN(err.Error(), "\n", 2)[0])
 }

@@ -121,9 +121,9 @@ func formatTrips(voters int, all []*service, counts []tripCounts) string {
 
 // mountClient is a trips.Client that uses the files in a directory of a lockfs mount.
 //
-// The clients of package load would deadlock here, because they make raw system calls. This process
-// also runs the network proxies that such a call needs in order to finish. A garbage collection
-// would stop those proxies and then wait for the call.
+// The clients of package load would deadlock here, because they make raw system calls, which cannot
+// be preempted. The garbage collector would stop all other goroutines and wait for the call to
+// return. But the call depends on network proxies that run in this same process.
 type mountClient string
 
 func (dir mountClient) Lock(name string) (trips.Lock, error) {

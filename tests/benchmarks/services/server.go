@@ -123,8 +123,8 @@ func waitForAnswer(s *server, answers func() error) error {
 	return fmt.Errorf("%s does not answer: %w\n%s", s.name, err, log[max(0, len(log)-4000):])
 }
 
-// runCommand runs a short command with a timeout and returns its output. Use it for operations on a
-// mount that could hang.
+// runCommand runs a short command with a timeout and returns its output. Use it to access a mount,
+// because any such access could hang.
 func runCommand(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callLimit)
 	defer cancel()

@@ -20,8 +20,8 @@ type service struct {
 	dial load.Dial
 	// unsupported maps each workload that the service cannot run to the reason.
 	unsupported map[string]string
-	// findLeader identifies the current leader. It returns a function that kills that server, along
-	// with the other servers' addresses. The field is nil if the service has no leader.
+	// findLeader returns a function that kills the current leader. It also returns the addresses of
+	// the other servers. The field is nil if the service has no leader.
 	findLeader func(s *service) (outage func() error, others []string, err error)
 	// restartLeader restarts the killed leader and waits until it responds.
 	restartLeader func(s *service) error
@@ -78,10 +78,10 @@ func replicatedServices(bin string, t topology) []*service {
 	return []*service{lockfsService(filepath.Join(bin, "lockfs"), t), etcd.mutexService(), etcd.transactionService(), zookeeper(t)}
 }
 
-// impatient is an address suffix that makes a client time out slow calls so that they can be
-// retried. The failover workload W5 needs this in order to measure the service rather than its
-// client library: etcd takes seven seconds to fail a request that it forwarded to a dead leader,
-// and ZooKeeper's lock recipe can end up waiting for itself.
+// Appending "#impatient" to a server's address makes the client time out slow calls, so that they
+// can be retried. Without timeouts, the failover workload would measure stuck calls rather than the
+// service's recovery. An etcd request that was forwarded to a dead leader takes seven seconds to
+// fail, and a ZooKeeper client can end up waiting behind its own abandoned request.
 const impatient = "#impatient"
 
 // markImpatient appends "#impatient" to each address, in place. A client with such an address times

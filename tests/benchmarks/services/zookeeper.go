@@ -200,7 +200,8 @@ func (z *zkClient) Lock(name string) (load.Lock, error) {
 	return z.Fresh(name)
 }
 
-// Fresh returns a lock without creating its znode, which the lock recipe does on first use.
+// Fresh returns a new lock without contacting the server. The ZooKeeper library creates the lock's
+// znode on first use.
 func (z *zkClient) Fresh(name string) (load.Lock, error) {
 	l := &zkLock{z: z, path: "/" + name}
 	l.newRecipe()
@@ -227,8 +228,8 @@ func (l *zkLock) Acquire() error {
 	return errors.Join(failed, err)
 }
 
-// Release unlocks the lock. If the client's address has the suffix "#impatient", a failed unlock is
-// not an error. Such a client closes its session after a failure, which releases the lock too.
+// Release unlocks the lock. A client that uses timeouts ignores a failed unlock, because
+// callWithTimeout then closes the session, and that releases the lock too.
 func (l *zkLock) Release() error {
 	failed, err := l.callWithTimeout(l.l.Unlock)
 	if !l.z.impatient {
@@ -237,16 +238,16 @@ func (l *zkLock) Release() error {
 	return err
 }
 
-// zkTimeout is the timeout for each call by a client whose address has the suffix "#impatient".
+// zkTimeout limits each call in the failover workload, so that the client can retry a stuck call.
+// See the constant impatient.
 const zkTimeout = time.Second
 
-// callWithTimeout runs a lock operation. Its first result is the operation's error, and its second
-// is any error from reconnecting.
+// callWithTimeout runs a lock operation, with a timeout if the client has timeouts enabled. It
+// returns the operation's error in `failed`, and any error from reconnecting in err.
 //
-// The timeout applies only if the client's address has the suffix "#impatient". Such a client
-// reconnects with a new session if the operation fails or times out. It needs a new session because
-// the library's lock recipe can leave a znode in the queue when a leader dies. The client would
-// otherwise wait behind its own znode for as long as the session lasts.
+// With timeouts enabled, a failure makes the client reconnect with a new session. When a leader
+// dies, the ZooKeeper library can leave a znode behind in the lock's queue. The client would wait
+// behind that znode for as long as the old session lasted.
 func (l *zkLock) callWithTimeout(call func() error) (failed, err error) {
 	if !l.z.impatient {
 		return call(), nil

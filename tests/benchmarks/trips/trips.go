@@ -57,8 +57,9 @@ var Operations = []Operation{
 // settleTrips is how many round trips it takes for the effect of a call to reach every host.
 const settleTrips = 4
 
-// Count runs the operation for the given number of rounds and returns its median duration, in round
-// trips. Each round uses a new name that starts with prefix.
+// Count estimates how many network round trips the operation takes. It repeats the operation, and
+// divides the median duration by the round-trip time. Each repetition uses a new key, whose name
+// starts with prefix.
 func (o Operation) Count(s Setting, prefix string, rounds int) (float64, error) {
 	times := make([]time.Duration, rounds)
 	for i := range times {

@@ -44,9 +44,8 @@ func (f *File) Check(isDelayed bool) error {
 	return nil
 }
 
-// ownersReach lets Check find overlaps between different owners' ranges in a single pass. It tracks
-// the two owners whose ranges extend furthest into the file, and the offset just past each one's
-// last byte.
+// ownersReach tracks the two owners whose byte ranges extend furthest into a file. Check uses it to
+// find overlaps between owners in a single pass. The end offsets are exclusive.
 type ownersReach struct {
 	first, second struct {
 		owner OwnerKey

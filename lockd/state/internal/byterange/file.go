@@ -36,8 +36,8 @@ func isSameLine(a, b *Entry) bool {
 // key returns a search key that sorts before all of the owner's locks and waiting requests.
 func (o OwnerKey) key() *Entry { return NewLock(Range{Session: o.session, Owner: o.owner}) }
 
-// NewWait returns an Entry for w that is positioned behind all existing waiting requests. The
-// caller must still add it to the file with Insert.
+// NewWait returns a new Entry for w, and assigns it the last position in the queue. The caller must
+// then add the Entry to the file with Insert.
 func (f *File) NewWait(w Wait) *Entry {
 	f.lastPlace++
 	return &Entry{Wait: w, Place: f.lastPlace}
@@ -198,11 +198,13 @@ func (f *File) LineHeads(start, end uint64) iter.Seq[*Entry] {
 	}
 }
 
-// FindBlocker returns the first lock that conflicts with the requested range. Failing that, it
-// returns a conflicting request that is waiting ahead of the given queue position, or nil. Waiting
-// requests are ignored if the requester already holds a lock on the file, because they may be
-// waiting for that very lock. The search skips the requester's own locks and requests. The second
-// result says how many it skipped, so that the caller can count them as steps.
+// FindBlocker returns a lock or wait of another owner that blocks the requested range, or nil.
+//
+// Locks are checked first. A wait counts only if its queue position is less than `place`. If the
+// requester already holds a lock on the file, no waits count, because they may be waiting for that
+// lock.
+//
+// For step accounting, FindBlocker also returns how many of the requester's own entries it skipped.
 func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed int) {
 	isOwn := func(e *Entry) bool {
 		if e.OwnerKey() == want.OwnerKey() {
@@ -219,9 +221,9 @@ func (f *File) FindBlocker(want *Range, place uint64) (blocker *Entry, passed in
 	return blocker, passed
 }
 
-// BlocksLine reports whether a lock or wait that blocks one request is certain to block the rest of
-// that request's line. The line consists of the requests for the same bytes and lock type. If the
-// result is true, the caller need not check the later ones.
+// BlocksLine reports whether the blocker of one waiting request is certain to block its whole line.
+// A line is a group of requests for the same bytes and lock type. If the result is true, the caller
+// can skip the rest of the line.
 func (f *File) BlocksLine(blocker *Entry) bool {
 	return !f.HasOtherWait(blocker.OwnerKey(), blocker) && (!blocker.IsWait() || f.overtakers == 0)
 }

@@ -87,10 +87,10 @@ type Tree[O Order] struct {
 	firstPlace  uint64 // the lowest place of any entry
 }
 
-// A subtree may weigh up to maxImbalance times as much as its sibling. When it gets heavier, a
-// single rotation restores the balance if the inner grandchild weighs less than rotationRatio times
-// the outer one. This is the only pair of integers that keeps such a tree balanced (Hirai and
-// Yamamoto, "Balancing weight-balanced trees").
+// These parameters keep the tree balanced. A subtree may weigh up to maxImbalance times as much as
+// its sibling. Rebalancing takes a single rotation if the inner grandchild weighs less than
+// rotationRatio times the outer one. No integers other than 3 and 2 work (Hirai and Yamamoto,
+// "Balancing weight-balanced trees").
 const (
 	maxImbalance  = 3
 	rotationRatio = 2

@@ -200,8 +200,8 @@ func (l *leaderModel) addRequest(r request) {
 }
 
 // startBatch replicates the next batch of requests, unless the previous batch is still in progress.
-// The model approximates a quorum as half of the hosts, so a batch counts as committed halfway
-// through sending it.
+// A batch counts as committed once it has been sent to half of the hosts, which approximates a
+// quorum.
 func (l *leaderModel) startBatch() {
 	if l.working || len(l.queue) == 0 {
 		return
@@ -256,7 +256,7 @@ type forecast struct {
 	succession                 float64
 }
 
-// keepAlive returns the cost per second of renewals and heartbeats.
+// keepAlive returns how much renewals and heartbeats cost each second.
 func (c *costs) keepAlive(hosts, ttl float64) cost {
 	r := c.entryCost(hosts, 0).plus(c.renewalCost(hosts))
 	return cost{cpu: c.idleCPU.forHosts(hosts) + r.cpu*renewals/ttl, bytes: c.idleBytes.forHosts(hosts) + r.bytes*renewals/ttl}

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestCostsArePredicted fits the model to two synthetic samples that follow it exactly, so its
-// prediction for any other size must be exact too.
+// TestCostsArePredicted fits the model to synthetic samples from two cluster sizes. The samples
+// follow the model exactly, so its predictions for other cluster sizes must be exact too.
 func TestCostsArePredicted(t *testing.T) {
 	real := costs{
 		entryCPU: linearCost{0.0003, 0.0001}, entryBytes: linearCost{500, 300}, byteCPU: 1e-9, byteBytes: 1, idleCPU: linearCost{0.001, 0.0004},
@@ -37,9 +37,9 @@ func TestCostsArePredicted(t *testing.T) {
 	}
 }
 
-// TestRelayCostsGrowWithSessionsOnly checks that, with relays, only the given per-session costs
-// grow with the size of the cluster. The two samples differ in CPU time. The model must treat that
-// difference as measurement noise, and not extrapolate it.
+// TestRelayCostsGrowWithSessionsOnly checks that, with relays, only per-session costs grow with the
+// size of the cluster. It fits the model to samples from two clusters that differ in CPU time. The
+// model must treat that difference as noise, and not extrapolate it.
 func TestRelayCostsGrowWithSessionsOnly(t *testing.T) {
 	c := fitRelayCosts(
 		sample{hosts: 10, idle: cost{0.004, 3000}, small: cost{0.0004, 2000}},
