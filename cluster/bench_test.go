@@ -71,7 +71,7 @@ func BenchmarkWAL(b *testing.B) {
 	})
 }
 
-// countingFSM is a raft.FSM that discards all entries.
+// countingFSM is a raft.FSM that does nothing, so that benchmarks measure only raft itself.
 type countingFSM struct{}
 
 func (countingFSM) Apply(*raft.Log) any                 { return nil }

@@ -65,9 +65,9 @@ type creationClaim struct {
 // host create it. The period is long enough for gossip to announce the new cluster.
 const deferPeriod = 10 * time.Second
 
-// deferCreation agrees to let the requesting host create the cluster instead of this host (see
-// creationClaim). It refuses, and returns false, if this host already has a cluster. It also
-// refuses if this host is itself about to create one and has the smaller host ID.
+// deferCreation agrees to let the requesting host create the cluster, and reports whether it
+// agreed. It refuses if this host already belongs to a cluster. If both hosts are trying to create
+// a cluster, the smaller host ID wins.
 func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
@@ -79,8 +79,8 @@ func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	return true
 }
 
-// checkLocked returns an error if this host must not create a cluster, because it recently accepted
-// another host's claim to do so. The caller must hold c.mu.
+// checkLocked returns an error if this host recently agreed to let another host create the cluster.
+// The caller must hold c.mu.
 func (c *creationClaim) checkLocked() error {
 	if time.Now().After(c.expiresAt) {
 		return nil

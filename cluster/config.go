@@ -37,8 +37,8 @@ type Config struct {
 	// TLS, if not nil, returns the TLS configuration for each connection between hosts. See
 	// wire.Config.
 	TLS func() *tls.Config
-	// OwnUserOnly restricts TCP connections to processes that run as this daemon's user or as root.
-	// It protects a host that has no TLS. It does not apply to encrypted gossip.
+	// OwnUserOnly protects a host without TLS by allowing TCP connections only with processes that
+	// run as root or as this daemon's user. Gossip connections are exempt if gossip is encrypted.
 	OwnUserOnly bool
 	// Gossip is the UDP and TCP address that serf listens on; port 0 picks a free port. Other hosts
 	// reach that port at the IP address in Advertise. If Gossip is empty, gossip is disabled.
@@ -46,8 +46,8 @@ type Config struct {
 	// GossipKeys are the keys that decrypt gossip; the first one also encrypts it. Each is 16, 24
 	// or 32 bytes long. If nil, gossip is not encrypted.
 	GossipKeys [][]byte
-	// Secrets identifies the shared secrets from which TLS and GossipKeys were derived, if any. It
-	// is published by gossip, so that Node.Hosts can show it on every host.
+	// Secrets contains the fingerprints of this host's shared secrets, if it has any. Gossip
+	// publishes the fingerprints, so that Node.Hosts can show them on every host.
 	Secrets string
 	// Join lists the gossip addresses of other hosts. If the list is not empty, this host never
 	// creates a cluster on its own. The host waits until it can join a cluster, or until
@@ -83,8 +83,9 @@ type Config struct {
 	// Machine is the machine's UUID, or empty if unknown. It is used to detect cloned hosts
 	// (moved_voter.go).
 	Machine string
-	// Moved lets the operator confirm that this host was moved to another machine rather than
-	// cloned. To take effect, it must equal either the Machine field or MovedAlways.
+	// Moved lets the operator confirm that this host was moved to a new machine, not cloned. The
+	// value must be the new machine's UUID (Config.Machine) or MovedAlways. Other values have no
+	// effect.
 	Moved string
 	// Reset makes Open move the contents of the data directory to Dir/old-TIME and start as a new
 	// host. It is ignored if Handover is set, because a reloaded daemon inherits the original

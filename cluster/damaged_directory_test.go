@@ -27,9 +27,9 @@ import (
 // smallLog is a set of log limits with small segments, so that even a short test fills several.
 var smallLog = storage.Limits{Entries: 1 << 20, Bytes: 1 << 40, TrailingEntries: 60, TrailingBytes: 1 << 30, SegmentBytes: 64 << 10}
 
-// filled creates a data directory with several log segments, a snapshot and the files f0 to f299,
-// and returns its path and a Config for it. If clean is false, the directory is left in the state
-// that a crash would leave it in.
+// The filled function creates a data directory with several log segments and a snapshot, and
+// returns its path and a Config for it. The replicated tree contains files named f0 to f299. If the
+// clean argument is false, the directory looks as if the daemon had crashed.
 func filled(t testing.TB, clean bool) (dir string, c Config) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "data")

@@ -56,16 +56,15 @@ func (n *Node) stopAsDiverged(cause error) {
 	n.fail(fmt.Errorf("%w: %w", cause, divergedError(path)))
 }
 
-// maxReadPause determines when checkLeaderHasApplied stops retrying its linearizable read. The
-// delay between attempts doubles each time, and the function gives up once the delay reaches
-// maxReadPause. It must not retry forever, because older versions of lockfs never respond to the
-// request.
+// maxReadPause limits the retries of checkLeaderHasApplied, which gives up when its exponential
+// backoff reaches this value. A limit is needed because older versions of lockfs never respond.
 const maxReadPause = 10 * time.Second
 
-// checkLeaderHasApplied stops this host if the leader's log ends before the last entry that this
-// host has applied. To check, it asks the leader which log index a linearizable read must wait for.
-// That index is normally at least as high as any that a host had applied when the read started.
-// This holds even if the request passes through a relay that lags behind.
+// checkLeaderHasApplied stops this host if the leader lacks entries that this host has applied.
+//
+// It asks the leader for a Raft read index. Unless the cluster has lost entries, that index covers
+// everything that any host applied before the request, even if the request goes through a lagging
+// relay.
 func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	for pause := firstCatchUpPause; pause < maxReadPause; pause *= 2 {
 		applied, answered := r.stateIndex(), make(chan struct{})
@@ -90,10 +89,10 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 }
 
 // markSnapshot saves the index, term and checksum of one log entry as a storage.AppliedMark. It
-// picks the first entry that contains commands, starting at the newest snapshot's index.
+// picks the first nonempty entry at or after the newest snapshot's index.
 //
-// A host whose log is kept only in memory has just that snapshot after a restart. The saved entry
-// is then all that it can compare with the cluster's log to detect divergence.
+// A host that keeps its log in memory loses the log when it restarts. It uses the mark to check
+// that the cluster's log still matches its own history.
 func (r *replica) markSnapshot() {
 	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
 		// An empty entry is useless for detecting divergence, because two diverged logs can easily
@@ -106,9 +105,9 @@ func (r *replica) markSnapshot() {
 	}
 }
 
-// markStop records an applied entry at shutdown, so that the host can detect a diverged log after
-// it restarts. If the log is on disk, markStop records the last applied entry. Otherwise it leaves
-// the choice to markSnapshot. Raft must already have stopped.
+// markStop saves the index, term and checksum of an applied entry at shutdown. After a restart, the
+// host checks that the cluster's log has the same entry. markStop uses the last applied entry if
+// the log is on disk, and calls markSnapshot otherwise. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
 	switch {

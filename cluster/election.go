@@ -65,8 +65,8 @@ type leaderStop struct {
 	at     time.Time
 }
 
-// noteLeaderStopped records that the daemon of leader l has exited, and wakes watchLeader. It does
-// nothing if the exit is already recorded and this host has not heard from a leader since.
+// noteLeaderStopped records that the daemon of leader l has exited, and wakes watchLeader. Repeated
+// calls for the same leader are ignored until this host hears from a leader again.
 func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 	if was := e.lastLeaderStop.Load(); was == nil || was.leader != l ||
 		e.replica.raft.LastContact().After(was.at) {
@@ -79,8 +79,8 @@ func (e *elector) noteLeaderStopped(l raftadapter.Leader) {
 func (e *elector) watchLeader() {
 	next := time.NewTimer(0)
 	defer next.Stop()
-	// These record when this host first found that a majority had lost contact with the leader, and
-	// when it last started an election.
+	// The first variable is when this host found that a majority of the voters had lost the leader.
+	// The second is when this host last started an election.
 	var missing, started time.Time
 	var oldLeader raft.ServerID
 	pause := time.Duration(0) // delay after an undecided election, which slow disks may hold up
@@ -158,8 +158,8 @@ func (e *elector) mayCampaign() bool {
 const failedLogFactor = 3
 
 // isLeaderMissing reports whether this host has lost contact with the leader, and how soon to check
-// again. A host that has just started waits only a quarter of the timeout, because a live leader
-// would contact it immediately.
+// again. Contact counts as lost after Config.leaderTimeout of silence. At startup, a quarter of
+// that time is enough, because a live leader would contact this host immediately.
 func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	soon, late := e.config.leaderTimeout/2, 4*e.config.leaderTimeout
 	switch state := e.replica.raft.State(); {
@@ -190,16 +190,15 @@ type candidate struct {
 	logEnd
 }
 
-// outranks reports whether c is a better candidate than o. The one with the more up-to-date log is
-// better: under Raft's rules it can get the other's vote, but not the reverse. Host IDs break ties.
+// outranks reports whether c is a better candidate than o. The more up-to-date log wins, because a
+// Raft voter rejects any candidate whose log is behind its own. Host IDs break ties.
 func (c candidate) outranks(o candidate) bool {
 	return cmp.Or(cmp.Compare(c.term, o.term), cmp.Compare(c.index, o.index), cmp.Compare(c.id, o.id)) > 0
 }
 
-// pollVoters asks the other voters whether they have lost contact with the leader. It reports
-// whether a majority of all voters has, and whether this host is the best candidate of those that
-// have. A better candidate that receives the poll is prompted to run its own check for a missing
-// leader.
+// pollVoters asks the other voters whether they too have lost contact with the leader. It reports
+// whether the voters without a leader form a majority, and whether this host is the best candidate
+// among them. The poll also prompts any better candidate to consider starting an election.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
 	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
@@ -261,9 +260,9 @@ func (e *elector) pollVoter(id string, end logEnd) *candidate {
 // responds even if this host does not believe that it is a voter, because the caller may have a
 // newer configuration.
 //
-// The response says where this host's log ends, and voters wait for the host with the most
-// up-to-date log to start the election. A host that may not campaign therefore omits that
-// information.
+// The response also says where this host's log ends, so that the voters can leave the election to
+// the host with the best log. A host that is not allowed to campaign omits its log position, or the
+// others could wait for it in vain.
 func (e *elector) handlePoll(ctx context.Context, req *clusterpb.VacantRequest) (*clusterpb.VacantAnswer, error) {
 	if err := e.checkMember(ctx); err != nil {
 		return nil, err

@@ -244,10 +244,9 @@ func (w *work) done() (files, counts int) {
 	return len(w.made), counts
 }
 
-// progress waits until the workload has created more files, which shows that there is a leader. It
-// then waits until the workload has incremented one of its counters. It returns the time from the
-// start of the call to each event. If a dead host holds the locks on the counters, the increment is
-// delayed until that host's session expires.
+// progress waits until the workload creates a new file, and then until it increments a counter. It
+// returns both delays, measured from the start of the call. Creating a file requires only a leader.
+// An increment also requires a lock, which a dead host may hold until its session expires.
 func (w *work) progress() (file, counted time.Duration) {
 	w.t.Helper()
 	files, counts := w.done()

@@ -24,8 +24,8 @@ import (
 type FormatLevel struct {
 	Level uint32 `json:"format-level"`
 	Next  uint32 `json:"next-level"` // 0: no member supports a higher level
-	// Obstacle is a message that names the members that prevent the upgrade to the next level, and
-	// says what to do. It is empty if no member does.
+	// Obstacle explains which members block the upgrade to the next format level, and how to fix
+	// that. It is empty if nothing blocks the upgrade.
 	Obstacle string `json:"obstacle"`
 	// Wait is the number of seconds until the leader raises the level, if nothing blocks the
 	// upgrade. Zero means that the time is unknown, or that the upgrade is already due.

@@ -18,8 +18,8 @@ import (
 // next format level before the leader raises the level by itself.
 const defaultLevelRaiseDelay = time.Hour
 
-// levelReviewPeriod is how often the leader checks whether it can raise the format level, unless
-// Config.levelRaiseDelay is shorter.
+// levelReviewPeriod is how often the leader checks whether it can raise the format level. If
+// Config.levelRaiseDelay is shorter, the leader uses that interval instead.
 const levelReviewPeriod = time.Minute
 
 // upgrader finds out which format levels the members support, and raises the cluster's level.
@@ -139,8 +139,8 @@ func (u *upgrader) reviewFormatLevel() time.Duration {
 }
 
 // raiseLevel raises the format level to the highest level that every member supports. It runs on
-// the leader. Normally it does nothing until all members have been up for Config.levelRaiseDelay,
-// but the caller can pass true to skip that delay.
+// the leader. It does nothing until all members have been up for Config.levelRaiseDelay, unless the
+// now argument is true.
 func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	// Block membership changes, so that no older host is admitted between querying the members and
 	// committing the new level.
@@ -171,10 +171,10 @@ func (m *membership) proposeLevel(level uint32) error {
 	return m.replica.proposeAndWait(&statepb.Command{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: level}}})
 }
 
-// raiseNewCluster raises a new cluster to the format level recorded in this host's data directory.
-// The host that creates a cluster records the intended level there before the state has reached it.
-// In an established cluster, the state is already at the recorded level or higher, so nothing
-// happens. The caller must have called startMemberChange.
+// raiseNewCluster gives a newly created cluster its initial format level. The host that created the
+// cluster has saved that level in its data directory. The call has no effect on an established
+// cluster, which is already at the saved level or higher. The caller must have called
+// startMemberChange.
 func (m *membership) raiseNewCluster() error {
 	if format := m.Identity().Format; m.replica.view().Level() < format {
 		return m.proposeLevel(format)

@@ -16,10 +16,9 @@ import (
 const (
 	// fullCheckPeriod is how often the leader checks its disk.
 	fullCheckPeriod = time.Second
-	// sessionsPerYield is the minimum time between two leadership transfers that are caused by a
-	// full disk, in multiples of the session TTL. Each new leader restarts the session timers. If
-	// one leader's disk after another filled up, frequent transfers could therefore keep a dead
-	// host's session from ever expiring.
+	// sessionsPerYield limits how often a full disk may cause a leadership transfer: at most once
+	// in this many session TTLs. Each new leader restarts the session timers, so frequent transfers
+	// could keep a dead host's session from ever expiring.
 	sessionsPerYield = 3
 )
 

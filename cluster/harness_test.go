@@ -33,7 +33,7 @@ type testCluster struct {
 type testOptions struct {
 	config func(i int, c *Config)
 	// The host function creates a node's Host each time the node starts; the default is a testHost.
-	// Of the hooks below it, the last two run when the node is ready and just before it is stopped.
+	// The "started" hook runs once the node is ready, and the "ending" hook just before it stops.
 	host    func(n *testNode) Host
 	opened  func(n *testNode) // between Open and Start
 	started func(n *testNode)

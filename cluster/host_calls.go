@@ -20,7 +20,7 @@ type hostCaller struct {
 	idleClients idleClients
 }
 
-// callHost connects to the named host, and passes the connection to the call callback. RPCs tend to
+// callHost connects to the named host and calls the given function with an RPC client. RPCs tend to
 // come in bursts, for example one per revoked lock, so the connection is kept briefly for reuse.
 func (hc *hostCaller) callHost(ctx context.Context, name string, call func(clusterpb.ClusterClient) error) (err error) {
 	h, listed := hc.replica.view().HostByName(name)

@@ -155,8 +155,8 @@ func (m *mention) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// A host must be able to join even if the leader has already admitted it once without the host
-// knowing. That happens if the response was lost, or if the host stopped before recording it.
+// A host must be able to join even if the leader has already admitted it without its knowledge.
+// That happens if the leader's response is lost, or if the host stops before saving the response.
 func TestJoinSurvivesLostResponse(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

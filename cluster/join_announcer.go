@@ -84,10 +84,10 @@ func (an *announcer) announce() {
 	}
 }
 
-// isAnnouncementUrgent reports whether this daemon was started by a reload and has not been
-// admitted by the leader yet. Until it is admitted, it cannot renew the session that it inherited.
-// It must then poll the other hosts frequently, because a new leader has no way to contact it if
-// its address has changed.
+// isAnnouncementUrgent reports whether this daemon was started by a reload and the leader has not
+// admitted it yet. Such a daemon must poll the other hosts frequently, because it cannot renew its
+// inherited session until it is admitted. It cannot wait to be contacted, because a new leader may
+// not know this host's address.
 func (an *announcer) isAnnouncementUrgent() bool {
 	return an.isReloaded && !an.wasAnnounced()
 }
@@ -95,9 +95,8 @@ func (an *announcer) isAnnouncementUrgent() bool {
 // awaitReannouncement blocks until this host needs to announce itself to the leader again. That is
 // the case when another goroutine requests it, or when contact with the leader is lost.
 //
-// Contact may have been lost because the leader removed this host from the Raft configuration, or
-// replaced all the voters and spares that this host knows. The response to an announcement tells
-// the host where to get the log.
+// An announcement can restore contact, because the response says where to get the log. That source
+// changes if this host leaves the Raft configuration, or if the voters and spares are replaced.
 func (an *announcer) awaitReannouncement(ctx context.Context) {
 	check := time.NewTicker(lostContactFactor * an.config.leaderTimeout)
 	defer check.Stop()

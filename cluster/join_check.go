@@ -20,8 +20,9 @@ type Peer struct {
 	Gossip  string `json:"gossip"`
 }
 
-// Peers returns the addresses of this host, followed by those of the live members. It omits
-// disposable hosts (Config.Transient). It must not be called before Start.
+// Peers returns the addresses of this host, followed by those of the live members. It omits members
+// that have Config.Transient set, because they may disappear at any time. It must not be called
+// before Start.
 func (n *Node) Peers() []Peer {
 	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
 	if n.roster.gossip != nil {

@@ -47,11 +47,12 @@ func (r *roster) joinError() string {
 	return printable(cmp.Or(r.gossip.WrongCluster(), r.gossip.JoinError(), r.describeForeignCaller()))
 }
 
-// describeForeignCaller returns the text for JoinError if this host runs a single-host cluster, but
-// another cluster expects one of its own members at this address. Otherwise it returns "".
+// describeForeignCaller returns a warning for JoinError if another cluster is looking for one of
+// its members at this host's address. It returns "" otherwise, or if this host is not alone in its
+// own cluster.
 //
-// This host has no address for the other cluster, so it can detect the problem only from that
-// cluster's incoming connections and gossip.
+// This host has no address for the other cluster, so it can detect the problem only from incoming
+// connections and gossip.
 func (r *roster) describeForeignCaller() string {
 	text := ""
 	if ip := r.gossip.CallerWithOtherKey(); ip != "" {
@@ -67,9 +68,11 @@ func (r *roster) describeForeignCaller() string {
 	return text
 }
 
-// confirmCopy reports whether the peer at the given address proves that this host is a clone. The
-// peer proves that if it has this host's ID, or if it has this cluster's ID but a different leader.
-// The result is always false unless this host is its cluster's only member.
+// confirmCopy asks a peer whether this host runs on a copy of another host's data directory. It
+// returns false unless this host is its cluster's only member.
+//
+// A sole member is necessarily the leader. The directory must therefore have been copied if the
+// peer names a different leader for the same cluster ID, or if the peer has this host's ID.
 func (r *roster) confirmCopy(address string) bool {
 	members := r.replica.raft.GetConfiguration().Configuration().Servers
 	if len(members) != 1 || string(members[0].ID) != r.id() || raftadapter.CheckAddress(address) != nil {
@@ -92,9 +95,10 @@ func (r *roster) confirmCopy(address string) bool {
 // cluster. It is longer than the interval at which that cluster's leader retries.
 const foreignCallerLifetime = 30 * time.Second
 
-// WrongCluster returns an explanation if the addresses in Config.Join include a member of another
-// cluster, but no other member of this host's cluster. Otherwise it returns "". A host in the wrong
-// cluster should not grant locks. WrongCluster must not be called before Start.
+// WrongCluster returns an explanation if this host seems to be in the wrong cluster, and ""
+// otherwise. Such a host should not grant locks. WrongCluster must not be called before Start.
+//
+// The symptom is that Config.Join lists a host of another cluster, and no peer from this one.
 func (n *Node) WrongCluster() string {
 	if n.roster.gossip == nil {
 		return ""
@@ -105,10 +109,11 @@ func (n *Node) WrongCluster() string {
 // joinCheckTimeout limits the wait for the hosts of Config.Join, some of which may be down.
 const joinCheckTimeout = 4 * time.Second
 
-// AwaitRightCluster blocks while this host appears to be in the wrong cluster. First, it gives
-// gossip until joinCheckTimeout after startup to find out which cluster the hosts in Config.Join
-// belong to. Then it waits until WrongCluster reports no problem. It must not be called before
-// Start.
+// AwaitRightCluster blocks while this host appears to be in the wrong cluster (see WrongCluster).
+// It must not be called before Start.
+//
+// At startup, it first waits for gossip to check the hosts in Config.Join. That wait ends no later
+// than joinCheckTimeout after the node started.
 func (n *Node) AwaitRightCluster(ctx context.Context) error {
 	if n.roster.gossip == nil {
 		return nil

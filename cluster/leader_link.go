@@ -179,9 +179,9 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	return true, u.forwardEntries(stream, first, accepted.Index)
 }
 
-// forwardEntries sends entries and renewals over a stream that the leader or a relay has accepted,
-// until the stream breaks. This host counts as caught up once it has applied the entry at the given
-// index.
+// forwardEntries sends entries and renewals to the leader or a relay until the stream breaks. In
+// the background, it waits for this host to apply the log up to the given index, and then marks the
+// host as caught up.
 func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
 	caughtUp := make(chan struct{})
@@ -209,9 +209,8 @@ func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *c
 // catchUp waits until this host has applied the entry at the given index. Meanwhile, it proposes
 // empty entries to prompt the leader to reconnect.
 //
-// If this host was down, the leader may still be using a broken connection to it. Raft reconnects
-// as soon as it has an entry to send. Without one, reconnecting takes several multiples of
-// raftadapter.CommitTimeout.
+// If this host was down, the leader's connection to it may be broken. Raft reconnects as soon as it
+// has an entry to send, but an idle leader takes several times raftadapter.CommitTimeout.
 func (u *uplink) catchUp(ctx context.Context, index uint64) {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}

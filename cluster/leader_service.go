@@ -65,10 +65,9 @@ func (s *leaderService) proposeForwarded(entry []byte, done func(error)) error {
 	return err
 }
 
-// serveFollower accepts a follower's stream, and handles the entries, session renewals and read
-// requests that arrive on it. It stops when ctx is done or the given channel is closed. The caller
-// sets Propose, Read and IsFull in the FollowerStreamConfig, and serveFollower fills in the other
-// fields.
+// serveFollower handles the entries, session renewals and read requests on a follower's stream. It
+// stops when ctx is done, or when the channel is closed because this host has stopped being the
+// leader or a relay. In the last argument, the caller needs to set only Propose, Read and IsFull.
 func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_ForwardServer, over <-chan struct{}, accepted *clusterpb.Accepted,
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()

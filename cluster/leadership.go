@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// leadership is one period during which this host is the leader. It starts only after a Raft
-// barrier, so this host has already applied all entries from earlier leaders.
+// leadership is one period during which this host is the leader. The period starts only once this
+// host has applied all entries from earlier leaders.
 type leadership struct {
 	term      uint64
 	startedAt time.Time
@@ -89,8 +89,8 @@ type leadershipManager struct {
 	lastYield atomic.Pointer[time.Time]
 }
 
-// reserveCheckPeriod is how often the host checks whether it needs to replenish the disk space that
-// it sets aside for the log in case the disk fills up.
+// reserveCheckPeriod is how often the host tries to refill its disk reserve. The reserve is space
+// that is set aside so that the log keeps working on a full disk.
 const reserveCheckPeriod = 10 * time.Second
 
 // watchLeadership is the goroutine that reacts when raft gains or loses leadership. It also

@@ -5,8 +5,9 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 )
 
-// ReadIndex implements lockd.Log. It passes the done callback the index that this host must apply
-// before a read is linearizable. It writes nothing to the log.
+// ReadIndex implements lockd.Log. It finds the read index and passes it to the callback. A read is
+// linearizable once this host has applied the log up to that index. ReadIndex writes nothing to the
+// log.
 func (n *Node) ReadIndex(done func(index uint64, err error)) { n.replica.findReadIndex(done) }
 
 // findReadIndex determines the index for a linearizable read: locally on the leader, and otherwise

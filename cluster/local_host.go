@@ -118,8 +118,8 @@ func (h *localHost) awaitFirstLeader() bool {
 	return h.IsReady()
 }
 
-// noteCaughtUp records that this host has caught up with the leader's log. It is one of the two
-// conditions for Ready; noteAnnounced is the other.
+// noteCaughtUp records that this host has caught up with the leader's log. The host becomes ready
+// once both noteCaughtUp and noteAnnounced have been called.
 func (h *localHost) noteCaughtUp() { h.setReady(&h.caughtUp) }
 
 // noteAnnounced records that this host has announced itself to the leader with an Admit request,
@@ -134,9 +134,8 @@ func (h *localHost) wasAnnounced() bool {
 	return h.announced
 }
 
-// setReady records that one of the two conditions for readiness is met, and closes h.ready once
-// both are. The argument points to h.caughtUp (the state has been up to date) or h.announced (the
-// leader has accepted this host).
+// setReady sets the given flag, which is h.caughtUp or h.announced, and closes h.ready once both
+// are set. A host is thus ready when it has caught up with the log and the leader has admitted it.
 func (h *localHost) setReady(condition *bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

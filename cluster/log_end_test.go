@@ -12,9 +12,9 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// TestSaveLogEnd backs up the data directory of a stopped host whose log has many segments, both
-// before and after a snapshot. The backup must match the host's last state, and the directory must
-// not change.
+// TestSaveLogEnd backs up the data directory of a stopped host whose log has many segments. The
+// backup must match the host's last state, and the directory must not change. The test checks this
+// both before and after the host has taken a snapshot.
 func TestSaveLogEnd(t *testing.T) {
 	c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 	c.limits = smallLog

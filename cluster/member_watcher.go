@@ -24,13 +24,12 @@ type memberWatcher struct {
 	peers atomic.Pointer[[]string] // other hosts' gossip addresses, as saved on disk
 }
 
-// These constants rate-limit watchMembers in clusters with more than fewHosts hosts. Each of its
-// rounds scans all hosts, and every host that starts or stops causes several events, so a round per
-// event would be too expensive there.
+// These constants rate-limit watchMembers once the cluster size exceeds fewHosts. A large cluster
+// produces many events, and scanning all hosts after each one would be too expensive.
 //
-// The pause between two rounds is pausePerHost times the number of hosts, but at most reviewPeriod.
-// It delays only gossip events and changes to hosts that use a relay. The removal of a host is
-// never delayed, and neither are changes to this host, a voter or a spare.
+// The pause between scans is pausePerHost times the number of hosts, but at most reviewPeriod. Only
+// two kinds of events wait for it: gossip events, and changes that concern relayed hosts. Removals
+// are never delayed, and neither are changes to this host, a voter or a spare.
 const (
 	fewHosts     = 8
 	pausePerHost = 10 * time.Millisecond
@@ -195,13 +194,13 @@ func (w *memberWatcher) isUrgent(c *state.Change) bool {
 	return isConfigured || c.Host == w.id() || c.Kind == state.HostRemoved || c.Kind == state.LevelRaised
 }
 
-// releaseIdleLocks is called when another host has closed its session. It makes this host release
-// its cached locks if the voters that still have a session no longer form a majority. The departing
-// host keeps running briefly, so the releases can still commit (see lingerForQuorum).
+// releaseIdleLocks releases this host's cached locks if the cluster is about to lose its quorum. It
+// is called when another host closes its session, and counts the voters that still have one. The
+// departing host keeps running briefly, so the releases can still commit (see lingerForQuorum).
 //
-// This matters when all hosts are shut down one after another. The last host has no quorum and
-// cannot close its session. The values of the files that it still has locked would then be marked
-// invalid, as if it had crashed.
+// This matters when all hosts are shut down one after another. The last host has no quorum, so it
+// cannot close its session. If it still held locks, their values would be marked invalid, as after
+// a crash.
 func (w *memberWatcher) releaseIdleLocks() {
 	voters, withSession := 0, 0
 	for _, s := range w.roster.book.Configured() {

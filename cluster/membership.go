@@ -79,9 +79,9 @@ func (m *membership) registerHost(h state.Host) error {
 
 // addNonvoter adds a host to the Raft configuration as a nonvoter, unless it is already there.
 //
-// The address in the configuration is never updated, because raft reads it without locking while it
-// replicates; the AddressBook tracks current addresses instead. Raft rejects two hosts with the
-// same address, so a host that reuses another's former address gets a placeholder.
+// Addresses in the configuration are never updated, because raft reads them without locking. The
+// AddressBook tracks the current ones instead. A new host's address may therefore match a stale one
+// in the configuration. Raft rejects duplicates, so such a host is given a placeholder address.
 func (m *membership) addNonvoter(id raft.ServerID, address raft.ServerAddress) error {
 	if _, is := m.roster.configuredServer(id); is {
 		return nil

@@ -136,8 +136,8 @@ func (h *gossiper) ready() *gossiper {
 	return h
 }
 
-// openSession opens a session for the host, so that the leader never considers it failed or
-// stopped.
+// openSession opens a long-lived session for h. The leader never treats a host with a session as
+// failed or stopped.
 func (h *gossiper) openSession() {
 	h.all.t.Helper()
 	c := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(time.Hour)}}}
@@ -242,8 +242,8 @@ func TestHostsJoinInAnyOrder(t *testing.T) {
 	}
 }
 
-// threeWaiting starts hosts a, b and c with the same Join list, so that none creates a cluster, and
-// waits until they have found each other.
+// threeWaiting starts hosts a, b and c, and waits until they have found each other by gossip. They
+// do not form a cluster, because a host with a Join list never creates one on its own.
 func threeWaiting(t *testing.T) (all []*gossiper) {
 	g := newGossipers(t)
 	for _, name := range []string{"a", "b", "c"} {
@@ -884,9 +884,9 @@ func TestHostWaitsForTakenName(t *testing.T) {
 	a.are("a:voter b:voter c:voter")
 }
 
-// A new host must not get the name of a removed host whose session is still alive and may hold
-// locks. The new host would assume that its own previous daemon had left that session, and close
-// it.
+// A new host must not get the name of a removed host whose session is still alive. Otherwise the
+// new host would mistake that session for its own from before a restart, and close it while its
+// locks might still be in use.
 func TestNameWithLiveSessionIsNotReused(t *testing.T) {
 	g := newGossipers(t)
 	a := g.host("a").start().ready()

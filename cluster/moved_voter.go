@@ -22,11 +22,11 @@ func (n *Node) mayBeClone() bool {
 }
 
 // reviewMove decides whether a host that seems to have moved to another machine may take part in
-// Raft yet. Such a host could be a copy of a voter that is still running, so it normally waits
-// until a leader admits it.
+// Raft yet. It must be called after raft has loaded its configuration.
 //
-// A cluster with one or two voters is exempt. It has no quorum without each of its voters, so a
-// moved voter would wait forever. Raft must already have loaded its configuration.
+// Such a host could be a copy of a voter that is still running, so it normally waits until a leader
+// admits it. Clusters with one or two voters are exempt, because they need every voter to elect a
+// leader in the first place.
 func (n *Node) reviewMove() {
 	// A sole voter has no other host to confirm its move, and two voters cannot form two quorums.
 	if voters := len(n.roster.voters()); voters == 1 || voters == 2 {
@@ -37,9 +37,9 @@ func (n *Node) reviewMove() {
 	}
 }
 
-// confirmMachine saves the current machine UUID and address in the data directory, and lets this
-// host take part in Raft. A host stays out of Raft if both differ from the saved ones, because it
-// could be a copy of another host.
+// confirmMachine lets this host take part in Raft once it is known not to be a copy of another
+// host. It also saves the current machine UUID and address, so that the next startup can detect a
+// move to another machine.
 func (r *roster) confirmMachine() {
 	err := r.data.UpdateIdentity(func(id *storage.Identity) { id.Machine, id.Address = r.config.Machine, r.book.Own })
 	if err != nil {
@@ -48,5 +48,7 @@ func (r *roster) confirmMachine() {
 	r.isMoveUnconfirmed.Store(false)
 }
 
-// IsMoveUnconfirmed reports whether this host stays out of Raft because it may be a clone.
+// IsMoveUnconfirmed reports whether this host stays out of Raft because its machine UUID and
+// address have both changed. Such a host may have been copied rather than moved, in which case the
+// original could still be voting.
 func (h *localHost) IsMoveUnconfirmed() bool { return h.isMoveUnconfirmed.Load() }

@@ -233,12 +233,12 @@ func (n *Node) handleRestored(view *state.View) {
 	n.replica.appliedWaiters.Wake(view.Index())
 }
 
-// Propose appends an entry to the log asynchronously. done is called exactly once, when the entry
-// has been applied or has failed. It is never called from within Propose, and must return quickly.
-// Propose does not copy entry, so the caller must not modify it afterwards.
+// Propose appends an entry to the log asynchronously. The callback is called exactly once, when the
+// entry has been applied or has failed. It is never called from within Propose, and must return
+// quickly. Propose does not copy the entry, so the caller must not modify it afterwards.
 //
-// Entries are appended in call order. After an error, however, a later entry may be in the log
-// while an earlier one is not; the state accepts a session's commands only in sequence. While there
+// Entries are appended in call order, but a later entry may be appended even though an earlier one
+// failed. That is safe because the state accepts a session's commands only in sequence. While there
 // is no leader, entries wait for up to Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
 	n.space.deduct(len(entry))

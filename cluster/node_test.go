@@ -60,7 +60,7 @@ func (h *testHost) HandleSnapshot(view *state.View) {
 
 func (h *testHost) RenewLease(_ uint64, stamp int64) { h.stamp.Store(stamp) }
 
-// await waits until the holds callback returns true for the host's current view of the state.
+// await waits until the host's view of the state satisfies the given predicate.
 func (h *testHost) await(t testing.TB, what string, holds func(*state.View) bool) {
 	t.Helper()
 	deadline := time.After(time.Minute)

@@ -143,8 +143,8 @@ func (c Config) newIdentity() storage.Identity {
 // awaitsCluster reports whether a new host waits to join a cluster, instead of creating one.
 func (c Config) awaitsCluster() bool { return len(c.Join) > 0 || c.ClusterID != "" }
 
-// checkStage returns an error if an existing host must not start with this configuration, for
-// example because it was removed from its cluster.
+// checkStage returns an error if the host's stored identity does not allow it to start with this
+// configuration. For example, the host may have been removed from its cluster.
 func (c Config) checkStage(id *storage.Identity) error {
 	switch {
 	case id.Stage() == storage.Removed:

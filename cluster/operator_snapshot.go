@@ -12,13 +12,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// SaveSnapshot writes a snapshot for an operator's backup, in the format that
-// storage.VerifySnapshot and storage.Restore read. It includes everything that was committed before
-// the call. It must not be called before Start.
+// SaveSnapshot writes a backup in the format that storage.VerifySnapshot and storage.Restore read.
+// The backup includes everything that was committed before the call. SaveSnapshot must not be
+// called before Start.
 //
-// Without a quorum, this host cannot tell which of its log entries are committed, and after a
-// restart it has not even applied those that follow its last snapshot. The backup then includes
-// every entry in the log, committed or not (SnapshotInfo.LogEnd).
+// Without a quorum, this host cannot tell which entries are committed, and may not have applied all
+// of those that are. The backup then includes every entry in the log, committed or not
+// (SnapshotInfo.LogEnd).
 func (n *Node) SaveSnapshot(w io.Writer) error {
 	if n.Identity().Cluster == "" {
 		return storage.ErrNothingStored
@@ -45,9 +45,9 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	})
 }
 
-// awaitCommitted waits until this host has applied everything that was committed before the call,
-// or has lost contact with the majority. Other errors, such as a full disk, are only logged,
-// because the operator wants a snapshot regardless.
+// awaitCommitted waits until this host has applied everything that was committed before the call.
+// It gives up if the host loses contact with the majority, or on an error such as a full disk. It
+// only logs the failure, because the operator wants a snapshot regardless.
 func (n *Node) awaitCommitted() {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*lostContactFactor*n.config.leaderTimeout)
 	defer cancel()

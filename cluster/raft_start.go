@@ -9,11 +9,10 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 )
 
-// Raft timeouts. Most of the cost of an idle cluster is heartbeats, which the leader sends five to
-// ten times per heartbeat timeout. Raft is therefore given a long timeout, defaultRaftTimeout,
-// which serves only as a fallback. The voters watch the leader themselves, using the short
-// defaultLeaderTimeout (election.go). Besides heartbeats, raft sends the commit index at intervals
-// of one to two times raftadapter.CommitTimeout, though hints have usually delivered it already.
+// Raft timeouts. To detect a failed leader, the voters use their own short timeout,
+// defaultLeaderTimeout (election.go). The raft library's timeout, defaultRaftTimeout, is only a
+// fallback. It is long because the leader sends five to ten heartbeats per timeout, and heartbeats
+// are most of the cost of an idle cluster.
 const (
 	// After defaultLeaderTimeout without contact, a voter considers the leader lost. A leader that
 	// cannot reach a quorum for that long steps down.

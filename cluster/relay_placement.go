@@ -35,9 +35,9 @@ func (p *placement) notePlacement(a *clusterpb.AdmitAnswer) {
 	signal(p.wakeups.reviewMembers) // watchMembers calls saveRoots
 }
 
-// isAhead reports whether the leader had committed more entries when it sent the given response
-// than this host has applied. If so, what the response says about membership may be newer than this
-// host's copy of the Raft configuration.
+// isAhead reports whether the commit index in the leader's response is beyond this host's applied
+// index. If so, the membership information in the response may be newer than this host's Raft
+// configuration.
 func (p *placement) isAhead(a *clusterpb.AdmitAnswer) bool {
 	return a.GetCommitted() > p.replica.raft.AppliedIndex()
 }

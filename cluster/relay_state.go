@@ -16,8 +16,8 @@ type relayState struct {
 	stop chan struct{} // closed when this host stops accepting entries from followers
 
 	mu sync.Mutex
-	// upstream is the path from the leader to this host's relay. It is empty while the host is
-	// searching for a relay, and nil if the host is a voter or a spare.
+	// upstream is the route from the leader to this host's relay. It is nil on a voter or a spare.
+	// While the host is searching for a relay, it points to an empty Route.
 	upstream   *relay.Route
 	leaderName string
 	followers  map[string]*relayFollower // by host ID

@@ -52,8 +52,8 @@ func (h *gossiper) ip() string {
 	return ip
 }
 
-// hasRoots waits until this host's Raft configuration contains exactly the named hosts. The names
-// are separated by spaces, as in "a b".
+// hasRoots waits until this host sees exactly the named hosts as roots. A root is a voter or a
+// spare, that is, a host without a relay. The names are separated by spaces, as in "a b".
 func (h *gossiper) hasRoots(want string) {
 	h.all.t.Helper()
 	fixture.Eventually(h.all.t, h.config.Name+" knows the roots "+want, func() bool {

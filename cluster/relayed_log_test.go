@@ -105,9 +105,8 @@ func TestRelayedSnapshotReplacesEntriesOfDeposedLeader(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2]")
 }
 
-// A follower may receive a snapshot from a relay while the leader is still sending it entries. The
-// follower must accept the leader's message even if the snapshot already covers some of its
-// entries.
+// A follower may install a snapshot from a relay while the leader is still sending it entries. The
+// follower must accept those entries even if the snapshot already covers some of them.
 func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	installFromRelay(t, n, sessionEntries(1, 1, 2, 2))
@@ -124,10 +123,10 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }
 
-// A host must initially reject a message whose first entry would replace a stored one. Raft checks
-// only the term of the preceding entry, which can match even in diverged logs. The rejection makes
-// the leader resend that entry for a full comparison. The leader may have compacted the entry, so
-// the host must accept the same message if it arrives again.
+// A host must reject a message that would overwrite its log, the first time that the message
+// arrives. This makes the leader resend one earlier entry, which the host compares with its own to
+// detect diverged logs. If the same message arrives again, the host must accept it, because the
+// leader may have compacted the earlier entry.
 func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	for attempt, want := range []bool{false, true} {
@@ -142,9 +141,9 @@ func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	}
 }
 
-// The transport may decide to reject a message that conflicts with the log while raft is still
-// processing the previous message. Once raft has finished, the log may have changed so that there
-// is no conflict. The response must still be a rejection, because the new entries were not stored.
+// A follower must never acknowledge entries that it did not store. In this test, the transport
+// decides to reject a conflicting message while raft is still processing an earlier one. The
+// rejection must stand even if the earlier message removes the conflict.
 func TestRejectedMessageIsNeverAcknowledged(t *testing.T) {
 	var isArmed atomic.Bool
 	blocked := make(chan struct{})

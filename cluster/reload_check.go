@@ -173,11 +173,11 @@ func isRemoteAddress(address string) bool {
 	return ip != nil && !ip.IsLoopback()
 }
 
-// checkCredentials checks that other hosts accept the given wire.Port's TLS settings and this
-// process's user. It connects to each address, and returns an error if some host rejects the
-// connection for either reason and none accepts it. If the shared secrets are being rotated, even a
-// single rejection is an error, because it means that the rejecting host missed a step of the
-// rotation.
+// checkCredentials connects to each address to check that other hosts accept this daemon's TLS
+// settings and user. It returns an error if at least one host rejects them and none accepts them.
+//
+// During a rotation of the shared secrets, even one rejection is an error. It means that the
+// rejecting host missed a step of the rotation.
 func checkCredentials(ctx context.Context, port *wire.Port, addresses []string, secretsChange bool) error {
 	results := make(chan error, len(addresses))
 	for _, address := range addresses {

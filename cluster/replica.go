@@ -57,8 +57,8 @@ func (r *replica) logEnd() (end logEnd) {
 }
 
 // proposeAndWait proposes a command as the leader, and waits until it is applied or leadership
-// ends. It takes no context on purpose: if the caller gave up early, the next membership change
-// would be based on a state that lacks this command.
+// ends. It deliberately takes no context. Its callers make membership changes one at a time, and
+// each change must see the result of the previous one.
 func (r *replica) proposeAndWait(c *statepb.Command) error {
 	done := make(chan error, 1)
 	if err := r.router.ProposeAsLeader(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err }); err != nil {
@@ -72,7 +72,8 @@ func (r *replica) proposeAndWait(c *statepb.Command) error {
 	}
 }
 
-// explainProposalError wraps a raft error in storage.ErrNoSpace if the disk is full.
+// explainProposalError returns an error that wraps both storage.ErrNoSpace and err if the disk is
+// full. Otherwise it returns err unchanged.
 func (r *replica) explainProposalError(err error) error {
 	if r.data.FullError() != nil {
 		return fmt.Errorf("%w: %w", storage.ErrNoSpace, err)
@@ -82,8 +83,8 @@ func (r *replica) explainProposalError(err error) error {
 
 // leaseHolder must be implemented by a Host that calls Node.Renew.
 type leaseHolder interface {
-	// RenewLease extends the session's lease. The lease is measured from the time when the Host
-	// requested the renewal, which is the timestamp that it passed to Node.Renew.
+	// RenewLease extends the session's lease. The stamp argument is the timestamp that the Host
+	// passed to Node.Renew. The lease is measured from that time.
 	RenewLease(session uint64, stamp int64)
 }
 
@@ -114,5 +115,6 @@ func (r *replica) entriesAfter(index, last uint64) (list []Entry, err error) {
 	return list, nil
 }
 
-// errCompacted means that the requested entries have been compacted into a snapshot.
+// errCompacted is returned by Node.EntriesAfter if some entries in the range have been compacted
+// into a snapshot.
 var errCompacted = errors.New("a snapshot has replaced them")

@@ -7,12 +7,11 @@ import (
 )
 
 // retireIfReplaced permanently stops this host if its cluster has been replaced by one that was
-// restored from a snapshot. It is called when dialing a member's address reaches another cluster.
-// If this host kept running, both clusters would grant the same locks.
+// restored from a snapshot. If this host kept running, both clusters would grant the same locks.
 //
-// Only connections that this host opens to members' addresses count. Someone who restores a
-// snapshot elsewhere therefore cannot stop a cluster by connecting to it or by appearing in its
-// gossip.
+// It is called only when this host dials a member and finds another cluster at that address.
+// Incoming connections and gossip never trigger it. Otherwise anyone who restored a snapshot
+// elsewhere could stop the original cluster.
 func (n *Node) retireIfReplaced(address, cluster string) {
 	if !storage.Replaces(cluster, n.Identity().Cluster) || n.Err() != nil {
 		return

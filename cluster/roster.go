@@ -66,8 +66,8 @@ func (r *roster) voters() (all []raft.ServerID) {
 	return all
 }
 
-// mayBeRelayed reports whether a host may follow a relay: it is on the host list, and the format
-// level supports relays.
+// mayBeRelayed reports whether a host is allowed to follow a relay. The host must be on the host
+// list, and the format level must support relays.
 func (r *roster) mayBeRelayed(id string) bool {
 	view := r.replica.view()
 	_, listed := view.Host(id)

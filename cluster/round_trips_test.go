@@ -20,9 +20,9 @@ import (
 	"github.com/lockfs/lockfs/tests/simnet"
 )
 
-// roundTrip is the simulated network's round trip time. It is so short that no lock is held long
-// enough to be reported to the cluster. The log entry for such a report could delay a command by
-// part of a round trip, and distort the counts.
+// roundTrip is the simulated network's round trip time. It is short so that no lock gets old enough
+// for its host to send a report. A report's log entry could delay other commands, and distort the
+// measured number of round trips.
 const roundTrip = 2 * time.Millisecond
 
 // TestRoundTrips checks how many network round trips each of trips.Operations takes, using the real

@@ -87,8 +87,7 @@ func TestRemovedCorrections(t *testing.T) {
 	}
 }
 
-// apply returns the contents of r.file with r.edits applied. The edits disable one of our
-// workarounds for the raft library.
+// apply returns the contents of r.file with r.edits applied.
 func (r removal) apply(t *testing.T) string {
 	b, err := os.ReadFile(r.file)
 	must(t, err)

@@ -163,8 +163,9 @@ type raftProgress struct {
 	term, applied, snapshot uint64
 }
 
-// checkRaft checks that raft's counters have not decreased, and that its configuration matches that
-// of other hosts at the same index. It runs on the goroutine that drives the simulation.
+// checkRaft checks that n's term, applied index and snapshot index have not decreased. It also
+// checks that hosts at the same log index have the same Raft configuration. It runs on the
+// goroutine that drives the simulation.
 func (d *simDaemon) checkRaft(n *Node) {
 	was, now := d.seen, d.seen
 	now.node, now.term, now.applied = n, n.replica.raft.CurrentTerm(), n.replica.raft.AppliedIndex()
@@ -190,8 +191,8 @@ func (d *simDaemon) checkVote(n *Node) {
 	}
 }
 
-// checkNewLeader checks that a node that has just won an election is a legitimate leader, and that
-// its predecessor can no longer verify its leadership.
+// checkNewLeader checks that a node that has just won an election is a legitimate leader. It also
+// checks that VerifyLeader fails on the previous leader.
 func (d *simDaemon) checkNewLeader(node *Node) {
 	s, term := d.sim, node.replica.raft.CurrentTerm()
 	s.history.noteLeader(d.name, term, node.replica.logEnd().index)

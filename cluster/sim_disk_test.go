@@ -25,8 +25,9 @@ type simDisk struct {
 	changed   chan struct{} // closed and replaced when trouble changes
 	trap      *diskTrap
 	hasFailed bool // some operation has failed
-	// isClosing suspends all simulated disk failures. Otherwise a closing node would give up
-	// waiting for the disk, and leak goroutines.
+	// isClosing is true while the node is shutting down. The simulated disk works normally during
+	// that time, because a node that closes with a failing disk would leave blocked goroutines
+	// behind.
 	isClosing bool
 	isLeft    bool // the process was killed, so its operations no longer matter
 	reads     int  // number of entries read
@@ -60,14 +61,14 @@ func (t diskTrouble) errorOf(kind storage.OperationKind) error {
 	return nil
 }
 
-// diskTrap lets a test inject a fault at a precise moment. The first function selects a disk
-// operation, and the second runs just before the next such operation.
+// diskTrap lets a test inject a fault at a precise moment. Its spring function runs once, just
+// before the next disk operation that satisfies the trap's predicate.
 type diskTrap struct {
 	matches func(storage.Operation) bool
 	spring  func()
 }
 
-// segmentOnDisk tracks which contents of a log segment are durable.
+// segmentOnDisk tracks which writes to a log segment have been synced.
 type segmentOnDisk struct {
 	durable []byte      // the synced contents; the rest of the file is zeros
 	dirty   []diskWrite // writes that the next sync makes durable

@@ -97,8 +97,8 @@ func (r *randomRun) fallBehind(h *simHost) {
 }
 
 // deposeLeader gets another host elected while the current leader keeps writing. Sometimes it first
-// partitions the leader from the other voters. It then heals the partition early, so that the old
-// leader may not have stepped down yet.
+// partitions the leader from the other voters. The partition lasts less than the leader timeout, so
+// the old leader may still believe that it leads when it reconnects.
 func (r *randomRun) deposeLeader(*simHost) {
 	leader := r.leader()
 	if leader == nil {
@@ -234,8 +234,8 @@ func (r *randomRun) trapDisk(h *simHost, moment diskMoment, spring func()) {
 	h.disk.setTrap(&diskTrap{moment.matches, spring})
 }
 
-// trapDisks arranges for a fault to strike just before one of the next few disk operations of the
-// given kind, on whichever host performs it.
+// trapDisks injects a fault just before a disk operation. It picks one of the next few operations
+// that match the moment argument, on any host. The fault hits the host that performs the operation.
 func (r *randomRun) trapDisks(moment diskMoment) {
 	left := choose(r.random, 1, 1, 2, 3, 5)
 	for _, h := range r.hosts {
@@ -294,7 +294,8 @@ func (r *randomRun) transfer(*simHost) {
 	}
 }
 
-// startElection makes h campaign, like a voter that timed out just before it heard from the leader.
+// startElection makes h campaign even if there is a leader. This imitates a voter whose election
+// timer fires just before a heartbeat arrives.
 func (r *randomRun) startElection(h *simHost) {
 	if n := h.node(); n != nil && n.replica.raft.State() != raft.Leader {
 		r.goroutines.Go(func() { n.elector.startElection("") })
@@ -316,8 +317,9 @@ func (r *randomRun) join(*simHost) {
 	}
 }
 
-// growWhileAway adds two hosts while one voter is down, so that this voter's configuration becomes
-// stale. It then selects the other original voters as the next hosts to fail.
+// growWhileAway tests elections with a stale configuration. It powers off one voter, and adds two
+// hosts in its absence. It then marks the other existing voters to fail next, so that an election
+// may depend on the absent voter and the new hosts.
 func (r *randomRun) growWhileAway(*simHost) {
 	if leader := r.leader(); leader != nil && len(r.otherVoters(leader)) > 0 {
 		followers := r.otherVoters(leader)

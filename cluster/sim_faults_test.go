@@ -227,8 +227,8 @@ func TestVoterThatIsAboutToLoseItsVoteBlocksNoElection(t *testing.T) {
 	})
 }
 
-// One of two voters leaves, and the other fails as soon as the first has stopped. After a restart,
-// the remaining voter must be able to commit on its own.
+// In a cluster of two voters, B leaves, and A crashes as soon as B has stopped. When A restarts, it
+// must be able to commit without B.
 func TestHostThatHasLeftIsNotNeeded(t *testing.T) {
 	simulateFault(t, 2, nil, func(s *simulation, h []*simHost) {
 		leaver, disk := h[1].node(), h[0].disk
@@ -404,9 +404,9 @@ func TestSessionOutlivesNewAddressBesideFailure(t *testing.T) {
 	}
 }
 
-// An entry that a restarted daemon finds in the page cache must be on disk before it is committed.
-// The only host is killed between a write and its fsync, or after a failed fsync. The next daemon
-// commits that entry, which must then survive a power failure.
+// A restarted daemon may find an entry that is only in the page cache, and must sync that entry
+// before committing it. This test kills a single-host cluster before an fsync, or after a failed
+// one. The next daemon commits the unsynced entry, which must then survive a power failure.
 func TestRecoveredEntriesAreOnDisk(t *testing.T) {
 	for _, trouble := range []diskTrouble{diskHangs, diskFailsSync} {
 		t.Run(string(trouble), func(t *testing.T) {

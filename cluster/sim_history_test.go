@@ -150,8 +150,8 @@ func (h *simHistory) hasAsked(candidate string, term uint64) bool {
 	return h.requests[voteRequest{candidate, term}]
 }
 
-// noteAcknowledged checks that a write was applied before it was acknowledged. From then on,
-// noteApplied ensures that no host skips the write.
+// noteAcknowledged records that a write was acknowledged, and fails the test if no host has applied
+// it. A separate check in noteApplied catches any host that later skips the write.
 func (h *simHistory) noteAcknowledged(host string, number uint64, began time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 // These tests check that a cluster manages itself while disks fill up and machines come and go.
 // Random runs inject the same faults.
 
-// turnMinorityOff powers off a minority of the voters, and waits about as long as the leader would
-// before demoting them.
+// turnMinorityOff powers off a minority of the voters. It then waits roughly until the leader is
+// due to demote them.
 func (r *randomRun) turnMinorityOff(*simHost) {
 	if leader := r.leader(); leader != nil {
 		followers := r.otherVoters(leader)
@@ -85,9 +85,9 @@ func TestVotersThatAreGoneLoseTheirVotes(t *testing.T) {
 	})
 }
 
-// Two of five voters stop long before the other three, so they are demoted while they are down.
-// Later, those two restart together with one of the last three. The running hosts form a majority
-// of the original five voters, but they must not elect a leader.
+// Voters d and e stop first, and are demoted while they are down. Voters a, b and c stop later.
+// Then c, d and e restart. They form a majority of the original five voters, but must not elect a
+// leader, because only one of them is still a voter.
 func TestLastVotersAreNeededAfterASlowShutdown(t *testing.T) {
 	simulateFault(t, 5, fiveVoters, func(s *simulation, h []*simHost) {
 		h[3].powerOff()

@@ -61,9 +61,9 @@ const (
 	hangTTL     = 7 * time.Second
 )
 
-// outliveLeader makes the leader fail at a random point between two heartbeats. The cluster must
-// commit again within the given time limit, and the other hosts must keep their sessions. It
-// returns false if the cluster has too few voters for this check.
+// outliveLeader checks that the cluster survives a leader failure at a random point between two
+// heartbeats. The cluster must commit again within the time limit, and the other hosts must keep
+// their sessions. The result is false if there are too few voters to run the check.
 func (s *simulation) outliveLeader(limit time.Duration, fail func(leader *simHost)) (suits bool) {
 	s.t.Helper()
 	leader, followers := s.settle()
@@ -184,8 +184,8 @@ func putSpareAhead(s *simulation) bool {
 	return false
 }
 
-// stallSnapshot makes the leader fail while it is sending a snapshot to a voter that the next
-// quorum needs. It checks that the cluster promptly commits again.
+// stallSnapshot makes the leader fail while it is sending a snapshot to one of the other two
+// voters. The cluster must promptly commit again, although it needs that voter for a quorum.
 func stallSnapshot(s *simulation) bool {
 	leader, followers := s.settle()
 	if len(followers) != 2 {

@@ -53,9 +53,9 @@ type simFault struct {
 	sequel *sequel // may be nil
 }
 
-// sequel lists the kinds of disk operations and messages that typically follow a fault. A random
-// run uses it to inject a second fault just as one of them occurs, which would rarely happen by
-// chance.
+// sequel lists the disk operations and messages that typically occur during recovery from a fault.
+// A random run uses the list to inject a second fault in the middle of the recovery. Purely random
+// timing would rarely hit those moments.
 type sequel struct {
 	moments  []diskMoment
 	messages []messageKind

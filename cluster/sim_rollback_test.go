@@ -21,11 +21,14 @@ const lostFile = "created-after-the-backup"
 // rollBackDisk restores a voter's disk from an older backup, so that the cluster's history splits
 // in two. It returns false if the number of voters does not suit this scenario.
 //
-// It arranges the worst case. Some voters have been down since the backup, and they form a majority
-// with the restored voter. None of them has the entries committed since then, and all other hosts
-// are partitioned or down. Both histories then go through elections, restarts and snapshots.
-// Afterward, the hosts that are still running must agree or have no leader. No host may have
-// overwritten its copy of the entries that the majority lost.
+// It arranges the worst case:
+//
+//  1. Just under half of the voters go down at the time of the backup, and miss all later entries.
+//  2. They return together with the restored voter, and form a majority that lacks those entries.
+//  3. That majority goes through elections, restarts and snapshots, isolated from the other hosts.
+//
+// After the partition heals, all running hosts must agree on one history, or have no leader. No
+// host may have overwritten its copy of the lost entries.
 //
 // No protocol can keep the cluster from losing entries here, so this must be the last fault of a
 // run.
@@ -81,9 +84,9 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	return true
 }
 
-// backUpDisk returns a copy of the first host's disk. It also powers off the other given hosts and
-// leaves them down, so that they too miss everything after the backup. As a side effect, the
-// daemons propose entries less often from then on.
+// backUpDisk returns a copy of a host's disk, for the caller to restore later. It also powers off
+// the absent hosts, so that they miss all entries after the backup. As a side effect, the daemons
+// propose entries less often from then on.
 func (s *simulation) backUpDisk(restored *simHost, absent ...*simHost) *simDisk {
 	s.logf("back up the disk of %s, while %v are down", restored, absent)
 	restored.powerOff()
@@ -132,8 +135,8 @@ func (s *simulation) leaderAmong(hosts []*simHost) *simHost {
 	return nil
 }
 
-// awaitProgress waits until the given hosts have applied an entry that their leader appends after
-// the call. Unlike awaitCommit, it ignores other hosts, whose history may have diverged.
+// awaitProgress waits until the given hosts' leader appends a new entry and all of them apply it.
+// Unlike awaitCommit, it ignores other hosts, whose history may have diverged.
 func (s *simulation) awaitProgress(hosts []*simHost) {
 	var index uint64
 	s.within(movedCommitLimit, fmt.Sprint("an entry applied by ", hosts), func() bool {
@@ -200,8 +203,8 @@ func cloneSegments(segments map[string]*segmentOnDisk) map[string]*segmentOnDisk
 }
 
 // After a voter's disk is rolled back, the cluster must not keep running with two different
-// histories, so some host must stop. One of the four hosts in this test follows a relay. It keeps
-// its log only in memory, and so loses the log when it restarts.
+// histories, so some host must stop. The test includes a host that follows a relay, to cover hosts
+// that keep their log in memory and lose it on a restart.
 func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	for seed := range numberOf(t, "LOCKFS_CLUSTER_ROLLBACKS", 8) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -228,9 +231,9 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 }
 
 // A host that keeps its log in memory must notice if the cluster has lost entries that the host had
-// applied. In this test, the host restarts from a snapshot that contains a file that the cluster
-// has lost. The cluster's log has the same term at the snapshot's index, and extends beyond it.
-// Only the checksum in the host's storage.AppliedMark therefore reveals the difference.
+// applied. In this test, the host restarts from a snapshot that includes the lost entries. The
+// cluster's new log is longer, and has the same term at the snapshot's index. The only detectable
+// difference is the checksum in the host's storage.AppliedMark.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()
@@ -268,9 +271,9 @@ func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	})
 }
 
-// A host must notice that the cluster has lost entries that the host had applied, even if there is
-// no entry to compare. In this test, the host has compacted its log beyond the end of the leader's
-// log.
+// A host must notice that the cluster has lost entries that the host had applied, even if its log
+// does not overlap the leader's. In this test, the host has compacted its log beyond the end of the
+// leader's log.
 func TestHostAheadOfTheLeaderNoticesLostHistory(t *testing.T) {
 	options := func(o *simOptions) { o.ttl, o.limits.Entries, o.limits.TrailingEntries = 30*time.Second, 500, 1 }
 	simulateFault(t, 3, options, func(s *simulation, _ []*simHost) {

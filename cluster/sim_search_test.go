@@ -9,10 +9,11 @@ import (
 // In these tests, simulated hosts search for a relay or the leader among hosts that cannot help
 // them.
 
-// When the leader's disk hangs, hosts must stop using that leader as their relay. Raft cannot step
-// down while it is blocked on the disk, so the old leader might keep reporting that the cluster has
-// a leader. No other host reports that until a successor is elected. Every host that searches for a
-// relay meanwhile would therefore choose the old leader.
+// When the leader's disk hangs, hosts must stop using that leader as their relay.
+//
+// Hosts choose a relay that claims to be in contact with a leader. Raft cannot step down while it
+// is blocked on the disk, so the old leader might keep making that claim. Until a successor is
+// elected, it would be the only eligible relay.
 func TestRelayedHostsLeaveALeaderWhoseDiskHangs(t *testing.T) {
 	relayed := func(o *simOptions) { o.spares, o.ttl = NoSpares, hangTTL }
 	simulateFault(t, 7, relayed, func(s *simulation, h []*simHost) {

@@ -74,7 +74,7 @@ type simHost struct {
 	disk        *simDisk
 	daemon      *simDaemon // nil after a kill
 
-	// As of when the host was last seen running:
+	// The following fields were recorded when the host was last seen running.
 	voters int // number of voters in its configuration
 	logEnd uint64
 }
@@ -376,9 +376,8 @@ func (h *simHost) start() {
 	s.goroutines.Go(func() { d.run(ctx) })
 }
 
-// daemonLog is a log handler that drops noise. It drops all messages from killed daemons. Each of
-// the simulation's writes opens a short-lived session, so it also drops messages about the expiry
-// of those sessions.
+// daemonLog is a log handler that drops noise: all messages from killed daemons, and messages about
+// the expiry of the short-lived sessions that simulated writes open.
 type daemonLog struct {
 	slog.Handler
 	daemon *simDaemon

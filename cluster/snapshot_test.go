@@ -20,7 +20,8 @@ import (
 	"github.com/lockfs/lockfs/tests/fixture"
 )
 
-// diskUse returns the bytes allocated below a directory, excluding the reserve file.
+// diskUse returns the bytes allocated below a directory. It excludes the file named "reserve",
+// which only sets space aside in case the disk fills up.
 func diskUse(dir string) int64 {
 	var sum int64
 	_ = filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {

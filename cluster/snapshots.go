@@ -56,8 +56,8 @@ func (r *replica) takeSnapshot() error {
 	})
 }
 
-// disconnectLeader aborts an incoming snapshot by closing the connections to its sender, which is
-// this host's relay or else the leader.
+// disconnectLeader aborts an incoming snapshot by closing the connections to the host that is
+// sending it. The sender is this host's relay if it has one, and the leader otherwise.
 func (n *Node) disconnectLeader(reason string) {
 	n.disconnect(cmp.Or(raft.ServerID(n.relayState.relayID()), n.replica.trans.Leader().ID), reason)
 }
@@ -68,8 +68,8 @@ func (n *Node) disconnect(sender raft.ServerID, reason string) {
 	n.roster.port.Drop(string(sender))
 }
 
-// setTrailingLogs sets how many entries raft keeps when it compacts the log after the next
-// snapshot, even though the snapshot covers them.
+// setTrailingLogs sets how many old entries raft keeps when it compacts the log after the next
+// snapshot.
 func (r *replica) setTrailingLogs(entries uint64) error {
 	return r.raft.ReloadConfig(raft.ReloadableConfig{
 		TrailingLogs: entries, SnapshotInterval: 24 * time.Hour, SnapshotThreshold: 1 << 62,

@@ -16,13 +16,13 @@ import (
 // rootCount returns the target size of the Raft configuration: the voters plus the spares.
 func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 
-// chooseSpares decides whether to add or remove a spare. If the Raft configuration is too large,
-// the first result is the spare to remove. Otherwise, if a spare should be added, the second result
-// lists the live hosts that currently follow a relay, best candidate first.
+// chooseSpares decides whether to add or remove a spare. If the Raft configuration has too many
+// hosts, it returns a spare to remove. If another spare is needed, it returns the candidates, best
+// first. These are live hosts that currently follow a relay.
 //
-// A spare is replaced if it has failed, has stopped or is configured never to vote, provided that a
-// better host is available. The replacement is added first, and a later call returns the old spare
-// for removal.
+// Spares stand by to become voters, so a spare is replaced if it is down or is configured never to
+// vote, provided that a better host is available. The replacement is added first, and a later call
+// returns the old spare for removal.
 func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
 	var worst memberInfo
@@ -55,8 +55,8 @@ func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, nex
 	return "", nil
 }
 
-// reviewSpares makes the next change to the spares, if one is needed, and reports whether it
-// attempted one.
+// reviewSpares adds or removes one spare, if necessary. It returns true if it attempted a change,
+// in which case another review is needed.
 func (v *voteReviewer) reviewSpares(ctx context.Context, hosts []memberInfo) (again bool) {
 	m := v.membership
 	if !m.replica.view().HasRelays() || m.isLeaving.Load() {

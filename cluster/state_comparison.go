@@ -28,8 +28,8 @@ import (
 
 const (
 	comparePeriod = time.Minute // the default of Config.comparePeriod
-	// Hashing the state takes longer as the tree grows. The interval between comparisons is
-	// therefore at least periodsPerHash times the duration of one hash.
+	// periodsPerHash limits the cost of hashing a large state. The interval between two comparisons
+	// of the hosts' states is at least this many times the duration of one hash.
 	periodsPerHash   = 100
 	maxComparedHosts = 64 // per round; the remaining hosts are compared in later rounds
 )
@@ -127,9 +127,9 @@ func (c *stateComparer) compareAsLeader(l *leadership) {
 	}
 }
 
-// queryNextHosts sends a Status request to the hosts at the front of the given list, and returns
-// the remaining ones. It queries at most maxComparedHosts hosts. If the request contains the
-// leader's digest, queryNextHosts checks each host's digest against the leader's.
+// queryNextHosts sends the request to the first maxComparedHosts hosts in the list, and returns the
+// rest of the list. The request may carry a hash of the leader's state. If so, that hash is
+// compared with the one in each response.
 func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRequest) (rest []string) {
 	var calls sync.WaitGroup
 	round := min(len(due), maxComparedHosts)
@@ -145,8 +145,8 @@ func (c *stateComparer) queryNextHosts(due []string, request *clusterpb.StatusRe
 }
 
 // handleDigestRequest does this host's part of a state comparison, and returns the latest digest
-// (hash) of this host's state. If the leader's request names a future index, it arranges to compute
-// a digest at that index. If the request contains the leader's digest, it compares the two digests.
+// (hash) of this host's state. The leader's request can ask for two things: to hash the state at a
+// future log index, and to compare the latest digest with the leader's.
 func (c *stateComparer) handleDigestRequest(leader string, request *clusterpb.StatusRequest) *clusterpb.StateDigest {
 	if request.HashAt > c.replica.stateIndex() {
 		c.replica.machine.CaptureViewAt(request.HashAt)

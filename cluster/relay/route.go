@@ -18,8 +18,8 @@ func (r Route) Extend(host string) Route {
 	return Route{Path: append(slices.Clip(r.Path), host), HasContact: r.HasContact}
 }
 
-// Admits reports whether the given host may receive the log through the last relay in r. The host
-// may connect either to that relay or to one of the relay's followers.
+// Admits reports whether the given host may follow the last relay in r, directly or indirectly. The
+// route must be working, must not be too long, and must not already contain the host.
 func (r Route) Admits(host string) bool { return r.HasContact && r.canReach(host) }
 
 // canReach reports whether the given host can be appended to this chain of relays without creating

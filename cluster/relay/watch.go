@@ -61,9 +61,11 @@ func (w *Watch) NoteMessage(now int64, route Route) {
 	w.route, w.lastMessage = route, now
 }
 
-// Check returns the reason to abandon the relay, or nil if there is none. Unless the relay is
-// unresponsive, hosts that are deeper in the tree wait longer before they give up. The host
-// directly below a failure therefore switches relays first, and its own followers need not switch.
+// Check returns the reason to abandon the relay, or nil if there is none.
+//
+// Relays can form a chain, and hosts further down the chain wait longer before they give up. The
+// host nearest to a failure therefore switches relays first, and its own followers need not switch.
+// If the relay does not respond at all, the timeout is the same for every host.
 func (w *Watch) Check(now int64, p Progress) error {
 	if p.Committed > w.progress.Committed || w.progress.Committed >= w.progress.LeaderIndex {
 		w.lastProgress = now

@@ -26,7 +26,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // every entry is checked each time it is read.
 type entryCodec struct{}
 
-// codecID identifies this encoding in each segment's header. Any change to it needs a new ID.
+// codecID identifies the entry encoding in each segment's header. If the encoding changes, it needs
+// a new ID.
 const codecID = wal.FirstExternalCodecID + 0x1f501
 
 // entryHeader is the size of an encoded entry's checksum and size fields.
@@ -84,7 +85,8 @@ func (entryCodec) Decode(b []byte, l *raft.Log) error {
 	return nil
 }
 
-// varints decodes varints from the front of b. bad is set once one is truncated or malformed.
+// varints decodes a sequence of varints from a byte slice. A truncated or malformed varint sets its
+// "bad" flag.
 type varints struct {
 	b   []byte
 	bad bool

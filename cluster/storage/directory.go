@@ -244,8 +244,9 @@ func (d *Directory) MarkStopped() error {
 // host has a log on disk, it never moves back to memory.
 func (d *Directory) IsLogOnDisk() bool { return !d.Log.inMemory() }
 
-// KeepLogInMemory makes the host keep its log in memory, including after a restart. It does nothing
-// if the host already has a log; IsLogOnDisk reports the outcome.
+// KeepLogInMemory makes a new host keep its log in memory, even after a restart. It does nothing if
+// the host has already stored entries or a snapshot. Call IsLogOnDisk to find out where the log is
+// kept.
 func (d *Directory) KeepLogInMemory() error {
 	if d.hadLog {
 		return nil
@@ -369,8 +370,9 @@ func (d *Directory) checkSpaceToInstall() error {
 	return err
 }
 
-// noteInstall durably records that a snapshot from the leader, at the given format level, is about
-// to replace the log. After a crash, this lets Verify recognize the old log as obsolete.
+// noteInstall durably records that a snapshot from the leader is about to replace the log. After a
+// crash, this lets Verify recognize the old log as obsolete. noteInstall also raises the data
+// directory's format level to the given level, which is the snapshot's.
 func (d *Directory) noteInstall(by installedSnapshot, level uint32) error {
 	if err := d.RaiseFormat(level); err != nil {
 		return err

@@ -65,9 +65,9 @@ func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclo
 	return l, err
 }
 
-// open repairs the log's files and opens them. The caller passes true to skip the repair if the log
-// was closed cleanly. If the repair fails, open returns that error but opens the files anyway, so
-// that the log can still be read and compacted.
+// open repairs the log's files and opens them. The isWhole argument means that the log was closed
+// cleanly and needs no repair. If the repair fails, open returns that error but opens the files
+// anyway, so that the log can still be read and compacted.
 func (l *DiskLog) open(isWhole bool) error {
 	var unrepaired error
 	if !isWhole {
@@ -85,10 +85,11 @@ func (l *DiskLog) open(isWhole bool) error {
 // repairTail repairs the last segment after a crash or a failed append. If that segment is full, it
 // starts the next one.
 //
-// A torn batch is overwritten with zeros, so that no part of it can later be mistaken for entries.
-// The last complete batch is rewritten too, because it may exist only in the page cache and raft is
-// about to acknowledge it. Syncing alone is not enough: after a failed sync, Linux marks the pages
-// clean.
+// A partially written batch is overwritten with zeros, so that it cannot be mistaken for entries.
+//
+// The last complete batch may exist only in the page cache, but raft will assume that it is
+// durable. It is therefore written again. A sync alone might write nothing, because Linux marks
+// pages as clean even after a failed sync.
 func (l *DiskLog) repairTail() error {
 	list, err := l.list.store.segments()
 	if err != nil {
@@ -358,9 +359,8 @@ func (l *DiskLog) read(index uint64, e *raft.Log) error {
 	return err
 }
 
-// DeleteRange deletes entries from either the start or the end of the log. Raft deletes from the
-// start to compact the log after a snapshot. That frees space on a full disk, so it works even
-// while appends are failing.
+// DeleteRange deletes entries from either the start or the end of the log. Deleting from the start
+// must work even while appends are failing, because that is how raft frees space on a full disk.
 func (l *DiskLog) DeleteRange(first, last uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -415,8 +415,8 @@ func (l *DiskLog) useMemory(m *memoryLog) {
 	l.memory = m
 }
 
-// toMemory switches an empty log to memory, and does nothing if the log is not empty. Before it
-// switches, it calls the record callback, which must persist the decision.
+// toMemory switches the log to in-memory storage. It does nothing unless the log is empty. Before
+// switching, it calls the given function, which must persist the decision.
 func (l *DiskLog) toMemory(m *memoryLog, record func() error) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -279,8 +279,8 @@ func TestDiskLogModel(t *testing.T) {
 	})
 }
 
-// If the very first start crashes after creating a segment file but before storing the segment
-// list, entries that are appended after the next start must not be lost.
+// A new host may crash after creating its first segment file but before storing the segment list.
+// Entries that it appends after restarting must not be lost.
 func TestFirstSegmentOutlivesACrashedFirstStart(t *testing.T) {
 	dir := t.TempDir()
 	must(t, os.Mkdir(filepath.Join(dir, logName), 0o700))

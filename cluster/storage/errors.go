@@ -38,8 +38,8 @@ type versionError struct{ text string }
 func (e *versionError) Error() string        { return e.text }
 func (e *versionError) Is(target error) bool { return target == state.ErrNewerVersion }
 
-// damageError reports corruption. Paths in its text are relative to the data directory, which the
-// caller is expected to mention.
+// damageError reports corruption. Paths in its text are relative to the data directory, so the
+// caller should add that directory's name to the message.
 type damageError struct {
 	text  string
 	cause error

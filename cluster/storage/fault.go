@@ -19,7 +19,7 @@ type Operation struct {
 // OperationKind says what an Operation does.
 type OperationKind string
 
-// The kinds of operations.
+// The kinds of disk I/O that a Fault can intercept in tests.
 const (
 	OpAllocate OperationKind = "allocate" // create a log segment
 	OpOpen     OperationKind = "open"     // open a segment for writing

@@ -16,7 +16,8 @@ const allSlots = math.MaxInt32
 
 func newIOLock() ioLock { return ioLock{semaphore.NewWeighted(allSlots)} }
 
-// The errors below can be ignored, because Acquire fails only if its context is canceled.
+// Lock locks l for writing. Like RLock, it ignores the semaphore's error, which can occur only if
+// the context is canceled.
 func (l ioLock) Lock()    { _ = l.slots.Acquire(context.Background(), allSlots) }
 func (l ioLock) Unlock()  { l.slots.Release(allSlots) }
 func (l ioLock) RLock()   { _ = l.slots.Acquire(context.Background(), 1) }

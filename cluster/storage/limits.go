@@ -2,8 +2,9 @@ package storage
 
 // Limits bound the log's disk usage, and with it the startup time.
 type Limits struct {
-	// A snapshot is taken once this many entries, or this many bytes of entries, have been
-	// appended. If the last snapshot is larger than Bytes, both limits scale up in proportion.
+	// Entries and Bytes limit how much is appended to the log between snapshots. Reaching either
+	// limit triggers a snapshot. If the last snapshot is N times larger than the Bytes field, both
+	// limits are multiplied by N.
 	Entries uint64
 	Bytes   int64
 

@@ -177,8 +177,8 @@ func inUseError(lock *os.File) error {
 		"or give this one a directory of its own with --data-dir (and --bind)", describeHolder(lock))}
 }
 
-// describeHolder returns the PID stored in a lock file and that process's command line, in
-// parentheses, for use in an error message. It returns "" if the file contains no PID.
+// describeHolder describes the process whose PID is stored in a lock file, for use in an error
+// message. The result looks like " (pid 42: lockfs mount)", or is empty if the file has no PID.
 func describeHolder(h *os.File) string {
 	b := make([]byte, 32)
 	n, _ := h.ReadAt(b, 0)
@@ -193,8 +193,8 @@ func describeHolder(h *os.File) string {
 	return fmt.Sprintf(" (pid %d)", pid)
 }
 
-// writePID writes this process's PID to the lock file, so that a daemon that fails to get the lock
-// can report who has it. It returns nil if the write fails because the disk is full.
+// writePID writes this process's PID to the lock file, so that another daemon can report who holds
+// the lock. The PID is only informational, so a write error from a full disk is ignored.
 func (l *dirLock) writePID() error {
 	if err := l.h.Truncate(0); err != nil {
 		return err

@@ -39,8 +39,8 @@ func SaveLogEnd(w io.Writer, dir string) error {
 }
 
 // A Replay applies log entries outside of raft, whether or not they were committed. If an entry
-// crashes the state machine, the Replay keeps the state from before that entry. From then on, it
-// counts commands instead of applying them.
+// crashes the state machine, the Replay keeps the state from before that entry. It only counts the
+// remaining commands, so that a backup can say how many were left out.
 type Replay struct {
 	View *state.View // the state after the last applied entry
 	End  LogPosition // position of the last entry seen, applied or not
@@ -76,7 +76,7 @@ func (r *Replay) Apply(index uint64, entry []byte) error {
 	return err
 }
 
-// Save writes the replayed state as a backup, in the format of SaveSnapshot.
+// Save writes r.View as a backup, in the format of SaveSnapshot.
 func (r *Replay) Save(w io.Writer, id Identity) error {
 	return SaveSnapshot(w, r.View, SnapshotInfo{
 		Cluster: id.Cluster, Host: id.Name, Index: r.View.Index(), Created: time.Now().UTC(), LogEnd: &r.End, LeftOut: r.omitted,

@@ -58,8 +58,8 @@ func (f *logFiles) prepare(info types.SegmentInfo) error {
 	return atomicfile.SyncDir(f.dir)
 }
 
-// removeLeftover removes any file that a crash has left behind for a segment that is not listed
-// yet.
+// removeLeftover removes the given segment's file, if it exists. A crash can leave such a file
+// behind before the segment has been added to the stored list of segments.
 func (f *logFiles) removeLeftover(info types.SegmentInfo) error {
 	if err := os.Remove(filepath.Join(f.dir, segment.FileName(info))); !errors.Is(err, os.ErrNotExist) {
 		return err
@@ -144,8 +144,8 @@ func (f *segmentFile) WriteAt(b []byte, off int64) (int, error) {
 	return n, err
 }
 
-// blockSlack is the extra space that a file system may need for a write, for partially filled
-// blocks and metadata.
+// blockSlack is the extra disk space that a write may need beyond its length. It allows for
+// partially filled blocks and file system metadata.
 const blockSlack = 64 << 10
 
 // Sync flushes the segment with fdatasync. A full fsync would also write the timestamps, which

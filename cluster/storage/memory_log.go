@@ -12,20 +12,20 @@ import (
 type memoryLog struct {
 	entries []*raft.Log // consecutive indexes
 	bytes   int64       // total size of entries, including entryOverhead
-	// wasTruncated is set after the end of the log has been deleted. The next append is then exempt
-	// from maxEntries and maxBytes. Raft retries that append until it succeeds, and cannot take a
-	// snapshot while it is stuck, so a full log would never be compacted.
+	// wasTruncated is set after the end of the log has been deleted, and exempts the next append
+	// from the size limits. Without the exemption, a full log would deadlock raft. That append
+	// would be retried forever, which would block the snapshot that is needed to free space.
 	wasTruncated bool
 
-	// These functions return the limits on the log's size. Snapshots normally keep the log far
-	// below them. If the log rejects entries because it is full, the leader resends the entries.
+	// maxEntries and maxBytes return the limits on the log's size. Compaction normally keeps the
+	// log far smaller. A full log rejects new entries, and the leader resends them.
 	maxEntries func() int
 	maxBytes   func() int64
 	onFull     func() // requests a snapshot; may be nil
 }
 
-// memorySlack sets the maximum size of the in-memory log, as a multiple of the size that it
-// normally reaches between two snapshots. The limit matters only while snapshots cannot be written.
+// memorySlack lets the in-memory log grow to this many times its normal peak size. The log gets
+// that large only while snapshots cannot be written.
 const memorySlack = 4
 
 var errMemoryFull = errors.New("the in-memory log is full, because no snapshot could be written to compact it")

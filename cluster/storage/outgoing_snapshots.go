@@ -15,15 +15,15 @@ type outgoingSnapshots struct {
 	mu      sync.Mutex
 	opening int // number of Open calls in progress
 	open    map[*outgoingSnapshot]struct{}
-	// The sent map has an expiry time for the index of each recently sent snapshot. Until that
-	// time, the log keeps the entries that follow the snapshot.
+	// This map is keyed by the log index of each recently sent snapshot. The value says until when
+	// the log must keep the entries that follow the snapshot.
 	sent map[uint64]time.Time
 }
 
 // keepAfterSending is how long the entries that follow a snapshot are kept after it has been sent.
 const keepAfterSending = 10 * time.Second
 
-// outgoingSnapshot is a snapshot that is being read.
+// outgoingSnapshot is a snapshot that is open for reading, usually to send it to another host.
 type outgoingSnapshot struct {
 	io.ReadCloser
 	all   *outgoingSnapshots

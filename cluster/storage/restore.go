@@ -27,8 +27,8 @@ const restoredTerm = 1
 type RestoreOptions struct {
 	Name string // name of the first host; empty for the machine's hostname
 	// Replaces marks the new cluster as the successor of the snapshot's cluster. A host of the old
-	// cluster then stops permanently if it dials one of its peers and reaches a host of the new
-	// cluster. If Replaces is false, both clusters can run side by side, as in a recovery drill.
+	// cluster then stops permanently if it finds the new cluster running at a former peer's
+	// address. If Replaces is false, both clusters can run side by side, as in a recovery drill.
 	Replaces bool
 }
 

@@ -60,13 +60,12 @@ func (m *segmentList) GetStable(key []byte) ([]byte, error) { return m.store.Get
 func (m *segmentList) SetStable(key, value []byte) error    { return m.store.Set(key, value) }
 func (m *segmentList) Close() error                         { return nil }
 
-// segmentFiler creates and opens segments for raft-wal, working around two bugs.
+// segmentFiler creates and opens segments for raft-wal, working around two bugs in that library:
 //
-// raft-wal records its default codec in every new segment, whichever codec it was given, and would
-// then reject those segments at the next start. segmentFiler and segmentList substitute the correct
-// one. Also, when raft-wal truncates a segment, it seals it without writing the index that it needs
-// to read the segment after a restart. segmentFiler scans such a segment from start to end, as if
-// it were the tail.
+//   - It labels every new segment with its default codec, and so would reject the segment after a
+//     restart. segmentFiler and segmentList substitute our codec's ID.
+//   - It seals a truncated segment without writing an index, which makes the segment unreadable
+//     after a restart. segmentFiler scans such a segment from start to end instead.
 type segmentFiler struct {
 	*segment.Filer
 	files    *logFiles
@@ -97,9 +96,11 @@ func (f segmentFiler) Open(info types.SegmentInfo) (types.SegmentReader, error) 
 	return f.Filer.Open(info)
 }
 
-// tailSegment wraps the segment being appended to, in order to detect when raft-wal starts
-// switching to a new segment. raft-wal calls Sealed after each append. If the segment is full,
-// raft-wal then creates the next one in another goroutine.
+// tailSegment wraps the last segment to detect when raft-wal starts switching to a new one. DiskLog
+// must not modify the log during that switch (see the rotation type).
+//
+// raft-wal calls Sealed after each append. If the result is true, it creates the next segment in
+// another goroutine.
 type tailSegment struct {
 	types.SegmentWriter
 	rotation *rotation

@@ -235,9 +235,8 @@ func checkHeader(b []byte, info types.SegmentInfo) error {
 }
 
 // isTorn reports whether the invalid data at the given byte offset could be an append that a crash
-// interrupted, rather than corruption. An interrupted append must be the last one in the segment.
-// Its records (frames) must also have valid headers and lengths, up to the first sector that was
-// not written.
+// interrupted, rather than corruption. It checks that no complete append follows the data. It also
+// checks that the data is well formed up to the first unwritten sector.
 func isTorn(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	if hasBatchAfter(b, start, info, next) {
 		return false
@@ -300,8 +299,8 @@ func lacksSector(b []byte, start, from, to int64) bool {
 }
 
 // hasBatchAfter reports whether the segment contains a complete, valid append anywhere after the
-// given byte offset. The append counts only if its first entry has a higher index than the one
-// expected at that offset, which is the last argument.
+// given byte offset. The last argument is the log index that was expected at the offset. Only an
+// append that starts at a higher index counts.
 func hasBatchAfter(b []byte, start int64, info types.SegmentInfo, next uint64) bool {
 	for at := start + segFrame; at+2*segFrame < int64(len(b)); at += segFrame {
 		if b[at] != frameEntry || b[at+1]|b[at+2]|b[at+3] != 0 {

@@ -57,12 +57,12 @@ func (s *SnapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 // one go would stall log appends, and thus all lock requests, for several tenths of a second.
 const freeStep = 4 << 20
 
-// openReplaced opens the files of the current snapshots, which a new snapshot is about to replace.
-// Deleting an open file does not free its space, so the space can then be freed gradually.
+// openReplaced opens the current snapshots' files, so that they keep their disk space when a new
+// snapshot replaces them. Freeing a large file in one step would stall log appends.
 //
-// After the replacement, the caller must call the returned function, which shrinks the files step
-// by step and closes them. It skips the shrinking if a snapshot is being sent to another host. The
-// space is then freed in one step when the last reader is done.
+// After the replacement, the caller must call the returned function, which shrinks the files
+// gradually and closes them. If a snapshot is being sent to another host, the files are closed
+// without shrinking, and their space is freed when the last reader is done.
 func (s *SnapshotStore) openReplaced() (free func()) {
 	var files []*os.File
 	names, _ := listSnapshots(s.dir) // on error, the space is just freed in one step

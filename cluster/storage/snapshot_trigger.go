@@ -38,8 +38,8 @@ func (t *snapshotTrigger) request() {
 // maxLogBytes returns how many bytes of new entries trigger a snapshot.
 func (t *snapshotTrigger) maxLogBytes() int64 { return max(t.limits.Bytes, t.size.Load()) }
 
-// maxLogEntries returns how many new entries trigger a snapshot. Like maxLogBytes, it scales with
-// the snapshot's size, so that the amortized snapshot cost per entry stays constant.
+// maxLogEntries returns the number of appended entries after which a snapshot is due. The limit
+// grows with the size of the last snapshot, which keeps the amortized cost per entry constant.
 func (t *snapshotTrigger) maxLogEntries() uint64 {
 	return uint64(float64(t.limits.Entries) * max(1, float64(t.size.Load())/float64(t.limits.Bytes)))
 }
@@ -75,13 +75,12 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 	return uint64(float64(bytes) * float64(e) / float64(b))
 }
 
-// droppable limits compaction while a snapshot is being sent to another host, because the recipient
-// needs the entries that follow the snapshot. Raft wants to compact up to the first index, and the
-// snapshot ends at the second.
+// droppable returns the last log index that may be compacted while a snapshot is being sent to
+// another host. Its arguments are the index up to which raft wants to compact, and the index of the
+// snapshot.
 //
-// droppable returns the index of the last entry that may be compacted, which is normally the lower
-// of the two. It returns raft's index instead if the gap exceeds the number of entries that would
-// trigger a new snapshot.
+// The recipient needs the entries that follow the snapshot, so they are normally kept. They are
+// compacted anyway if there are enough of them to trigger a new snapshot.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
 	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last

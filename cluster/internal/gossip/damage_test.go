@@ -145,9 +145,9 @@ func damaged(messages [][]byte) iter.Seq[[]byte] {
 }
 
 // TestDamagedMessagesCostOnlyThemselves checks that a host survives corrupt gossip messages. It
-// replays another host's packets, requests and responses, truncated at each byte and with each bit
-// flipped. If gossip is not encrypted, the host accepts some of the corrupt messages, so the test
-// requires only that it keeps running.
+// replays recorded messages many times, each time with a different truncation or a different bit
+// flipped. Without encryption, some corrupt messages are accepted, so the test requires only that
+// the host keeps running.
 func TestDamagedMessagesCostOnlyThemselves(t *testing.T) {
 	for name, keys := range map[string][][]byte{"key": {bytes.Repeat([]byte{1}, 32)}, "no key": nil} {
 		t.Run(name, func(t *testing.T) {

@@ -40,8 +40,9 @@ type Config struct {
 	Transport memberlist.Transport
 }
 
-// The intervals are long, so that idle hosts cost almost nothing: each probes one other host per
-// probeInterval, and sends nothing else. A host that goes down is marked failed after about 5 s.
+// Gossip uses long intervals, so that an idle cluster costs almost nothing. An idle host probes one
+// other host per probeInterval, and sends nothing else. A host that goes down is marked failed
+// after about 5 s.
 const (
 	probeInterval     = 2 * time.Second
 	probeTimeout      = 1 * time.Second
@@ -56,9 +57,9 @@ const (
 
 // Gossip is this host's membership in the gossip pool.
 type Gossip struct {
-	// ConfirmCopy reports whether the peer at the given Member.Address proves that this host is a
-	// clone. A clone was started from a copy of another host's data directory, and runs a separate
-	// cluster with the same IDs. ConfirmCopy is optional, and must be set before Start.
+	// ConfirmCopy contacts the peer at the given Member.Address, and reports whether the response
+	// shows that this host is a clone. A clone is a host that runs a separate cluster from a copy
+	// of another host's data directory. ConfirmCopy is optional, and must be set before Start.
 	ConfirmCopy func(address string) bool
 
 	config    Config
@@ -215,7 +216,8 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 }
 
 // membershipOnly is a memberlist delegate that passes only join and leave messages to serf. In
-// particular, it drops serf queries, which would let any member list and change this host's keys.
+// particular, it drops serf queries, because any peer could use them to read or change this host's
+// encryption keys.
 type membershipOnly struct{ memberlist.Delegate }
 
 func (d membershipOnly) NotifyMsg(message []byte) {
@@ -235,8 +237,9 @@ func (g *Gossip) UpdateSelf(self Member) error {
 }
 
 // Forget removes a failed host that will not return, and broadcasts the removal in the background.
-// It does nothing unless gossip currently considers the host failed. A new host calls Forget for
-// past removals as it replays the log, and would otherwise broadcast them all again.
+//
+// It ignores hosts that gossip does not currently list as failed. This keeps a new host from
+// broadcasting every past removal again as it replays the log.
 func (g *Gossip) Forget(id string) {
 	if !slices.ContainsFunc(g.serf.Members(), func(m serf.Member) bool { return m.Name == id && m.Status == serf.StatusFailed }) {
 		return

@@ -49,9 +49,8 @@ func (g *Gossip) CallerWithOtherKey() string {
 }
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
-// It returns an error if ctx was done before the round finished, or if a host accepted the
-// connection but did not respond. After an error, there may be a reachable host at a join address
-// that neither JoinError nor Members reports.
+// It returns an error if ctx is done first, or if a host accepts the connection but does not
+// respond. After an error, JoinError and Members may be missing a reachable host.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -69,10 +68,11 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
-// JoinCandidates returns the live hosts that could admit this host to a cluster. Normally, these
-// are the members of every cluster that a host in Config.Join belongs to. If some host in
-// Config.Join has responded but none belongs to a cluster, they are the members of any cluster that
-// gossip has found.
+// JoinCandidates returns the live hosts that could admit this host to a cluster. A host normally
+// qualifies only if it is in the same cluster as some host in Config.Join.
+//
+// The hosts in Config.Join may have responded without any of them being in a cluster yet. In that
+// case, a member of any cluster qualifies.
 func (g *Gossip) JoinCandidates() []Member {
 	// Load these before the members, so that the member list is at least as recent.
 	isAnswered, named := g.hasJoinResponse.Load(), g.resolvedJoin.Load()
@@ -121,11 +121,11 @@ func (g *Gossip) keepJoined() {
 	}
 }
 
-// joinEach tries to join the host at each address, and updates g.joinError. It returns the hosts
-// that responded but could not be joined, and the addresses at which the attempt succeeded.
+// joinEach tries to join the gossip pool through each address, and updates g.joinError. It returns
+// the incompatible hosts that it found, and the addresses that worked.
 //
-// If a host accepts the connection but does not respond, the returned error names that host. Each
-// such host causes a delay of tcpTimeout, so joinEach checks for shutdown between attempts.
+// It also returns an error if a host accepts the connection but does not respond. Such an attempt
+// blocks for tcpTimeout, so a round can be slow, and joinEach stops early on shutdown.
 func (g *Gossip) joinEach(addresses []string) (strangers []unjoinableHost, joined []string, silence error) {
 	for address := range g.findListening(addresses) {
 		select {
@@ -189,9 +189,9 @@ func (g *Gossip) findListening(addresses []string) <-chan string {
 	return listening
 }
 
-// noteJoinResponses records whether any host in Config.Join has responded. It is called after a
-// round of join attempts, with the resolved addresses of each entry in Config.Join and the
-// addresses at which an attempt succeeded.
+// noteJoinResponses records whether any host in Config.Join has responded to a join attempt. The
+// first argument is Config.Join after DNS resolution. The second lists the addresses that were
+// joined successfully in the latest round.
 func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	if g.hasJoinResponse.Load() {
 		return
@@ -208,8 +208,8 @@ func (g *Gossip) noteJoinResponses(named [][]string, joined []string) {
 	}
 }
 
-// A joinAttempt represents a call to Gossip.join that is in progress. NotifyMerge records in it
-// that the peer belongs to a different cluster.
+// A joinAttempt represents a call to Gossip.join. If the host being contacted turns out to belong
+// to a different cluster, NotifyMerge sets isForeign.
 type joinAttempt struct {
 	address   string
 	isForeign atomic.Bool // NotifyMerge rejected the member at address
@@ -218,9 +218,8 @@ type joinAttempt struct {
 // join joins the gossip pool of the peer at the given address. It fails if the peer belongs to
 // another cluster.
 //
-// Serf does not always report that failure, so join checks for it too. If the peer's member list
-// includes a host without a cluster, serf accepts that host and silently skips the other cluster's
-// members.
+// Serf's result is not enough to detect that. Serf reports success if it accepts even one host from
+// the peer's member list, and a host that is not in any cluster yet is always accepted.
 func (g *Gossip) join(address string) error {
 	g.joinSlot <- struct{}{}
 	defer func() { <-g.joinSlot }()
@@ -272,9 +271,8 @@ func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 // missingAddresses returns the resolved join addresses that still need a join attempt, because
 // gossip knows of no live host there.
 //
-// A DNS name may resolve to several IP addresses. They may all belong to one host that listens on
-// only some of them, so the rest would never respond. A name's addresses are therefore all omitted
-// once any of them has a live host other than this one.
+// If a DNS name has several addresses, a live peer at any one of them is enough. The others might
+// belong to the same machine and never respond, because its daemon does not listen on them.
 func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	isAlive := map[string]bool{}
 	for _, m := range g.serf.Members() {

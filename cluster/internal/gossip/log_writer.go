@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// logWriter forwards the log output of serf and memberlist to the Gossip's logger, at reduced
-// levels. Above debug level, it logs each kind of message at most once a minute.
+// logWriter forwards the log output of serf and memberlist to the Gossip's logger. Their errors are
+// logged at info level, at most once a minute for each kind. Most other messages are logged at
+// debug level.
 type logWriter struct{ g *Gossip }
 
 // libraryLevels maps the level prefixes in the libraries' log lines to slog levels.

@@ -76,9 +76,11 @@ func memberOf(m serf.Member) Member {
 var states = map[serf.MemberStatus]State{serf.StatusAlive: Alive, serf.StatusLeaving: Alive, serf.StatusLeft: Left,
 	serf.StatusFailed: Failed}
 
-// Members returns the hosts that gossip has found, except this one, sorted by ID. It omits hosts
-// that belong to a different cluster, but includes hosts that have no cluster yet. If this host has
-// no cluster and Config.Cluster is empty, no cluster counts as different.
+// Members returns the hosts that gossip has found, except this one, sorted by ID. It omits members
+// of other clusters, but includes hosts that have not joined a cluster yet.
+//
+// If this host has not joined a cluster either, and Config.Cluster is empty, the result includes
+// members of all clusters.
 func (g *Gossip) Members() []Member {
 	self, known := g.self.Load(), g.serf.Members()
 	all := slices.Grow([]Member(nil), max(len(known)-1, 0))
@@ -102,15 +104,16 @@ func (g *Gossip) isOtherCluster(id string) bool {
 
 var errOtherCluster = errors.New("it is of another cluster, and two clusters never merge")
 
-// NotifyMerge implements serf.MergeDelegate. It rejects members of other clusters by returning an
-// error, which makes serf ignore all the given members.
+// NotifyMerge implements serf.MergeDelegate to keep members of other clusters out of the gossip
+// pool. An error makes serf ignore all the given members.
 //
-// Serf calls it in two situations. When a member is reported alive, serf passes just that member.
 // When two hosts exchange member lists, serf passes the peer's whole list. That list includes the
-// peer itself, but is empty if the peer has just started.
+// peer itself, but is empty if the peer has just started. It can also mix several clusters if the
+// peer has not joined one yet. NotifyMerge therefore rejects a list only if every member belongs to
+// another cluster.
 //
-// A peer without a cluster may list members of several clusters, so one acceptable member is enough
-// to accept a list. This is safe because serf then calls NotifyMerge again for each member.
+// This is safe because serf also calls NotifyMerge for each individual member that is reported
+// alive, including those in an accepted list.
 func (g *Gossip) NotifyMerge(members []*serf.Member) error {
 	if len(members) == 0 {
 		return nil

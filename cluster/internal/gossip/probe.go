@@ -53,10 +53,10 @@ func (g *Gossip) Probe(addresses []string) error {
 	return nil
 }
 
-// noMembers is a memberlist delegate that rejects all members, including the host that calls Probe.
-// Without it, the pings that Probe sends would announce the caller as a member. A pinged host would
-// then have a member with an incompatible protocol version, and could not merge member lists with
-// real hosts.
+// noMembers is a memberlist delegate that rejects all members, so that Probe's pings do not
+// announce the caller as a member. Probe uses memberlist without serf, so its protocol version is
+// incompatible with that of real hosts. A host that had such a member could not merge member lists
+// with its peers.
 type noMembers struct{}
 
 func (noMembers) NotifyAlive(*memberlist.Node) error { return errors.New("a probe has no members") }

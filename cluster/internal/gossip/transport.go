@@ -170,9 +170,9 @@ func (c *checkedStream) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// refuse closes a connection that failed the check of the peer's user. If the check found an
-// untrusted peer, refuse first sends the reason to that peer. If the check could not be completed,
-// refuse sends nothing.
+// refuse closes a connection because the peer is not known to run as a trusted user. A peer that
+// runs as an untrusted user is first told why. If the peer's user could not be determined, refuse
+// sends nothing.
 func (t *checkedTransport) refuse(c net.Conn, reason error) {
 	if !errors.Is(reason, peeruser.ErrClosed) {
 		t.log.Warn("stranger", "a gossip connection is refused: "+reason.Error(), "from", c.RemoteAddr())

@@ -30,7 +30,7 @@ const (
 	copiedFrom // this host is a clone of that host, or of a member of its cluster
 )
 
-// clusterCheck holds the result of checking whether Config.Join leads to this host's own cluster.
+// clusterCheck records whether the hosts in Config.Join belong to the same cluster as this host.
 type clusterCheck struct {
 	wrongClusterHost atomic.Pointer[unjoinableHost] // nil unless this host is in the wrong cluster
 	once             sync.Once
@@ -107,13 +107,15 @@ func (g *Gossip) findOriginal() *unjoinableHost {
 // host is a clone of one of them.
 const maxSuspects = 4
 
-// checkCluster updates the result of WrongCluster after a round of join attempts. It takes the
-// resolved addresses of Config.Join, the gossip addresses of the other members, and the peers that
-// could not be joined.
+// checkCluster updates the result of WrongCluster after a round of join attempts. Its arguments
+// are:
 //
-// Gossip keys are rotated one host at a time, so a peer with a different key may just be another
-// member. Such a peer therefore counts as being in another cluster only if this host knows no other
-// members.
+//   - named: the resolved addresses of Config.Join
+//   - known: the gossip addresses of the rest of this host's cluster
+//   - strangers: the peers that could not be joined
+//
+// A peer with a different gossip key may belong to this cluster, because keys are rotated one host
+// at a time. A key mismatch therefore counts only if this host is alone in its cluster.
 func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost) {
 	defer g.check.finish()
 	if s := g.findOriginal(); s != nil {

@@ -42,12 +42,12 @@ func (s *UntrustedPeerError) MessageForPeer() string {
 
 const remedy = "run all hosts as one user, give them certificates (lockfs cert), or start them with --insecure"
 
-// ErrClosed is returned if the other end of the connection is no longer open. The kernel reports
-// such a socket as owned by root, whoever owned it before, so it must not be trusted.
+// ErrClosed is returned if the other end of the connection is no longer open. The peer's user
+// cannot be checked then, because the kernel reports every closed socket as owned by root.
 var ErrClosed = errors.New("it closed the connection")
 
-// errNotAccepted is returned while the peer has not yet accepted a dialed connection. Until the
-// peer does, its socket belongs to no process, so its user cannot be checked.
+// errNotAccepted is returned if the peer has not yet accepted a dialed connection. The peer's user
+// cannot be checked then, because no process owns a socket until it is accepted.
 var errNotAccepted = errors.New("it does not accept the connection")
 
 // CheckAccepted returns nil if the other end of an accepted connection belongs to this process's

@@ -18,14 +18,13 @@ import (
 )
 
 // AddressBook tracks the possible addresses of the other hosts. It has three sources: gossip, the
-// host list in the replicated state, and what each host reports about itself (NoteAddress). If no
-// source has an address for a host, the book falls back to the Raft configuration, which has the
-// address that the host had when it joined.
+// host list in the replicated state, and what each host reports about itself (NoteAddress). As a
+// last resort, it uses a host's original address from the Raft configuration.
 //
-// No source is always right. When one host moves, the list is updated immediately, while gossip may
-// report the old address for a few seconds. When all hosts move, only gossip knows the new
-// addresses, and the list goes through old ones while the log is replayed. So the book does not
-// choose: callers dial all addresses, and use the one at which the expected host responds.
+// Any source can be stale. When one host moves, gossip may lag behind the host list for a few
+// seconds. When all hosts move, only gossip knows the new addresses. The host list is also stale
+// while the log is being replayed. Callers therefore dial all of a host's addresses, and use the
+// one at which the expected host responds.
 type AddressBook struct {
 	Self string // ID of this host
 	Own  string // this host's advertised address
@@ -79,8 +78,8 @@ func (a *AddressBook) Update(heard []gossip.Member, view *state.View) {
 	a.sources = sources
 }
 
-// NoteListed records the address that the replicated host list has for one host, without waiting
-// for the next Update.
+// NoteListed records a host's address from the replicated host list, without waiting for the next
+// Update.
 func (a *AddressBook) NoteListed(h state.Host) {
 	if h.ID == a.Self {
 		return
@@ -168,9 +167,9 @@ func hasVote(servers []raft.Server, id raft.ServerID) bool {
 	return slices.ContainsFunc(servers, func(s raft.Server) bool { return s.ID == id && s.Suffrage == raft.Voter })
 }
 
-// ServerAddr implements raft.ServerAddressProvider. For another host, it encodes the ID and all
-// possible addresses (wire.RaftAddress). For this host, it returns the advertised address, although
-// raft never sends messages to itself.
+// ServerAddr implements raft.ServerAddressProvider. It packs a host's ID and all of its possible
+// addresses into one string (see wire.RaftAddress). For the local host, which raft never dials, it
+// returns the plain advertised address.
 func (a *AddressBook) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	if string(id) == a.Self {
 		return raft.ServerAddress(a.Own), nil

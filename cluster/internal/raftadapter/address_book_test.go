@@ -9,8 +9,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// The address book must keep every possible address of a host, regardless of the order in which its
-// sources are updated.
+// The address book learns a host's address from both gossip and the replicated host list. It must
+// keep both addresses, whichever is updated first.
 func TestAddressesOfAllSources(t *testing.T) {
 	listed := func(address string) *state.View {
 		s := state.New()

@@ -15,8 +15,7 @@ import (
 // The number of steps in TestHostsSwapAddresses, and its timeouts.
 const (
 	swapSteps = 25
-	// swapValue is how long the test waits for a leader to acknowledge each value that the test
-	// writes.
+	// swapValue is the timeout for writing one value to the log.
 	swapValue  = 300 * time.Millisecond
 	swapMissed = 200 * time.Millisecond // raft's election timeout
 )

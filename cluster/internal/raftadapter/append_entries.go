@@ -13,12 +13,12 @@ import (
 // result, a broken connection loses at most one of them, a follower can apply the first entries
 // while the rest are in transit, and a deposed leader finds out between messages.
 
-// limitCommit returns r with its commit index capped at the last entry that r covers (lastIndex). A
-// leader reads its log and its commit index at different times, so the commit index in a message
-// can be beyond the message's entries. A follower (in raft v1.8.0) then treats all of its own
-// entries up to that index as committed. If the follower used to be the leader, these can include
-// an entry that no other host has. The follower would apply that entry, and its state would diverge
-// permanently.
+// limitCommit returns r with its commit index capped at the last entry that r carries or refers to.
+//
+// A leader reads its log and its commit index at different times, so the commit index can be beyond
+// a message's entries. Without the cap, a follower (in raft v1.8.0) would commit its own entries up
+// to that index. A former leader might then apply an entry that no other host has, and its state
+// would diverge permanently.
 func limitCommit(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	last := lastIndex(r)
 	if r.LeaderCommitIndex <= last {
@@ -119,12 +119,12 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	return nil
 }
 
-// adoptTerm makes this host a follower in the later term that a follower's response has reported.
+// adoptTerm makes this host a follower in the given term. It is called when a response shows that
+// another host's term is later than ours.
 //
-// Raft does not do this itself: it ignores the term in heartbeat responses, and after other
-// responses it steps down but keeps its own term. Each new election would then advance the term by
-// only one. A spare that is many terms ahead would depose every new leader until the cluster had
-// caught up.
+// The raft library does not adopt such a term. It ignores the term in heartbeat responses, and
+// merely steps down after other responses. The cluster would thus catch up by only one term per
+// election, and a spare that is many terms ahead would depose one leader after another.
 func (t *Transport) adoptTerm(term uint64) error {
 	if err := t.checkTerm(term); err != nil {
 		return err
@@ -154,13 +154,13 @@ func (t *Transport) awaitSendable(to raft.ServerID, req *raft.AppendEntriesReque
 	return nil
 }
 
-// takesVoteEarly reports whether req would take away the receiver's vote before that change of
-// configuration is committed. Such a message must wait for the commit. Waiting cannot block the
-// commit, because the receiver does not count toward the new majority.
+// takesVoteEarly reports whether req contains an uncommitted configuration that demotes or removes
+// the receiver. Such a message must be held back until the configuration is committed. The commit
+// does not need the receiver, which does not count toward the new majority.
 //
-// Sending the message earlier could leave the cluster without a leader if this host failed. The
-// other hosts might need the receiver's vote, which it would refuse because its log is longer. Nor
-// could the receiver become the leader, because raft never lets a nonvoter campaign.
+// If the message were sent earlier and this host then failed, the election could deadlock. The
+// receiver would reject any candidate that lacks the new entry, and such candidates might need its
+// vote. As a nonvoter, it could not campaign either.
 func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequest) bool {
 	for _, l := range slices.Backward(req.Entries) {
 		if l == nil || !isConfiguration(l) {

@@ -43,10 +43,11 @@ func TestSplitMessage(t *testing.T) {
 }
 
 // TestMessageCommitsWhatItVouchesFor checks that a follower commits nothing beyond the last entry
-// that a message carries or refers to. The follower is a former leader, and has an entry that no
-// other host has. The new leader has committed a different entry at that index, but has not sent it
-// yet. The follower must not commit its own entry. Either host alone must prevent that, so the test
-// runs each in turn as an older version without the fix.
+// that a message carries or refers to. Here the follower has a stale entry at an index that the new
+// leader has committed but not sent yet.
+//
+// Both the sender and the receiver cap the commit index (see limitCommit). Each cap must work on
+// its own, so each subtest runs one side as an older version that lacks the cap.
 func TestMessageCommitsWhatItVouchesFor(t *testing.T) {
 	for _, old := range []string{"leader", "follower"} {
 		t.Run("old "+old, func(t *testing.T) {

@@ -64,14 +64,15 @@ func findAppliedBefore(log raft.LogStore, mark storage.AppliedMark) (uint64, err
 	return min(applied, end), nil
 }
 
-// AppliedIndex returns the index of the last entry that this host has applied, including before a
-// restart.
+// AppliedIndex returns the index of the last entry that this host has applied. Entries that were
+// applied before a restart count too.
 func (t *Transport) AppliedIndex() uint64 { return max(t.raft().AppliedIndex(), t.appliedBefore) }
 
-// reapply makes raft recommit the entries that this host had applied before its restart. It does so
-// by passing raft a hint that appears to come from the sender of r. The hint must name a real
-// leader, because raft treats it as a sign that the sender is leading. The caller must hold
-// t.requestTurn.
+// reapply makes raft recommit the entries that this host had applied before it restarted. It does
+// so by passing raft a forged commit hint.
+//
+// Raft treats any hint as contact from a leader, so the hint must name a real one. It therefore
+// copies its header and term from r, an incoming request. The caller must hold t.requestTurn.
 func (t *Transport) reapply(r *raft.AppendEntriesRequest) error {
 	if t.appliedBefore <= t.raft().AppliedIndex() || r.Term < t.raft().CurrentTerm() {
 		return nil

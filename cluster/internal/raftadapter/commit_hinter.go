@@ -24,13 +24,13 @@ const CommitTimeout = 2 * time.Second
 //   - A hint names the entry to commit as its previous entry, by index and term. The follower
 //     therefore accepts the hint only if it has exactly that entry. By Raft's log matching
 //     property, all earlier entries then match the leader's too.
-//   - A hint is never sent to the leader itself, which could mistake it for a message from another
-//     leader. The transport verifies which host responds at an address (wire.RaftAddress).
+//   - The leader never receives its own hint, which it could mistake for a message from another
+//     leader. Even a stale address cannot cause that, because the transport verifies the ID of
+//     each host that it dials.
 //
-// Each follower has at most one hint in flight, always for the newest commit. A follower that lacks
-// the entry rejects the hint, which is then retried until raft's own message is due. If a
-// follower's log is long enough and it still rejects the hint, the logs conflict, and raft repairs
-// that.
+// Each follower has at most one hint in flight, always for the newest commit. If the entry has not
+// reached the follower yet, the hint is retried until it is time for raft's next message. If the
+// follower has a conflicting entry instead, raft repairs the follower's log.
 type CommitHinter struct {
 	raft  Leadership
 	trans raft.Transport
@@ -104,9 +104,9 @@ func (h *CommitHinter) NoteCommit(index, term uint64) {
 	}
 }
 
-// CommitSent records that a message to a follower both carries an entry and marks it as committed,
-// so the follower needs no hint for that entry. If the message is lost, the follower lacks the
-// entry, so a hint would not help either.
+// CommitSent records that a follower needs no hint for the given entry. It is called when a single
+// message both carries the entry and marks it as committed. The loss of that message does not
+// matter, because a hint is useless to a follower that lacks the entry.
 func (h *CommitHinter) CommitSent(to raft.ServerID, index, term uint64) {
 	if !h.active.Load() {
 		return

@@ -60,8 +60,9 @@ func (t *Transport) checkHistory(r *raft.AppendEntriesRequest) error {
 	return err
 }
 
-// findContradiction returns the index of an entry in r that conflicts with this host's history, or
-// 0 if there is none.
+// findContradiction returns the index of an entry in r that shows that the sender's log has
+// diverged from this host's, or 0 if there is none. It looks only for conflicts that Raft's rules
+// make impossible, such as a replacement for an entry that this host has already applied.
 func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 	// Read the applied entry before the term. A leader that was deposed before that entry was
 	// committed may legitimately lack it. With the reads in this order, such a leader's message is
@@ -104,8 +105,8 @@ func (c entryID) excludes(other entryID) bool {
 	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
 }
 
-// lastApplied returns the last entry that raft has applied. If the log does not have that entry, it
-// returns the last entry of the snapshot.
+// lastApplied returns the last entry that raft has applied. If that entry is not in the log, the
+// result is the last entry that the snapshot covers.
 func (t *Transport) lastApplied() entryID {
 	var l raft.Log
 	if t.log.cache.GetLog(t.raft().AppliedIndex(), &l) == nil {
@@ -125,14 +126,13 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
 }
 
-// demandOverlap forces the leader to resend one earlier entry before r may overwrite any of this
-// host's entries. It returns the message to pass to raft, which is r itself if nothing would be
-// overwritten.
+// demandOverlap makes the leader resend one earlier entry before it overwrites any of this host's
+// entries. Comparing that entry's contents can reveal diverged logs, which raft would miss because
+// it compares only terms.
 //
-// Raft checks only the term of the entry that precedes r's entries, but diverged logs can have
-// different entries with the same term. So demandOverlap substitutes a message that raft will
-// reject. The leader then steps back and sends that entry, whose contents can be compared. A leader
-// that has compacted the entry cannot send it, so each message is rejected only once.
+// The result is the message to pass to raft. It is r itself if r overwrites nothing. Otherwise it
+// is a substitute that raft will reject, which makes the leader step back by one entry. The leader
+// cannot step back if it has compacted that entry, so r is let through if it arrives again.
 func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	demand := entryID{r.PrevLogEntry, r.Term}
 	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {
@@ -152,12 +152,11 @@ func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntr
 	return &raft.AppendEntriesRequest{RPCHeader: r.RPCHeader, Term: r.Term, PrevLogEntry: math.MaxUint64, PrevLogTerm: r.Term}
 }
 
-// maxOverlap is the size in bytes of the largest entry that sendWithOverlap resends just to let the
-// follower check for diverged logs.
+// maxOverlap limits the size in bytes of the extra entry that sendWithOverlap adds to a message.
 const maxOverlap = 16 << 10
 
-// sendWithOverlap sends a non-pipelined message, starting one entry earlier than req does if
-// possible. The follower compares the extra entry with its own copy to detect diverged logs.
+// sendWithOverlap sends req outside the pipeline. If possible, it adds the preceding log entry to
+// the message. The follower compares that entry with its own copy to detect diverged logs.
 func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
 	if longer := t.addPreviousEntry(req); longer != nil {
@@ -170,9 +169,9 @@ func (t *Transport) sendWithOverlap(id raft.ServerID, at raft.ServerAddress, req
 	return t.NetworkTransport.AppendEntries(id, at, req, resp)
 }
 
-// addPreviousEntry returns a copy of req that starts one entry earlier, or nil if that is
-// impossible. It also returns nil if req has no entries and PrevLogTerm is the sender's current
-// term, because such a message needs no overlap.
+// addPreviousEntry returns a copy of req that starts one entry earlier, so that the follower can
+// compare that entry with its own copy. It returns nil if the entry cannot be added. It also
+// returns nil for an empty request whose previous entry is from the current term.
 func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if req.PrevLogEntry <= 1 || (len(req.Entries) == 0 && req.PrevLogTerm == req.Term) {
 		return nil

@@ -6,8 +6,8 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// fixedLeadership is a Leadership with a fixed role and term. Each letter in members is a host ID,
-// and uppercase letters are voters.
+// fixedLeadership is a Leadership with a fixed role and term. The members field has one letter per
+// host, which is that host's ID. Uppercase letters are voters.
 type fixedLeadership struct {
 	state   raft.RaftState
 	term    uint64
@@ -29,9 +29,9 @@ func (l fixedLeadership) GetConfiguration() raft.ConfigurationFuture {
 	return fakeConfiguration{c}
 }
 
-// The leader may tell a receiver to commit a message's entries on arrival only under two
-// conditions. The two hosts must form a majority, and the last entry in the message must be a
-// command from the leader's term. In every test case, host A sends a message in term 5.
+// A follower may commit entries as soon as it stores them, but only if it forms a majority with the
+// leader. The last of the entries must also be a command from the leader's term. In every test
+// case, host A sends the entries in term 5.
 func TestOnlyAMajorityDecidesACommit(t *testing.T) {
 	leads := func(members string) Leadership { return fixedLeadership{raft.Leader, 5, members} }
 	command := []*raft.Log{{Term: 4}, {Term: 5}}

@@ -82,11 +82,12 @@ func (p *pipeline) sendEarlyEntries() {
 	}
 }
 
-// earlyMessage builds the message that sends entries to a follower while the leader is still
-// storing them. The entries must directly follow last, which is raft's previous message to that
-// follower. They must also all be commands from the same term as that message. Otherwise the result
-// is nil. Configuration changes are left to raft, because a follower uses a configuration as soon
-// as it receives it.
+// earlyMessage builds a message that sends entries to a follower while the leader is still storing
+// them. The first argument is raft's previous message to that follower. The result is nil unless
+// the entries directly follow that message, and are all commands from its term.
+//
+// Configuration changes are never sent early. A follower would start to use the new configuration
+// on receipt, before the leader had stored it.
 func earlyMessage(last *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
 	if last == nil || entries[0].Index != lastIndex(last)+1 ||
 		slices.ContainsFunc(entries, func(l *raft.Log) bool { return l.Term != last.Term || l.Type != raft.LogCommand }) {

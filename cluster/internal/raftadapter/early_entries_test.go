@@ -95,8 +95,9 @@ func TestNextLeaderCommitsAnEntryThatTheLeaderFailedToStore(t *testing.T) {
 	e.awaitValue("early")
 }
 
-// An entry must not be committed if it was sent early and the voter failed to store it. An early
-// message gets no response, so the failure must show up in the response to raft's own message.
+// An entry that is sent early must not be committed if the follower fails to store it. The follower
+// does not respond to early messages, so the leader must learn of the failure from the response to
+// its next regular message.
 func TestEntryThatTheVoterFailedToStoreIsNotCommitted(t *testing.T) {
 	e, leader := startIdleCluster(t, 2)
 	index := leader.raft.LastIndex() + 1

@@ -211,7 +211,7 @@ func (e *electorate) tell(h *elector) {
 	h.book.Update(heard, state.New().View())
 }
 
-// running returns the running hosts if its argument is true, and the stopped hosts otherwise.
+// The running method returns the hosts that are up. Pass false to get the stopped hosts instead.
 func (e *electorate) running(are bool) (all []*elector) {
 	for _, h := range e.hosts {
 		if (h.raft != nil) == are {
@@ -221,8 +221,8 @@ func (e *electorate) running(are bool) (all []*elector) {
 	return all
 }
 
-// free returns the addresses that no running host is using. The argument is the size of the address
-// pool, which starts at e.address(0).
+// free returns the addresses that no running host is using. For example, free(5) considers
+// e.address(0) through e.address(4).
 func (e *electorate) free(of int) (all []string) {
 	for i := range of {
 		ip := e.address(i)
@@ -318,9 +318,9 @@ func newReleasedTransport(c TransportConfig) releasedTransport {
 
 func (r releasedTransport) Consumer() <-chan raft.RPC { return r.requests }
 
-// AppendEntriesPipeline returns raft's own pipeline, which is closed when the transport is closed.
-// Raft stops consuming responses after a rejection, so a later send can block until the pipeline is
-// closed. Shutdown would otherwise wait forever for that send.
+// AppendEntriesPipeline returns the raft library's pipeline, and arranges to close it when the
+// transport closes. Without that, shutdown could hang: raft stops reading responses after a
+// rejection, so a later send can block until the pipeline is closed.
 func (r releasedTransport) AppendEntriesPipeline(id raft.ServerID, at raft.ServerAddress) (raft.AppendPipeline, error) {
 	p, err := r.NetworkTransport.AppendEntriesPipeline(id, at)
 	if err == nil {

@@ -36,10 +36,9 @@ type heartbeat struct {
 // goroutine.
 func (t *Transport) SetHeartbeatHandler(func(raft.RPC)) {}
 
-// handleHeartbeat responds to a heartbeat within heartbeatWait. If this host cannot store entries,
-// the response is an error. Otherwise a leader that depends on this host could stay in office
-// without being able to commit. That would keep a different majority of the voters from electing a
-// leader that can.
+// handleHeartbeat responds to a heartbeat within heartbeatWait. It responds with an error if this
+// host cannot store entries, so that the leader does not count this host toward its quorum. A
+// leader that cannot commit then steps down, and the other voters can elect a working one.
 func (t *Transport) handleHeartbeat(rpc raft.RPC) {
 	response, err := t.processHeartbeat(rpc.Command.(*raft.AppendEntriesRequest))
 	if err == nil && t.log.isFailing(t.config.HangTime) {
@@ -77,9 +76,9 @@ type Leader struct {
 	Address raft.ServerAddress
 }
 
-// missedLeader returns a new leader that raft has not learned of yet, if there is one. That happens
-// when the leader's heartbeat arrives while raft is too busy to handle it. The heartbeat counts
-// only if its term is later than raft's.
+// missedLeader returns a new leader that the transport has heard from but raft has not, if any. The
+// transport saves a heartbeat when raft is too busy to handle it. The sender of that heartbeat is
+// returned only if its term is later than raft's.
 func (t *Transport) missedLeader() (l Leader, exists bool) {
 	if h := t.missedHeartbeat.Load(); h != nil && h.term > t.raft().CurrentTerm() {
 		return h.leader, true

@@ -10,19 +10,20 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// logStore is the log store that raft sees. Raft copes with a failure to append commands: a leader
-// steps down, and a follower rejects the request. It mishandles these other failures:
+// logStore is the log store that raft sees. It retries certain failed operations until they
+// succeed, because raft would mishandle the error:
 //
-//   - A leader uses a new configuration even if appending it failed. It may then count majorities
-//     by a configuration that no other host has.
-//   - A follower forgets that it has truncated its log if the truncation or the next append fails.
-//     It then rejects all entries forever.
-//   - A follower keeps its old log after a snapshot if it cannot find or delete the entries. No
-//     later entry can then be appended.
-//   - Raft panics if it cannot read a committed entry.
+//   - A leader would use a new configuration even if appending it failed, and so compute its quorum
+//     from a configuration that no other host has.
+//   - A follower would forget that it had truncated its log if the truncation or the next append
+//     failed. It would then reject all entries forever.
+//   - A follower that had installed a snapshot would keep its old log if reading or deleting that
+//     log failed. No later entry could then be appended.
+//   - Raft would panic if it could not read a committed entry.
 //
-// logStore hides these failures from raft by retrying the operation until it succeeds. Meanwhile,
-// the transport treats the disk as hung, and neither sends nor acknowledges heartbeats.
+// During the retries, the transport treats the disk as hung, and neither sends nor acknowledges
+// heartbeats. Other failed appends are safe to report: a leader steps down, and a follower rejects
+// the request.
 type logStore struct {
 	cache *raft.LogCache
 	trans *Transport
@@ -56,9 +57,8 @@ func (s *logStore) FirstIndex() (first uint64, err error) {
 
 // StoreLogs appends entries. Only raft's main goroutine calls it.
 //
-// Raft mishandles a failed append right after a truncation, and a leader's failure to append a
-// configuration change (see logStore). In those two cases, StoreLogs retries until the append
-// succeeds.
+// It retries until it succeeds if the log has just been truncated, or if a leader is appending a
+// configuration change. Raft would mishandle an error in either case (see logStore).
 func (s *logStore) StoreLogs(entries []*raft.Log) error {
 	defer s.timeWrite()()
 	// an append means that there is a leader, possibly this host
@@ -158,9 +158,9 @@ func (s *logStore) retry(operation func() error) {
 }
 
 // timedVotes wraps raft's stable store, so that a stuck write of the term or vote counts as a hung
-// disk. Raft's main goroutine blocks on that write, so this host cannot store entries meanwhile. If
-// the host still acknowledged heartbeats, a leader that cannot commit without it would never be
-// replaced.
+// disk. Raft cannot append entries during such a write, so this host must stop acknowledging
+// heartbeats. Otherwise the leader could believe that it still had a quorum, and stay in office
+// while unable to commit.
 type timedVotes struct {
 	raft.StableStore
 	log *logStore

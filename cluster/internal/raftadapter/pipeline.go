@@ -88,12 +88,13 @@ func (a *pendingAppend) Error() error {
 var errPipelineBroken = errors.New("the follower rejected earlier entries, or the connection was closed")
 
 // AppendEntries sends entries, in several messages if necessary. Each message gets its own response
-// on the Consumer channel. AppendEntries returns once all messages but the last have been
-// acknowledged, so that raft batches the entries that arrive meanwhile into its next request.
+// on the Consumer channel. The call blocks until only the last message is unacknowledged. Raft
+// batches any entries that arrive in the meantime.
 //
-// Raft sends only one request per local append, even to a follower that is far behind. So if req
-// has the maximum number of entries, the pipeline sends the rest of the log too. It then sets
-// req.Entries to the entries of the last message, which tells raft where to continue.
+// Raft sends only one request per local append, so a follower that is far behind would catch up
+// slowly. If req has the maximum number of entries, AppendEntries therefore sends the rest of the
+// log too. It sets req.Entries to the entries of the last message, which tells raft where to
+// continue.
 func (p *pipeline) AppendEntries(req *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
 	end := p.trans.raft().LastIndex()
 	part, rest := splitMessage(new(*req))
@@ -242,8 +243,9 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.responses }
 
 // Close closes the connection and waits for the pipeline's goroutines.
 //
-// Raft resends unacknowledged entries only at its next append, or after CommitTimeout. So if the
-// follower is behind, Close appends an empty entry to trigger the resend.
+// Entries that were in flight must be resent, but raft does that only at its next append or after
+// CommitTimeout. So if the follower is behind, Close appends an empty entry to the leader's log to
+// trigger the resend.
 func (p *pipeline) Close() error {
 	p.closeOnce.Do(func() { close(p.closed) })
 	p.trans.pipelines.remove(p)

@@ -59,8 +59,8 @@ func TestPipelineChecksMessages(t *testing.T) {
 	}
 }
 
-// This is the pipelined variant of TestMessageCommitsWhatItVouchesFor: a follower must not commit
-// entries that the message does not cover.
+// This is the pipelined variant of TestMessageCommitsWhatItVouchesFor. When a follower receives a
+// message, it must commit nothing beyond the last entry that the message carries or refers to.
 func TestPipelineCommitsWhatItVouchesFor(t *testing.T) {
 	p, from, to := openPipeline(t)
 	stale := from.messageAfter(1, 1)

@@ -66,11 +66,12 @@ func (r *Raft) RelayedLog() RelayedLog { return RelayedLog{r.trans} }
 // Leader returns the current leader as far as this host knows.
 func (r *Raft) Leader() Leader { return r.trans.Leader() }
 
-// State returns this host's role. It returns Follower whenever Raft.Leader names another host,
-// because the role that the library reports can be out of date in two cases. The library may have
-// been too busy to handle a new leader's heartbeat, which only the transport has then seen. And
-// after StartElection, the library remains a candidate for seconds although it already follows the
-// winner.
+// State returns this host's role. It returns Follower whenever another host is known to be the
+// leader, because the raft library's own result can be stale:
+//
+//   - The library may have been too busy to handle a new leader's heartbeat.
+//   - After StartElection, the library remains a candidate for seconds although it already follows
+//     the winner.
 func (r *Raft) State() raft.RaftState {
 	state := r.Raft.State()
 	if l := r.Leader(); state != raft.Shutdown && l.ID != "" && string(l.ID) != r.trans.book.Self {
@@ -108,8 +109,8 @@ func (r *Raft) LastEntry() (term, index uint64) {
 	return term, index
 }
 
-// entryInStats parses an entry's index and term from the result of raft.Raft.Stats. The name
-// argument is the prefix of their keys.
+// entryInStats parses an entry's index and term from the map that raft.Raft.Stats returns. For
+// example, the name "last_snapshot" selects the keys last_snapshot_index and last_snapshot_term.
 func entryInStats(stats map[string]string, name string) (e entryID) {
 	// raft always formats these as numbers
 	e.term, _ = strconv.ParseUint(stats[name+"_term"], 10, 64)
@@ -117,8 +118,8 @@ func entryInStats(stats map[string]string, name string) (e entryID) {
 	return e
 }
 
-// IsLogFailing reports whether the log is currently hung or unreadable. It also returns true if the
-// last append failed no longer ago than the given period.
+// IsLogFailing reports whether the log is hung or unreadable, or whether the last append failed
+// within the given period.
 func (r *Raft) IsLogFailing(period time.Duration) bool { return r.trans.log.isFailing(period) }
 
 // VerifyLeader returns nil if this host was the leader at some point during the call. It commits an

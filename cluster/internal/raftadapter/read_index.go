@@ -50,8 +50,8 @@ type confirmations struct {
 // LastCommand returns the index of the last raft.LogCommand entry that this host has stored. It
 // returns 0 if that entry is not from the given term.
 //
-// A voter may apply that entry before the leader does (see deciding_voter.go). Its effects may thus
-// be visible already, so a linearizable read must wait for it.
+// A linearizable read must wait for that entry, because another voter may have applied it before
+// the leader (see deciding_voter.go).
 func (r *Raft) LastCommand(term uint64) uint64 {
 	if last := r.trans.log.lastCommand.Load(); last != nil && last.term == term {
 		return last.index
@@ -59,13 +59,12 @@ func (r *Raft) LastCommand(term uint64) uint64 {
 	return 0
 }
 
-// ConfirmLeader confirms this host's leadership for a linearizable read. It calls the done callback
-// with nil if no leader of a later term had been elected at the time of the call. The callback must
-// return quickly, and may run before ConfirmLeader returns.
+// ConfirmLeader checks that this host is still the leader, as a linearizable read requires. It
+// passes the result to the callback, which must return quickly and may run before ConfirmLeader
+// returns. A nil error means that no newer leader had been elected when the call started.
 //
-// This host must already have committed an entry in the given term. Until then, it may be using a
-// configuration that later leaders do not have. A majority of that configuration would not rule out
-// the election of such a leader.
+// This host must already have committed an entry in the given term. Until then, its configuration
+// may differ from that of a newer leader, so confirmation by a majority would prove nothing.
 func (r *Raft) ConfirmLeader(term uint64, asker ReadRequester, done func(error)) {
 	servers := r.trans.book.Configured()
 	if !r.trans.isLeaderIn(term) || asker.Term > term {
@@ -124,9 +123,9 @@ func (r *Raft) probeVoter(id raft.ServerID) {
 	}
 }
 
-// newestPendingFor finds the newest linearizable read that is waiting for the given voter's
-// confirmation, and returns its sequence number and term. If there is none, it returns 0 and
-// removes the voter from cs.isProbing. The caller must then stop sending heartbeats to that voter.
+// newestPendingFor returns the sequence number and term of the newest linearizable read that is
+// waiting for the given voter's confirmation. If there is none, it returns 0, and the calling
+// probeVoter goroutine must exit. The next read will start a new one.
 func (cs *confirmations) newestPendingFor(id raft.ServerID) (number, term uint64) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()

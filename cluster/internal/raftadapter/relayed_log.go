@@ -21,8 +21,8 @@ import (
 //
 //   - The relayed entries are committed, and directly follow this host's last committed entry, so
 //     they can overwrite only entries that will never be committed.
-//   - A request's term is at least the term in which its entries were committed. Raft then follows
-//     only leaders of that term or later, which all have those entries.
+//   - A stale leader cannot overwrite the relayed entries. Each request advances this host at least
+//     to the term in which they were committed, and all leaders from that term on have them.
 //   - A snapshot is installed only if the log lacks the snapshot's last entry
 //     (install_snapshot.go).
 //   - Checking a request and passing it to raft are atomic with respect to other requests.

@@ -83,9 +83,9 @@ func (t *Transport) send(ctx context.Context, rpc raft.RPC) error {
 	}
 }
 
-// call submits a request to raft and waits for the response. The give callback does the submitting,
-// and is either Transport.send or Transport.passToRaft. If the result is ErrClosed, raft may still
-// be using the request.
+// call submits a request to raft and waits for the response. It submits the request with the given
+// function, which is Transport.send or Transport.passToRaft. If the error is ErrClosed, raft may
+// still be using the request.
 func call(ctx context.Context, give func(context.Context, raft.RPC) error, rpc raft.RPC) (response any, err error) {
 	answer := make(chan raft.RPCResponse, 1)
 	rpc.RespChan = answer
@@ -124,8 +124,9 @@ func (t *Transport) withIdleRaft(f func() error) error {
 	return f()
 }
 
-// emptyRequest returns a request that makes raft a follower in the given term, with no known
-// leader.
+// emptyRequest returns an AppendEntries request with a term but no sender or entries. A Raft node
+// that receives a later term steps down, so the request serves to make this host a follower with no
+// known leader.
 func emptyRequest(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term}
 }

@@ -84,8 +84,8 @@ func (r *Raft) runTransfer(ctx context.Context, term uint64, voters []raft.Serve
 }
 
 // checkTransfer returns an error unless this host should obey a TimeoutNow request and start an
-// election. The request carries no term, so raft would obey it however stale it is, even as the
-// leader or after being demoted.
+// election. The request carries no term, so the raft library cannot tell whether it is stale.
+// Without this check, even a leader or a demoted voter would obey it.
 func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	if sender := string(r.ID); sender != t.book.Self && sender != string(t.Leader().ID) {
 		return errors.New("the sender is not the leader of this host")
@@ -96,9 +96,10 @@ func (t *Transport) checkTransfer(r *raft.TimeoutNowRequest) error {
 	return nil
 }
 
-// StartElection makes this host a candidate immediately. The other voters may vote for this host
-// even if they still follow the old leader. The callback receives the election's term before the
-// election starts. StartElection gives up if raft stays busy beyond the given time limit.
+// StartElection makes this host a candidate immediately. The other voters are allowed to vote for
+// it even if they still follow the old leader. The callback receives the election's term before the
+// election starts. StartElection gives up if raft does not handle the request within the time
+// limit.
 func (r *Raft) StartElection(limit time.Duration, begin func(term uint64)) {
 	// A candidate would keep waiting for votes that will not come, so make it a follower first.
 	// After an election that this method started, raft steps down only for a later term, so one

@@ -44,16 +44,16 @@ type Transport struct {
 	log             *logStore
 	pipelines       pipelineSet
 	missedHeartbeat atomic.Pointer[heartbeat] // the last heartbeat that raft was too busy to handle
-	// contactBeforeVotes saves the time when this host last heard from a leader, because raft also
-	// counts granting a vote as contact. It is set when a candidate first asks this host for its
-	// vote, and reset to nil once there is a leader again.
+	// contactBeforeVotes is when this host last heard from a leader. Raft's LastContact cannot tell
+	// that during an election, because granting a vote updates it too. The field is set on the
+	// first vote request, and reset to nil once there is a leader again.
 	contactBeforeVotes atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
-	// lastDemand identifies the last message that demandOverlap rejected, so that the same message
-	// is not rejected twice. It holds the message's PrevLogEntry and Term. It is guarded by the
-	// requestTurn semaphore.
+	// lastDemand holds the PrevLogEntry and Term of the last message that was rejected to make the
+	// leader resend an earlier entry (see demandOverlap). The leader may have compacted that entry,
+	// so a repeat of the message must be accepted. The field is guarded by requestTurn.
 	lastDemand entryID
 
 	requests chan raft.RPC // consumed by raft

@@ -55,14 +55,13 @@ type voteRequest struct {
 	LeadershipTransfer        bool
 }
 
-// correctVoteRequest records the candidate's address, and then moves the candidate's ID from the
-// request's ID field to Addr. Raft identifies candidates by Addr, so it stores the vote under the
-// ID.
+// correctVoteRequest rewrites a vote request so that raft stores the vote under the candidate's ID
+// instead of its address. It saves the address in the address book, and moves the ID into the Addr
+// field.
 //
-// Leaving the ID field empty also makes raft skip its check that the candidate is a voter in the
-// local configuration. That configuration is stale if this host was down while others were
-// promoted, and only a leader can update it. The check could therefore keep even a live majority
-// from electing a leader.
+// With the ID field empty, raft also skips checking that the candidate is a voter. That is
+// intended. This host may have missed the candidate's promotion, and cannot learn of it until there
+// is a leader, so the check could block the election forever.
 func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string((*voteRequest)(r).Candidate))
 	r.Addr, r.ID = r.ID, nil
@@ -71,9 +70,11 @@ func (t *Transport) correctVoteRequest(r *raft.RequestVoteRequest) {
 	}
 }
 
-// correctPreVoteRequest rewrites an incoming pre-vote request to identify the candidate by ID. Raft
-// still rejects the pre-vote if the candidate is missing from this host's configuration, which may
-// be stale. That cannot prevent an election, because StartElection skips the pre-vote.
+// correctPreVoteRequest rewrites an incoming pre-vote request to identify the candidate by ID.
+//
+// If this host's configuration is stale, raft may reject a valid candidate's pre-vote. That is
+// harmless, because only the library's fallback elections use pre-votes. Elections normally come
+// from StartElection, which skips that phase.
 func (t *Transport) correctPreVoteRequest(r *raft.RequestPreVoteRequest) {
 	t.book.NoteAddress(string(r.ID), string(r.Addr))
 	r.Addr = r.ID
@@ -109,12 +110,12 @@ func (t *Transport) RequestPreVote(id raft.ServerID, at raft.ServerAddress, req 
 	return t.checkTerm(resp.Term)
 }
 
-// DecodePeer returns the address of a leader or a candidate. Given the current leader's ID, it
-// returns that leader's address.
+// DecodePeer returns the address of a leader or a candidate. It also translates the current
+// leader's ID to its address.
 //
-// While raft has a leader, it refuses to vote for any candidate whose address is not the leader's.
-// Our vote requests carry an ID in place of the address, so without the translation raft would
-// refuse even its own leader.
+// A follower that has a leader grants votes only to that same host, which raft recognizes by
+// address. Our vote requests carry an ID instead, so without the translation a follower would
+// reject its own leader's bid for reelection.
 func (t *Transport) DecodePeer(peer []byte) raft.ServerAddress {
 	if l := t.Leader(); l.ID != "" && string(l.ID) == string(peer) {
 		return l.Address

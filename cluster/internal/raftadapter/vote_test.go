@@ -20,9 +20,9 @@ const (
 // patient is a timeout longer than any test, so that no host campaigns on its own.
 const patient = 10 * time.Minute
 
-// ask makes h request a vote from the given voter. If the last argument is empty, h identifies
-// itself by its ID. Otherwise the argument is the address by which h identifies itself, as hosts of
-// the first release (commit 2620714) do.
+// ask makes h request a vote from the given voter. Normally h identifies itself by its ID. To
+// imitate the first release (commit 2620714), which used addresses instead, pass an address as the
+// last argument.
 func (h *elector) ask(voter *elector, term uint64, by string) (granted bool) {
 	h.all.t.Helper()
 	h.all.tell(h)
@@ -142,9 +142,9 @@ func TestVoteIsStoredWhole(t *testing.T) {
 	must(t, vote(v, 6, "y"))
 }
 
-// A heartbeat must not change the term or role while raft's main goroutine is busy, because only
-// that goroutine may change them. The heartbeat must still get a response, and update the time at
-// which the follower last heard from the leader.
+// Only raft's main goroutine may change the term or role, so a heartbeat must leave them alone if
+// that goroutine is too busy to handle it. The heartbeat must still get a response, and count as
+// contact with the leader.
 func TestHeartbeatsWaitForRaftsMainGoroutine(t *testing.T) {
 	e := newElectorate(t, 3)
 	leader, follower := e.hosts[0], e.hosts[1]
@@ -196,8 +196,8 @@ func TestDeposedLeaderAppendsNothing(t *testing.T) {
 	}
 }
 
-// TestLeaderWithHangingDiskStepsDown checks that a successor's heartbeat takes effect without
-// waiting for a hung append, and that the entry being appended keeps its original term.
+// A leader whose disk hangs during an append must step down as soon as it gets a heartbeat from a
+// new leader. The entry that it was appending must keep its original term.
 func TestLeaderWithHangingDiskStepsDown(t *testing.T) {
 	e := newElectorate(t, 3)
 	old, successor := e.startWithLeader(), e.hosts[1]

@@ -100,9 +100,9 @@ func (r *EntryRouter) ProposeAsRelay(entry []byte, done func(error)) error {
 	return r.enqueue(proposal{entry: entry, done: done})
 }
 
-// LeaderIndex returns the highest applied index that the leader has reported in a response to this
-// host. Suppose that the leader has acknowledged an entry that this host forwarded. Any view at
-// LeaderIndex or later then includes that entry, unless the leader runs an older version.
+// LeaderIndex returns the highest applied index that the leader has reported to this host. A view
+// at that index includes every entry from this host that the leader has acknowledged. This
+// guarantee does not hold if the leader runs an older version of lockfs.
 func (r *EntryRouter) LeaderIndex() uint64 { return r.leaderIndex.Load() }
 
 // enqueue submits an entry to raft directly if that preserves the order and cannot block, and
@@ -325,12 +325,11 @@ func (r *EntryRouter) attachStream(s *LeaderStream) bool {
 	return true
 }
 
-// detachStream stops s from forwarding the router's queued entries, which then accumulate again.
-// The caller must hold s.mu.
+// detachStream stops s from forwarding the router's queued entries. The caller must hold s.mu.
 //
-// Any entries that s still has in flight will fail. The entries queued behind them must fail too,
-// or they would reach the log without their predecessors. In that case, detachStream empties the
-// queue and returns its entries.
+// If s has entries in flight, they will fail. All queued entries must then fail too, or they would
+// reach the log without their predecessors. So if inFlight is true, detachStream removes the queued
+// entries and returns them.
 func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []proposal) {
 	r.mu.Lock()
 	if r.stream == s {

@@ -64,8 +64,7 @@ func (r *FeedReceiver) completeEntries(list []*clusterpb.FeedEntry) ([]*raft.Log
 	return entries, nil
 }
 
-// feedData is an io.Reader for the data chunks that follow a snapshot or a split entry in a relay's
-// feed.
+// feedData is an io.Reader for a snapshot or a large entry that a relay sends in several chunks.
 type feedData struct {
 	receive func() (*clusterpb.Feed, error)
 	left    int64  // bytes still to be received

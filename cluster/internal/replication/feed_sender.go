@@ -28,8 +28,9 @@ type FeedSender struct {
 	Heartbeat time.Duration // interval at which the route is resent
 
 	// Committed returns the index of the last entry that raft passed to the state machine.
-	// Restoring a snapshot must not advance it. Raft discards the old log only after the restore,
-	// so old entries that were never committed could otherwise be sent as committed.
+	//
+	// Restoring a snapshot must not advance this index. Raft keeps the old log until the restore is
+	// done, so a higher index could make uncommitted entries in that log look committed.
 	Committed func() uint64
 	// Route returns the path from the leader to this relay. If it returns an error, the stream to
 	// the follower ends.
@@ -41,11 +42,11 @@ type FeedSender struct {
 	ticks <-chan time.Time
 }
 
-// Run streams the committed log to a follower with the given commit index, until the stream ends.
+// Run streams the committed log to a follower until the stream ends. The argument is the follower's
+// commit index.
 //
-// Run starts with the last entry that both hosts have, so that the follower can check that the two
-// logs have not diverged. If this relay has compacted that entry, the follower would have nothing
-// to compare the later entries with. Run then sends the snapshot instead.
+// Run starts with the last entry that both hosts have, so that the follower can check that the logs
+// have not diverged. If this relay has compacted that entry, Run starts with a snapshot instead.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
@@ -85,7 +86,8 @@ func (s *FeedSender) sendRoute() error {
 	return s.Stream.Send(&clusterpb.Feed{Route: route})
 }
 
-// sendEntries sends the next batch of entries, or the snapshot if they have been compacted.
+// sendEntries sends the next batch of entries. If those entries have been compacted, it sends the
+// snapshot instead.
 func (s *FeedSender) sendEntries() error {
 	last := min(s.Committed(), s.next+raftadapter.MaxAppendEntries-1)
 	if last < s.next {

@@ -28,8 +28,9 @@ func (firstFeed) Send(m *clusterpb.Feed) error {
 	return nil
 }
 
-// A feed must start with an entry or a snapshot that lets the follower detect a diverged history,
-// even if the follower's log ends just before the relay's log starts.
+// A relay must first send something that the follower can compare with its own history: an entry
+// that both hosts have, or else a snapshot. If the follower's log ends just before the relay's log
+// starts, they share no entry, so the relay must send a snapshot.
 func TestFeedStartsWithSomethingToCompare(t *testing.T) {
 	log, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	sink, err := snapshots.Create(raft.SnapshotVersionMax, 6, 1, raft.Configuration{}, 1, nil)

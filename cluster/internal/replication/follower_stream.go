@@ -12,9 +12,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// FollowerStream is the receiving end of the stream on which a follower forwards its entries to the
-// leader or to a relay. The leader proposes these entries like its own, except that they fail if it
-// loses leadership. A relay passes them on, and if there is no leader, they wait for the next one.
+// FollowerStream is the receiving end of the stream on which a follower forwards its entries. It
+// runs on the leader or on a relay.
+//
+// On the leader, forwarded entries fail if leadership is lost. On a relay, they are passed on
+// toward the leader, and wait if there is currently none.
 type FollowerStream struct {
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
@@ -43,7 +45,7 @@ type entryResult struct {
 	err     *clusterpb.Error // nil: the entry was applied
 }
 
-// FollowerStreamConfig connects a FollowerStream to the leader or relay that serves it.
+// FollowerStreamConfig holds what a FollowerStream needs from the leader or relay that it runs on.
 type FollowerStreamConfig struct {
 	Propose func(entry []byte, done func(error)) error // see EntryRouter.ProposeAsLeader
 	Read    func(term uint64, done ReadDone)           // serves a read; term is the follower's
@@ -53,8 +55,8 @@ type FollowerStreamConfig struct {
 	Level   func() uint32 // returns the format level of the cluster
 }
 
-// NewFollowerStream returns the serving end of a follower's stream. The full argument is true if
-// the follower has already been told that the leader's disk is full.
+// NewFollowerStream returns the receiving end of a follower's stream. The boolean says whether the
+// follower has already been told that the leader's disk is full.
 func NewFollowerStream(stream clusterpb.Cluster_ForwardServer, full bool, c FollowerStreamConfig) *FollowerStream {
 	return &FollowerStream{
 		stream: stream, propose: c.Propose, read: c.Read, expirer: c.Expirer, index: c.Index, isFull: c.IsFull, level: c.Level, hasReportedFull: full,

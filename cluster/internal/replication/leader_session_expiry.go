@@ -33,12 +33,13 @@ type SessionExpirer struct {
 	tracker *expiry.Tracker
 	timer   *time.Timer // fires when the next command is due; nil if none is
 	stopped bool
-	// expiring holds the sessions whose expiry this host has proposed. The host may have been
-	// deposed without knowing it, so an expiry is logged only once it is applied.
+	// expiring holds the sessions whose expiry this host has proposed, so that it can print a
+	// warning once the expiry is applied. An earlier warning could be false, because this host may
+	// have been deposed without knowing it.
 	expiring map[uint64]expiry.ExpiredSession
 
-	// The remaining fields are used to pass batches of session renewals to the leader, and to
-	// acknowledge them (renewal_batches.go).
+	// hostView is the last view that was passed to this host's lock manager. It and the fields
+	// below are used to batch and acknowledge session renewals (renewal_batches.go).
 	hostView *state.View // the last view passed to the Host
 	// senders maps each follower's stream to a function that tells the follower which log entry
 	// contains its session renewals.
@@ -59,9 +60,9 @@ func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeS
 
 func (e *SessionExpirer) now() int64 { return int64(time.Since(e.start)) }
 
-// A ClockReading is a value of the replicated state's clock, together with a local time at which
-// this host had already seen that value. It is handed over in a reload, so that the clock loses no
-// time.
+// A ClockReading is a value of the replicated state's clock, and the local time when this host saw
+// it. SeenAt may be later than the true time, but never earlier. A reload hands over the reading,
+// so that the clock loses no time.
 type ClockReading struct {
 	Value  time.Duration
 	SeenAt time.Time // zero: unknown
@@ -76,9 +77,9 @@ func (e *SessionExpirer) ReadClock() ClockReading {
 	return ClockReading{Value: value, SeenAt: e.start.Add(time.Duration(at))}
 }
 
-// ImportClock restores what the previous daemon process knew about the replicated state's clock
-// before a reload. It must be called before any entry is applied. The time in r.SeenAt must include
-// Go's monotonic component, as a result of time.Now does.
+// ImportClock restores the previous daemon's reading of the replicated state's clock after a
+// reload. It must be called before any entry is applied. r.SeenAt must have a monotonic clock
+// reading (see package time).
 func (e *SessionExpirer) ImportClock(r ClockReading) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -112,9 +113,9 @@ func (e *SessionExpirer) logExpired(changes []state.Change) {
 	}
 }
 
-// StartLeading starts timing all sessions, giving each a full TTL from now. It calls the given
-// function to get the state, and holds the mutex from then until the timing has started. A
-// concurrent HandleChanges therefore cannot deliver a change that would be missed.
+// StartLeading starts timing all sessions, giving each a full TTL from now. It takes a function
+// that returns the state, so that it can read the state while holding its mutex. Otherwise it could
+// miss a change from a concurrent HandleChanges.
 func (e *SessionExpirer) StartLeading(view func() *state.View) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

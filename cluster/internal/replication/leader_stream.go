@@ -25,9 +25,8 @@ const (
 // When the stream ends, all entries without a result fail. The leader may still apply them, and
 // lockd resends their commands.
 type LeaderStream struct {
-	// Term returns this host's Raft term, which the stream sends when it requests the index for a
-	// linearizable read. Leave the field nil if the leader or relay does not support such requests.
-	// It must be set before Run.
+	// Term returns this host's Raft term, for use in linearizable read requests. Set this field
+	// before calling Run, and only if the leader or relay supports such requests.
 	Term func() uint64
 
 	router  *EntryRouter

@@ -34,17 +34,17 @@ func (e *SessionExpirer) ResendBatches() {
 	e.proposeDue()
 }
 
-// HandlePublishedView completes the session renewals that were waiting for the given view. It sends
-// the pending acknowledgements to followers, and extends this host's own lease. The goroutine that
-// applies entries calls it after passing the view to the Host.
+// HandlePublishedView completes the session renewals that the given view includes. It acknowledges
+// followers' renewals, and extends this host's own lease. The goroutine that applies entries must
+// call this method after it has passed the view to the lock manager.
 func (e *SessionExpirer) HandlePublishedView(view *state.View) {
 	e.mu.Lock()
 	e.hostView = view
 	e.deliverAndUnlock()
 }
 
-// addSender registers a follower's stream as a source of renewal batches. The deliver callback
-// receives the receipts that acknowledge those batches, and must not block.
+// addSender registers a follower that sends its session renewals through this host. The callback
+// receives the acknowledgements for that follower, and must not block.
 func (e *SessionExpirer) addSender(deliver func(expiry.Receipt)) expiry.Sender {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -90,7 +90,9 @@ func (e *SessionExpirer) takeBatch() *clusterpb.RenewalBatch {
 	return &clusterpb.RenewalBatch{Run: b.ID.TrackerID, Count: b.ID.Count, Sessions: b.Sessions}
 }
 
-// addReceipts processes renewal receipts from the leader or relay.
+// addReceipts records acknowledgements of session renewals from the leader or relay. Each one names
+// the log entry that contains a batch of renewals. The renewals complete once this host has applied
+// that entry.
 func (e *SessionExpirer) addReceipts(list []*clusterpb.RenewalReceipt) {
 	if len(list) == 0 {
 		return

@@ -80,9 +80,9 @@ func (m *StateMachine) View() *state.View { return m.view.Load() }
 // the state.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
 
-// CaptureViewAt requests one call to StateEvents.OnViewCaptured, with the state just after the
-// entry at the given index. If that entry is not a raft.LogCommand, the next one that is takes its
-// place. The request replaces any earlier one.
+// CaptureViewAt requests one call to StateEvents.OnViewCaptured. The call gets the state just after
+// the first raft.LogCommand entry at or beyond the given index. The request replaces any earlier
+// one.
 func (m *StateMachine) CaptureViewAt(index uint64) { m.captureIndex.Store(index) }
 
 // Apply applies a single entry. See ApplyBatch.

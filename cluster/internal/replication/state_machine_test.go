@@ -41,8 +41,8 @@ type levelHost struct{ level uint32 }
 func (h *levelHost) HandleEntry(_ uint64, _ []state.Change, view *state.View) { h.level = view.Level() }
 func (h *levelHost) HandleSnapshot(view *state.View)                          { h.level = view.Level() }
 
-// A new format level must be recorded in the data directory before the Host sees it. If the record
-// cannot be written, the node must stop.
+// A new format level must be saved in the data directory before the lock manager sees it. If saving
+// fails, the state machine must report a fatal error.
 func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 	raise := &raft.Log{Index: 1, Data: state.EncodeEntry([]*statepb.Command{
 		{Op: &statepb.Command_RaiseLevel{RaiseLevel: &statepb.RaiseLevel{Level: state.NewestLevel}}},

@@ -100,9 +100,9 @@ func ipOf(a net.Addr) netip.Addr {
 	return ap.Addr().Unmap()
 }
 
-// acceptConnection performs the handshake on an incoming connection. It then passes the connection
-// to the listener for the protocol that the peer asked for. If userErr is not nil, the peer failed
-// the check of which user it runs as, and is refused.
+// acceptConnection performs the handshake on an incoming connection, and passes the connection to
+// the listener for the requested protocol. A non-nil userErr means that the peer is not known to
+// run as a trusted user, so the connection is refused.
 func (p *Port) acceptConnection(raw net.Conn, userErr error) {
 	ctx, cancel := context.WithTimeout(p.stop, p.config.handshakeTimeout)
 	defer cancel()

@@ -126,8 +126,8 @@ type authInfo struct {
 
 func (authInfo) AuthType() string { return "lockfs" }
 
-// authInfoOf implements the gRPC handshake on both sides. The real handshake is already done, so it
-// only returns the connection and the peer's identity.
+// authInfoOf implements gRPC's client and server handshakes by returning c and the peer's identity.
+// It does no I/O, because the Port has already performed its own handshake on c.
 func (prefaceCredentials) authInfoOf(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	conn, ok := c.(*Conn)
 	if !ok {

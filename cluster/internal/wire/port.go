@@ -74,8 +74,8 @@ type Port struct {
 	listeners map[Purpose]*listener
 	portID    uint64 // random number that identifies this Port
 
-	// appendOffers records, by host ID, whether each host advertised support for pipelined entries
-	// (see Appends) when raft last connected to it.
+	// appendOffers records, by host ID, which hosts accept connections for pipelined entries. It is
+	// updated whenever raft connects to a host.
 	appendOffers sync.Map
 	// foreignCaller is the last dialer that was refused because it belongs to another cluster.
 	foreignCaller atomic.Pointer[ForeignCaller]

@@ -19,12 +19,11 @@ import (
 // acknowledgement by the peer's kernel instead.
 //
 // A host that is down acknowledges nothing, so it is detected as quickly as with a plain deadline.
-// A host whose kernel acknowledges data but whose daemon is stopped and reads nothing is detected
-// after userTimeout.
+// If only its daemon is stopped, its kernel keeps responding, and detection takes userTimeout.
 type progressConn struct {
 	net.Conn
-	// These hold the time.Duration that was left until the read and write deadlines when the caller
-	// last set them.
+	// The read and write timeouts, as time.Duration values. They are computed whenever the caller
+	// sets a deadline.
 	readTimeout, writeTimeout atomic.Int64
 }
 
@@ -64,8 +63,9 @@ func (c *progressConn) Write(b []byte) (written int, err error) {
 	}
 }
 
-// extendDeadline sets a new deadline if err is a timeout but the peer has acknowledged data
-// recently enough. It reports whether it did, in which case the caller retries.
+// extendDeadline reports whether a read or write that failed with err should be retried, and sets a
+// new deadline if so. That is the case if the old deadline expired, but the peer's last TCP
+// acknowledgement is less than one timeout old.
 func (c *progressConn) extendDeadline(err error, timeout *atomic.Int64, set func(time.Time) error) bool {
 	if err == nil || !errors.Is(err, os.ErrDeadlineExceeded) {
 		return false

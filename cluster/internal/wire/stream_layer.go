@@ -35,15 +35,16 @@ func (p *Port) StreamLayer(find AddressFinder) raft.StreamLayer {
 // peer's ID in the same way as StreamLayer.
 type AppendLayer struct{ streamLayer }
 
-// AppendLayer starts accepting the separate connections that carry pipelined entries (see Appends).
-// A peer learns of this support during the handshake of an ordinary Raft connection. AppendLayer
-// must therefore be called before StreamLayer, which starts accepting Raft connections.
+// AppendLayer starts accepting connections that are dedicated to pipelined entries.
+//
+// It must be called before StreamLayer, which starts accepting ordinary Raft connections. Their
+// handshake is what tells a peer whether this host accepts the dedicated ones.
 func (p *Port) AppendLayer(find AddressFinder) *AppendLayer {
 	return &AppendLayer{streamLayer{p.Listen(Appends), p, Appends, find}}
 }
 
-// IsOfferedBy reports whether a host accepts separate connections for pipelined entries (see
-// Appends). It relies on what the host advertised when raft last connected to it.
+// IsOfferedBy reports whether a host accepts connections that are dedicated to pipelined entries.
+// The result reflects what the host advertised when raft last connected to it.
 func (l *AppendLayer) IsOfferedBy(host raft.ServerID) bool {
 	isOffered, _ := l.port.appendOffers.Load(string(host))
 	return isOffered == true

@@ -80,17 +80,17 @@ func (p *Port) dialerTLSError(address string, err error) error {
 		"the cluster's CA, valid for its address, or the same secret", err)}
 }
 
-// certificateRefused returns the error to report when the other side rejects this host's
-// certificate with a TLS alert. In TLS 1.3, the dialer receives that alert only after the
-// handshake.
+// certificateRefused returns the error to report when a peer rejects this host's certificate. The
+// err argument is the peer's TLS alert. In TLS 1.3, it comes from the dialer's first read rather
+// than from the handshake.
 func (p *Port) certificateRefused(address string, err error) error {
 	return &RefusedError{Code: Certificate, Address: address, Text: fmt.Sprintf("it does not accept this host's certificate (%v): %s", alertOf(err),
 		p.certificateAdvice("both must have the same secret, or certificates of the cluster's CA"))}
 }
 
-// certificateAdvice tells the operator what to do when another host rejects this host's
-// certificate. If the certificate has expired, which the TLS alert does not always reveal, the
-// advice is to renew it. Otherwise it returns the given default advice.
+// certificateAdvice returns advice for the operator when a peer rejects this host's certificate.
+// The result is the given default text, unless the certificate has expired. Expiry is checked
+// locally because the peer's TLS alert does not always reveal it.
 func (p *Port) certificateAdvice(usual string) string {
 	for _, c := range p.config.TLS().Certificates {
 		if len(c.Certificate) == 0 {
@@ -109,7 +109,7 @@ func isRemoteAlert(err error) bool {
 	return errors.As(err, &op) && op.Op == "remote error"
 }
 
-// alertOf returns the alert in an error for which isRemoteAlert is true.
+// alertOf extracts the peer's TLS alert from err, which must satisfy isRemoteAlert.
 func alertOf(err error) error {
 	var op *net.OpError
 	if errors.As(err, &op) {

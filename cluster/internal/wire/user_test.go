@@ -17,7 +17,7 @@ func (l otherUserListener) Accept() (net.Conn, error) {
 	return fixture.AsUser(otherUser, l.Listener.Accept)
 }
 
-// ofOtherUser makes another user own all of a port's sockets.
+// ofOtherUser configures a port to create its sockets under a different user ID.
 func ofOtherUser(c *Config) {
 	c.Listener = otherUserListener{c.Listener}
 	c.Dial = func(ctx context.Context, address string) (net.Conn, error) {
@@ -48,8 +48,8 @@ func TestOwnUserOnlyRefusesOthersInBothDirections(t *testing.T) {
 	eventually(t, "the host logs the user", func() bool { return host.log.count("is refused: it runs as user 61002") > 0 })
 }
 
-// A host stops permanently when it is told that it was removed, so it must not believe such a
-// refusal if it comes from another user's process.
+// A process of another user must not be able to convince a host that it was removed from the
+// cluster. Such a message would stop the host permanently.
 func TestRefusalOfOtherUserIsNotBelieved(t *testing.T) {
 	fixture.NeedRoot(t)
 	host := newPort(t, Identity{"x", "host"}, ownUserOnly)
