@@ -33,7 +33,7 @@ func TestKernelCachesNoNameAfterInvalidationWasDropped(t *testing.T) {
 	expect(false)
 }
 
-// An invalidation of a node's attributes must wait for any LOOKUP of the node that is in flight, or
+// An invalidation of a node's attributes must wait for any concurrent LOOKUP of the node. Otherwise
 // the LOOKUP's reply could leave stale attributes in the cache. Package conn tests the kernel's
 // side of this race.
 func TestInvalidationOfAttributesWaitsForALookupOfTheNode(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// Ioctl handles the ioctl(2) requests that package ioc defines. Like OPEN, it waits for the final
-// commit of any previously closed descriptor, and for pending invalidations.
+// Ioctl handles the ioctl(2) requests that package ioc defines. Like OPEN, it waits until writes
+// made through already closed descriptors have been committed, and for pending invalidations.
 func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out *fuse.IoctlOut, reply []byte) fuse.Status {
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))

@@ -41,8 +41,8 @@ func (f *FS) ioctlHandle(c *lockd.Call, in *fuse.IoctlIn) (*handle, syscall.Errn
 }
 
 // ensureLockHandle returns the handle for the directory's lock, creating it on the first call. The
-// handle records the first caller's permissions on the directory, which determine the locks that it
-// may take.
+// first caller's permissions on the directory determine which locks can be taken through that
+// handle.
 func (d *dirHandle) ensureLockHandle(f *FS, c *lockd.Call) (*handle, syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

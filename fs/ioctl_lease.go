@@ -39,9 +39,9 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	return 0
 }
 
-// leaseReaders tracks the holders on this host that poll the lease. When the lease runs out, they
-// must all stop at the same time, which takes longer because they share the CPU. If there are many,
-// the daemon therefore reports a shorter lease, so that they start stopping earlier.
+// leaseReaders tracks the holders on this host that check their deadline with CmdLease. When the
+// lease runs out, they all stop at the same time and compete for the CPU. The more of them there
+// are, the shorter the lease that the daemon reports, so that they start stopping earlier.
 type leaseReaders struct {
 	mu       sync.Mutex
 	handles  map[*handle]struct{}
@@ -49,20 +49,22 @@ type leaseReaders struct {
 }
 
 const (
-	// timePerReader is how long a busy machine needs to terminate one `lockfs run` command.
+	// timePerReader is how much the reported lease is shortened for each additional holder that
+	// uses CmdLease. It is the time that a busy machine needs to terminate one `lockfs run`
+	// command.
 	timePerReader = 10 * time.Millisecond
-	// maxLeaseReaders limits how many holders leaseReaders tracks, which bounds the work done in
-	// one CmdLease call.
+	// maxLeaseReaders is the maximum number of CmdLease users that the daemon tracks. It bounds the
+	// work done in one CmdLease call.
 	maxLeaseReaders = 1024
-	// readersPruneInterval is how often leaseReaders forgets the holders that have released their
-	// lock. Until then, those holders still shorten the lease that is reported to the others.
+	// readersPruneInterval is how often the daemon removes former holders from its count of
+	// CmdLease users. A count that is too high needlessly shortens the reported lease; see
+	// leaseReaders.
 	readersPruneInterval = 100 * time.Millisecond
 )
 
 // add records that the handle's holder uses CmdLease, and returns how much to subtract from the
-// lease that is reported to it. All such holders must stop at the same time and share the CPU, so
-// the more there are, the earlier each must start. The result is at most a tenth of the session
-// TTL.
+// reported lease. The result grows with the number of such holders, up to a tenth of the session
+// TTL. This gives them all time to stop, even though they compete for the CPU.
 func (r *leaseReaders) add(h *handle, now, sessionTTL time.Duration) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()

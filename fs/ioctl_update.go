@@ -15,8 +15,9 @@ import (
 // This file commits several values atomically; see ioc.Update. The kernel never sees the file
 // names, so all permissions are checked here.
 
-// ioctlUpdate receives one piece of an encoded update, and commits the update after the last piece.
-// It fills in the reply even on error, to tell the caller which of the update's files is at fault.
+// ioctlUpdate handles CmdUpdate, which atomically writes several files (see [ioc.Update]). The
+// request arrives in pieces, and is committed after the last one. ioctlUpdate fills in the reply
+// even on error, to tell the caller which file is at fault.
 func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno {
 	var position int
 	defer func() { ioc.Value{Offset: uint64(position)}.Encode(reply) }()

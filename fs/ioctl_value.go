@@ -112,8 +112,8 @@ func (h *handle) addPiece(c *lockd.Call, v ioc.Value) (all []byte, isComplete bo
 	return all, isComplete, errno
 }
 
-// partialValue holds the bytes received so far of a value or an [ioc.Update]. A program may send
-// either in pieces, with one ioctl(2) call per piece. The fields are exported because the struct is
+// partialValue is a value or an [ioc.Update] that has not been fully received yet. Programs send
+// these in pieces, with one ioctl(2) call per piece. The fields are exported because the struct is
 // part of the handover.
 type partialValue struct {
 	Process uint32 // PID of the sender, or 0 if unknown
@@ -130,9 +130,9 @@ type partialValues []partialValue
 // before it has sent the whole value. At the limit, the oldest is dropped.
 const maxPartialValues = 16
 
-// addPiece stores one piece of a value that a process is sending in several ioctl(2) calls. A piece
-// with offset 0 starts a new value. Any other piece continues the value with the same process and
-// tag (v.Generation). After the last piece, addPiece returns the complete value.
+// addPiece stores one piece of a value that a process is sending in several ioctl(2) calls. Pieces
+// belong together if they have the same process and the same tag (v.Generation). A piece with
+// offset 0 starts a new value. After the last piece, addPiece returns the complete value.
 func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isComplete bool, errno syscall.Errno) {
 	isSame := func(x partialValue) bool { return (x.Process == process || x.Process == 0) && x.Tag == v.Generation }
 	i := slices.IndexFunc(*p, isSame)

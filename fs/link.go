@@ -20,7 +20,7 @@ import (
 // follows a link only through READLINK and never caches the target, so Readlink enforces this rule.
 // Only aliases need a separate check.
 
-// Link creates a hard link. It must be in the same directory as the file.
+// Link creates a hard link. The new name must be in the same directory as the existing one.
 func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.EntryOut) fuse.Status {
 	view := f.host.View()
 	if !f.makesLinks(view) || nodeid.IsControl(in.Oldnodeid) || nodeid.IsLockFile(in.Oldnodeid) {
@@ -49,13 +49,12 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 
 func (f *FS) makesLinks(view *state.View) bool { return f.rules.hasLinks && view.HasLinks() }
 
-// mayLink reports whether the calling user may create a hard link to n. The new name counts against
-// the quota of the file's owner, which other users must not be able to exhaust. mayLink therefore
-// applies the rule of the fs.protected_hardlinks sysctl even if that sysctl is off.
+// mayLink reports whether the calling user may create a hard link to n. Links count against the
+// quota of the file's owner, so other users could exhaust that quota. mayLink therefore applies the
+// rule of the fs.protected_hardlinks sysctl even if that sysctl is off.
 //
-// In a sticky directory, the user must also be allowed to remove the new name. Otherwise anyone
-// could create a name that belongs to another user and is opened in place of an alias; see
-// isAliasOfOtherUser.
+// In a sticky directory, the user must also be allowed to remove the new name. A link has the same
+// owner as its file, so anyone could otherwise bypass the ownership check in isAliasOfOtherUser.
 func (f *FS) mayLink(h *fuse.InHeader, view *state.View, n *state.Node) bool {
 	const setGID = syscall.S_ISGID | syscall.S_IXGRP
 	switch dir := view.Node(n.Parent); {

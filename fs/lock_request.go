@@ -12,10 +12,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// requestLock requests a lock, and retries in two cases. The lock may appear busy because the
-// daemon has not finished handling its previous holder's close (see requestWithRetry). Or the file
-// may have been unlinked, so that the host must first ask the cluster to keep it (see
-// retryWithRetention).
+// requestLock requests a lock, and retries in two cases:
+//
+//   - The lock appears busy because the daemon is still handling the previous holder's close (see
+//     requestWithRetry).
+//   - The file has been unlinked, and can be locked only after the cluster agrees not to discard it
+//     (see retryWithRetention).
 func (f *FS) requestLock(c *lockd.Call, l *lockd.Lock, r lockd.Request) error {
 	return f.retryWithRetention(c, r.Ino, func() error {
 		return f.requestWithRetry(c, r.Ino, func() error { return f.host.Lock(c, l, r) })
@@ -88,7 +90,8 @@ func (h *handle) requestMode(c *lockd.Call, r lockd.Request, flags ioc.Flags) er
 }
 
 // checkRequest returns an error if the handle lacks permission for a lock request or conversion. A
-// read-only mount refuses requests whose effect would outlive the process.
+// read-only mount refuses persistent locks, adoptions, and locks whose release would delete an
+// ephemeral file.
 func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	switch {
 	case h.fs.options.Restrictions.ReadOnly && flags&(ioc.Persistent|ioc.Adopt) != 0, h.wouldDeleteReadOnly():
@@ -103,17 +106,18 @@ func (h *handle) checkRequest(mode queue.Mode, flags ioc.Flags) error {
 	return nil
 }
 
-// mayLockAsReader reports whether the handle may lock in the given mode, under the extra
-// restrictions on handles without write permission. Such handles may be barred from locking
-// altogether. They can never take a fenced lock, because terminating its holder can kill a cgroup
-// or reset the machine.
+// mayLockAsReader reports whether the restrictions on handles without write permission allow a lock
+// in the given mode. The user.lockfs.readerlocks attribute can bar such handles from locking at
+// all. They can never take a fenced lock, because enforcing a fence can kill a cgroup or reset the
+// machine.
 func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 	return !h.isBarredReader() && (h.permissions.Includes(permission.Write) || h.fs.host.View().FenceOf(h.ino, mode) == state.NoFence)
 }
 
 // isBarredReader reports whether the handle is barred from taking any lock. Setting
 // user.lockfs.readerlocks to 0 bars every handle without write permission, including handles that
-// are already open. A handle that was opened under that setting stays barred until it is closed.
+// are already open. A handle that was barred when it was opened stays barred even if the setting is
+// changed back.
 func (h *handle) isBarredReader() bool {
 	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
@@ -175,8 +179,8 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 	return err
 }
 
-// releaseLock releases the handle's lock. If that may delete an ephemeral file, later requests for
-// the file wait until the release has been applied; see ephemeral.go.
+// releaseLock releases the handle's lock. Releasing a lock can delete an ephemeral file. In that
+// case, later requests for the file wait until the release has been applied; see ephemeral.go.
 func (h *handle) releaseLock() {
 	defer h.dropBlockingNotices()
 	f := h.fs

@@ -14,8 +14,8 @@ import (
 
 // checkStat makes a GETATTR fail with EIO if the calling process has lost a lock on the file and
 // the host has no lease. Some programs verify their lock by checking that the file's mtime is
-// unchanged, and stale attributes would pass that check. Once the host has a lease again, the
-// attributes are current, so such a program sees the next holder's changes and needs no error.
+// unchanged. Without a lease, the mtime may be stale and would mislead them. With a lease, the
+// mtime is current, so they can detect the loss themselves.
 func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 	if f.host.CheckLease() == nil {
 		return fuse.OK
@@ -38,8 +38,8 @@ func (f *FS) checkStat(in *fuse.InHeader) fuse.Status {
 }
 
 // hasLostLock reports whether a process has lost a lock on a file: either its byte-range locks, or
-// the lock of a descriptor that it opened itself. Inherited locks do not count. If they did,
-// checkStat would make fstat(2) fail in every heir, and that crashes cat(1) from coreutils 9.1.
+// the lock of a descriptor that it opened itself. Inherited locks are excluded so that fstat(2)
+// keeps working in heirs (see checkStat). cat(1) from coreutils 9.1 crashes if fstat(2) fails.
 func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	for _, h := range f.handles.ofResource(ino) {
 		if f.host.CheckLock(&h.lock) != nil && f.host.ProcessOf(&h.lock, h.lock.Opener) == pid {
@@ -49,16 +49,19 @@ func (f *FS) hasLostLock(ino uint64, pid uint32) bool {
 	return f.rangeOwners.HasLost(f.host.CheckSession, byterange.Process{Ino: ino, PID: pid})
 }
 
-// hasLostRanges reports whether a process or its parent has lost byte-range locks on a file.
+// hasLostRanges reports whether any byte-range locks that a process or its parent held on a file
+// have been lost.
 func (f *FS) hasLostRanges(p byterange.Process) bool {
 	return f.rangeOwners.HasLost(f.host.CheckSession) &&
 		f.rangeOwners.HasLost(f.host.CheckSession, p, byterange.Process{Ino: p.Ino, PID: process.Parent(p.PID)})
 }
 
-// runUnlessRangesLost runs a callback that requests a byte-range lock. It returns lockd.ErrLost if
-// the process or its parent has lost byte-range locks on the file, either before the request or
-// while the request waits. The parent counts because some programs, such as CTDB's helper, verify
-// their lock by having a child lock another byte.
+// runUnlessRangesLost runs a callback that requests a byte-range lock for the process p. It returns
+// lockd.ErrLost if p or its parent has lost its byte-range locks on the file. A loss during the
+// wait counts too.
+//
+// The parent is included because some programs, such as CTDB's helper, verify their lock by having
+// a child lock another byte. They notice the loss only if the child's request fails.
 func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request func() error) error {
 	f.rangeRequests.Add(unique, p)
 	err := lockd.ErrLost
@@ -72,9 +75,9 @@ func (f *FS) runUnlessRangesLost(unique uint64, p byterange.Process, request fun
 }
 
 // cancelLostRangeRequests interrupts the waiting requests of processes whose byte-range locks were
-// lost with the session. Some programs verify their lock periodically by locking another byte. Such
-// a request has often started before the loss, and would otherwise block for as long as the host is
-// partitioned.
+// lost with the session. Some programs verify their lock by periodically locking another byte.
+// During a partition, that request waits for the log, so it must be interrupted for the program to
+// notice the loss.
 func (f *FS) cancelLostRangeRequests() {
 	for unique, p := range f.rangeRequests.All() {
 		if f.hasLostRanges(p) && f.rangeRequests.Remove(unique) {

@@ -244,8 +244,8 @@ func TestRangesLost(t *testing.T) {
 	l.wantValue(node, "UNder")
 }
 
-// If a flock(2) lock is lost after a write has been checked but before it is committed, the write
-// must not be committed as if it had never needed a lock.
+// A write that was made under a flock(2) lock must fail if the lock is lost just before the commit.
+// It must not be treated as an ordinary write without a lock, which would succeed.
 func TestFlockLostBeforeCommit(t *testing.T) {
 	l := newLeaseRig(t)
 	l.write(l.posix, l.flocked, 0, "under", writer, fuse.OK)

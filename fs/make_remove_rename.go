@@ -25,8 +25,8 @@ import (
 // names that it uses.
 const maxRetries = 100
 
-// Mknod creates a regular file. The kernel also sends it for O_CREAT, because CREATE is not
-// implemented.
+// Mknod handles a MKNOD request by creating a regular file. The kernel also uses MKNOD for O_CREAT,
+// because CREATE is not implemented.
 func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.EntryOut) fuse.Status {
 	if in.Mode&syscall.S_IFMT != syscall.S_IFREG && in.Mode&syscall.S_IFMT != 0 {
 		return fuse.EPERM
@@ -41,8 +41,8 @@ func (f *FS) Mknod(_ <-chan struct{}, in *fuse.MknodIn, name string, out *fuse.E
 }
 
 // checkCapacityForOpen refuses to create a file if the OPEN that follows would exceed a limit.
-// Otherwise open(2) would fail but leave the file behind, without the caller knowing. That file
-// would block every program that takes a lock by creating it with O_EXCL.
+// Otherwise open(2) would fail but leave the file behind, without the caller knowing. Programs that
+// lock by creating the file with O_EXCL would then be locked out.
 func (f *FS) checkCapacityForOpen(h *fuse.InHeader) error {
 	locks := 1
 	if f.rules.hasDomains {
@@ -116,10 +116,10 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 // open(2) flags:
 //
 //   - Without O_EXCL, the caller gets the existing file. Asking the kernel to repeat the lookup
-//     would not help, because the file might be removed by then, recreated by a third process, and
-//     so on.
-//   - With O_EXCL, or if the flags are unknown, the caller gets ESTALE the first time. The kernel
-//     then repeats the lookup, and returns EEXIST itself for O_EXCL.
+//     would not help, because the same race could happen again.
+//   - With O_EXCL, or if the flags are unknown, the caller gets ESTALE. The kernel then repeats the
+//     lookup, and returns EEXIST itself for O_EXCL. If the retry hits the same race, makeNode
+//     returns EEXIST.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
 	isLink := op.Link != 0 || len(op.Target) > 0
 	for range maxRetries {
@@ -362,8 +362,9 @@ func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 	return 0
 }
 
-// expireName makes the kernel look up a name again. An earlier invalidation may have had no effect,
-// because the kernel had a request for the name in flight.
+// expireName makes the kernel look up a name again. Handlers call it when the kernel's entry may be
+// stale. That can happen despite an earlier invalidation, if the reply to a concurrent request
+// restored the entry.
 func (f *FS) expireName(parent uint64, name string) {
 	f.invalidations.Entry(0, parent, name, 0)
 }

@@ -24,16 +24,15 @@ import (
 // isPageRead reports whether a READ fills the page cache, rather than serving read(2).
 func isPageRead(in *fuse.ReadIn) bool { return in.ReadFlags&fuse.READ_LOCKOWNER == 0 }
 
-// mayBeMapped reports whether a program could currently modify the file through a memory mapping.
-// If so, any page that the kernel reads may later need to be written back.
+// mayBeMapped reports whether a file might have a writable memory mapping. If so, the daemon must
+// track the pages that the kernel reads, in order to have them written back later.
 func (f *FS) mayBeMapped(ino uint64) bool {
 	return f.openNodes.HasWriter(ino) && !f.isSharedMemory(ino)
 }
 
 // writeBack makes the kernel write back the file's dirty pages on all mounts of the host, and waits
-// until it has done so. Each alias of the file is a separate inode to the kernel, with its own
-// pages, so writeBack covers those too. The last argument is the FUSE node ID of an inode to skip
-// on the handle's own mount, or 0.
+// until it has done so. This includes the pages of the file's aliases, which are separate inodes to
+// the kernel. If except is not 0, the inode with that node ID is skipped on the handle's own mount.
 //
 // The kernel reports any error on the next close(2) or fsync(2). The handle must not be committing
 // its value, because the page writes would wait for that commit.
@@ -53,9 +52,9 @@ func (h *handle) writeBack(c *lockd.Call, except uint64) {
 }
 
 // flushMappedWrites commits writes made through mappings of the file, and must be called before the
-// handle releases a lock. It returns an error if any such writes were lost since the last call.
-// Programs rarely see that error from close(2), because the first close of any duplicate descriptor
-// consumes it.
+// handle releases a lock. It returns an error if any such writes were lost since the last call. The
+// kernel's own report of the loss is unreliable, because it goes only to the first close(2) of any
+// duplicate descriptor.
 func (h *handle) flushMappedWrites(c *lockd.Call) error {
 	if h.fs.hostMounts.mappedCount.Load() == 0 {
 		return nil
@@ -109,8 +108,8 @@ func (h *handle) pageHolder() *handle {
 	return h
 }
 
-// readPages handles a READ that fills the page cache. It is used if a program might later modify
-// those pages through a memory mapping.
+// readPages handles a READ that fills the page cache of a file that might have a writable mapping.
+// Unlike an ordinary read, it records the pages, so that they can be written back later.
 func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	n, hasStores := h.pageHolder().readMappedWrites(buf, in.Offset)
 	st := fuse.OK

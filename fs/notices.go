@@ -39,14 +39,15 @@ func (n *notices) add(next notice.Notice) {
 }
 
 // unchargedBytes is how much memory each handle may use for notices without counting toward its
-// user's memory limit. It is enough for one typical notice. A handle always keeps its newest
-// notice, even if its user is at the limit. If those notices were charged, one revocation or waiter
-// that notifies many holders could push the user far past the limit, into the memory reserved for
-// root.
+// user's memory limit. It is enough for one typical notice.
+//
+// A handle always keeps its newest notice, even if its user is at the limit. Without this
+// allowance, a single event that notifies many holders could push the user far past the limit, into
+// the memory reserved for root.
 const unchargedBytes = 384
 
-// chargedBytes returns how many bytes of the queue count toward the user's memory limit. The first
-// unchargedBytes are free.
+// chargedBytes returns how much of the queue's memory counts toward the user's limit: its size
+// minus unchargedBytes.
 func (n *notices) chargedBytes() int {
 	bytes := (cap(n.queue) - len(n.queue)) * int(unsafe.Sizeof(notice.Notice{}))
 	for i := range n.queue {
@@ -56,8 +57,8 @@ func (n *notices) chargedBytes() int {
 }
 
 // updateNoticesCharge charges the memory of the queued notices to the user who opened the handle.
-// If that would exceed the user's limit, it drops all but the newest notice. If that notice still
-// exceeds unchargedBytes, its path is dropped too. The caller must hold noticesMu.
+// If the user cannot afford them, only the newest notice is kept. Its Path field is also cleared if
+// the notice is larger than unchargedBytes. The caller must hold noticesMu.
 func (h *handle) updateNoticesCharge() {
 	ledger, n := h.fs.host.Memory(), h.notices
 	if ledger.TrySet(&n.charge, n.chargedBytes()) != nil {

@@ -47,8 +47,8 @@ func TestConversionDropsOnlyEarlierBlockingNotices(t *testing.T) {
 	}
 }
 
-// lateListener delays a Lost notice. On receiving one, the listener closes the channel named lost.
-// It forwards the notice only after the channel named gate has been closed.
+// lateListener delays a Lost notice. It signals the notice's arrival by closing the lost channel,
+// and then waits for the gate channel to be closed before forwarding the notice.
 type lateListener struct {
 	notice.Listener
 	lost, gate chan struct{}

@@ -66,7 +66,8 @@ func (h *handle) pollEvents() uint32 {
 	return events
 }
 
-// pollBlocking returns POLLIN while the lock blocks a request, as dlmfs_file_poll does.
+// pollBlocking returns POLLIN while the handle's lock is blocking another lock request. This
+// matches poll(2) on the kernel's dlmfs file system.
 func (h *handle) pollBlocking() uint32 {
 	h.noticesMu.Lock()
 	blocking := h.notices != nil && h.notices.isBlocking

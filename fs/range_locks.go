@@ -49,8 +49,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	}
 
 	if wait {
-		// waited is true if a reload interrupted this request while it was waiting. Such a request
-		// must not park until LockRange has taken over the previous daemon's wait.
+		// waited is true if this request was already waiting before a reload. In that case, it must
+		// not park here. Parking could let the reload finish, and discard the old wait, before
+		// LockRange resumes it.
 		var waited bool
 		if r, waited = h.fs.host.HandedOverRange(in.Pid, h.ino, r); !waited {
 			c.ParkOnce() // the request waits for the log in any case
@@ -94,9 +95,9 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 	return status(h.fs.host.CheckSession(session), rangeCall)
 }
 
-// mayLockRange reports whether the handle has permission for a byte-range lock. The kernel checks
-// only the descriptor's access mode. That is not enough, because an alias can be opened in any
-// access mode, so mayLockRange checks the permissions on the file itself.
+// mayLockRange reports whether the handle has permission for a byte-range lock, according to the
+// file's permission bits. The kernel checks only the descriptor's access mode. That is not enough,
+// because a user can open an alias for writing without having write permission on the file.
 func (h *handle) mayLockRange(r lockd.Range) bool {
 	if r.Write {
 		return h.permissions.Includes(permission.Write)

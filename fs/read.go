@@ -28,9 +28,11 @@ var finishedValue = []byte{0}
 // that were made through the same open file.
 //
 // A READ without a lock owner fills the page cache. It must not wait for invalidations, because
-// they may be waiting for that very page. Virtual files refuse such READs, because the kernel would
-// stop at the size that stat(2) reports. This makes sendfile(2) fail on them, and programs then
-// fall back to read(2).
+// they may be waiting for that very page.
+//
+// Virtual files refuse such READs, because the page cache would truncate their contents to the size
+// that stat(2) reports. As a result, sendfile(2) fails on virtual files, and programs fall back to
+// read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
 	if !isPageRead(in) {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
@@ -95,7 +97,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 }
 
 // continuesRead reports whether a READ at the given offset continues where the previous READ
-// stopped, and so reads from the same generation of the value.
+// stopped. Such a READ is served from the same version of the value.
 func (h *handle) continuesRead(offset uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -144,9 +146,9 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	return n, fuse.OK
 }
 
-// setPartialRead saves the value that a program has partly read, so that its next READ continues
-// with the same generation. If that would exceed the memory limit of the user who opened the
-// handle, it saves nothing and returns an error. The caller must hold mu.
+// setPartialRead saves a partly read value, so that the handle's next READ continues with the same
+// version. The memory is charged to the user who opened the handle. If the user cannot afford it,
+// setPartialRead saves nothing and returns an error. The caller must hold mu.
 func (h *handle) setPartialRead(r partialRead) syscall.Errno {
 	w, kept := h.ensureWork(), r.value
 	if len(kept) <= len(finishedValue) {

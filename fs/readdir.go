@@ -44,9 +44,9 @@ const maxViewTime = time.Second
 // firstEntry is the offset of the first real entry in a listing. Offset 0 is "." and 1 is "..".
 const firstEntry = 2
 
-// maxCachedEntries is the size of the largest directory whose listing the kernel may cache. For
-// larger ones, caching would slow down `ls -l`, which would need a GETATTR for each entry whose
-// attributes have expired. Without caching, one READDIRPLUS returns hundreds of those attributes.
+// maxCachedEntries is the size of the largest directory whose listing the kernel may cache. Caching
+// a larger listing would slow down `ls -l`. With a cached listing, the kernel refreshes expired
+// attributes with one GETATTR per entry, whereas a single READDIRPLUS covers hundreds of entries.
 const maxCachedEntries = 200
 
 // isLargeDir reports whether a directory has more than maxCachedEntries entries.
@@ -88,8 +88,8 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
 }
 
-// ReadDir lists a directory. It never lists .lockfs or aliases, and lists .lock only if the tree
-// has such an entry.
+// ReadDir lists a directory. It omits the virtual names: .lockfs, aliases and .lock. A real file
+// named .lock is listed, however.
 func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, out.AddDirEntry)
 }
@@ -98,10 +98,10 @@ func (f *FS) ReadDir(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList)
 // request per entry. The kernel keeps sending READDIRPLUS as long as the program keeps accessing
 // the entries.
 //
-// The attributes come from the current state, even if the listing is older. Older attributes would
-// stay in the kernel's cache, because the invalidations for changes since the start of the listing
-// have already been sent. An entry has no attributes if its name has come to refer to a different
-// node, or if the kernel must not cache that name.
+// The attributes come from the current state, even if the listing is older. If the kernel cached
+// outdated attributes, no invalidation would follow to correct them. An entry gets no attributes if
+// its name refers to a different node in the current state, or if the kernel must not cache that
+// name.
 func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryList) fuse.Status {
 	return f.readEntries(in, func(e fuse.DirEntry) bool {
 		view := f.host.View()
@@ -188,7 +188,8 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	}
 }
 
-// resetListing releases the view or copy of the current listing. The caller must hold mu.
+// resetListing frees the source of the current listing, which is either a state.View or a copy of
+// the directory's entries. The caller must hold mu.
 func (d *dirHandle) resetListing(f *FS) {
 	if d.viewTimer != nil {
 		d.viewTimer.Stop()

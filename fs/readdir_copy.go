@@ -13,10 +13,12 @@ import (
 // This file copies the entries of a listing that is being read slowly, so that it does not keep an
 // entire old state in memory.
 
-// listingCopies limits the work that a mount spends on copying directory listings. A slow listing
-// is copied so that it does not keep an entire old state in memory. A user's memory limit bounds
-// how many copies exist, but not how many are attempted: a program can start thousands of listings
-// of a large directory per second.
+// listingCopies limits the work that a mount spends on copying directory listings. A listing reads
+// from a state.View, which keeps that whole state in memory, so a slow listing switches to a copy
+// of its entries.
+//
+// The per-user memory limit does not bound this work, because even a refused copy takes time. A
+// program can start thousands of listings of a large directory per second.
 type listingCopies struct {
 	mu           sync.Mutex     // held while a copy is made
 	refusedSizes map[uint64]int // by directory: size of a copy that exceeded the memory limit
@@ -24,8 +26,8 @@ type listingCopies struct {
 }
 
 // dropView copies a directory's entries out of the state.View that is being listed, so that the
-// view can be freed. It does not hold d.mu while copying. A READDIR waits for that mutex without
-// parking, so the mount would read no further requests in the meantime.
+// view can be freed. It must not hold d.mu while copying. A READDIR waits for that mutex without
+// parking, so holding it would stall the whole mount.
 func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.listingCopies.mu.Lock()
 	defer f.listingCopies.mu.Unlock()
@@ -54,9 +56,10 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	f.host.Memory().Set(&charge, 0)
 }
 
-// chargeListing charges a user for the memory that a copy of a directory's listing will need, or
-// fails if that would exceed their limit. A directory that was recently found too large is not
-// measured again. The caller must hold listingCopies.mu.
+// chargeListing measures a directory's listing, and charges a user for the memory that a copy will
+// need. It fails if that would exceed their limit. Measuring is slow, so a recently refused size is
+// remembered, and the call fails immediately if that size still does not fit. The caller must hold
+// listingCopies.mu.
 func (f *FS) chargeListing(charge *memory.Charge, view *state.View, dir uint64) error {
 	c, ledger := &f.listingCopies, f.host.Memory()
 	if c.refusedSizes == nil || f.host.Now() > c.resetAt {

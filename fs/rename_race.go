@@ -34,8 +34,8 @@ type movedNodes struct {
 	pruneAt int               // size of indexes at which obsolete entries are pruned
 }
 
-// noteMove records that the log entry at index removed a name from a node that still exists. It
-// must be called after the entry's invalidations have been queued.
+// noteMove records that a node was renamed, or lost one of its hard links, at the given log index.
+// It must be called after that log entry's invalidations have been queued.
 func (f *FS) noteMove(index, ino uint64) {
 	m := &f.movedNodes
 	m.mu.Lock()
@@ -81,12 +81,14 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 }
 
 // A stand-in is a temporary inode that a LOOKUP returns during rename(2), in place of a node that
-// has just moved. It keeps the kernel from skipping the RENAME because both names resolve to one
-// inode.
+// has just moved. Without it, both names could resolve to the same inode, and the kernel would skip
+// the RENAME.
 //
-// A stand-in's node ID has stagedBit, which marks all throwaway inodes, and standInBit set. The low
-// bits hold the real inode number, and standInInoBits is their width. The bits above them hold a
-// counter, because both names in one rename(2) may need a stand-in.
+// A stand-in's node ID consists of:
+//
+//   - the flags stagedBit, which marks all temporary inodes, and standInBit;
+//   - a counter, because both names in one rename(2) may need a stand-in;
+//   - the real inode number, in the lowest standInInoBits bits.
 const (
 	standInBit     = 1 << 59
 	standInInoBits = 47
@@ -102,9 +104,9 @@ func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
 	return fuse.OK
 }
 
-// standInAttr handles a GETATTR request for a temporary inode from replyStandIn, by returning the
-// attributes of the real node. Such an inode keeps the kernel from skipping a rename(2) that races
-// with another host's.
+// standInAttr handles a GETATTR for a stand-in by returning the attributes of the real node. A
+// stand-in is a temporary inode that replaces a recently moved node during rename(2); see
+// needsStandIn.
 func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	n := f.host.View().Node(in.NodeId % (1 << standInInoBits))
 	if n == nil {
@@ -114,13 +116,13 @@ func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// refuseStandIn fails a request on a temporary inode from replyStandIn with ESTALE. Such an inode
-// is meant to be only the source or target of a rename(2). It gets requests of its own if it is a
-// directory or symbolic link in the middle of one of the paths.
+// refuseStandIn returns ESTALE for a request on a stand-in, a temporary inode that replaces a
+// recently moved node during rename(2). Such a request occurs when the kernel tries to follow a
+// path through the stand-in.
 //
-// ESTALE makes the kernel retry the rename(2), but only once, so the retry must get the real node.
-// LOOKUP returns temporary inodes until the moved node's old name has been invalidated in the
-// kernel's cache. refuseStandIn therefore waits for that invalidation first.
+// The kernel retries only once after ESTALE, so the retry must find the real node. refuseStandIn
+// therefore first waits until the node's old name has been invalidated, after which LOOKUP stops
+// returning stand-ins.
 func (f *FS) refuseStandIn(h *fuse.InHeader) fuse.Status {
 	f.park(h)
 	// Limit the wait, because the caller may hold the directory lock that the invalidations need.

@@ -45,13 +45,15 @@ func (r Restrictions) String() string {
 	return strings.Join(names, ",")
 }
 
-// isSquashed reports whether uid is the one to which this mount maps root or all users, like
-// root_squash and all_squash in NFS. A request with this UID may really come from another user.
+// isSquashed reports whether uid is the squashed user. Like root_squash and all_squash in NFS, a
+// mount can replace root or all users with that user. A request with this UID may therefore really
+// come from someone else.
 func (r *Restrictions) isSquashed(uid uint32) bool {
 	return (r.SquashRoot || r.SquashAll) && uid == r.UID
 }
 
-// groupsOf returns the caller's supplementary groups. The squashed user has none.
+// groupsOf returns the caller's supplementary groups. It returns none for the user that SquashRoot
+// or SquashAll substitutes for the real one.
 func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
 	if r.isSquashed(c.UID) {
 		return nil, nil
@@ -70,13 +72,14 @@ func (r *Restrictions) replaceUser(h *fuse.InHeader) {
 	}
 }
 
-// restrictedFS wraps the file system of a mount that has Restrictions. The kernel checks only the
-// permissions of the real user, who may be root. restrictedFS therefore checks the permissions of
-// the squashed user, the identity that replaces the real one. It also checks the directories above
-// a node, which the kernel lets root traverse without a request.
+// restrictedFS wraps the file system of a mount that has Restrictions. Such a mount can replace the
+// calling user, often root, with a squashed user, as NFS does. The kernel checks only the real
+// user's permissions, so restrictedFS checks those of the squashed user. That includes search
+// permission on every directory above a node, because the kernel can walk a cached path without
+// asking the daemon.
 //
-// stat(2) of a known name works even if the squashed user may not search the directory, because the
-// kernel shares its cached names among all users. Everything else in such a directory is refused.
+// stat(2) is an exception: it works even without search permission, because the kernel shares its
+// cached names among all users.
 type restrictedFS struct {
 	dispatcher
 	*Restrictions
@@ -114,9 +117,9 @@ const (
 	permRead    = 4
 )
 
-// checkPermission checks a request from the user to whom this mount maps root or all users. It
-// returns an error if that user cannot reach the node or lacks the needed permission bits. Requests
-// from other users always pass.
+// checkPermission returns an error if the caller lacks the needed permission bits on a node, or may
+// not search the directories above it. Only the squashed user is checked (see [Restrictions]);
+// requests from other users always pass.
 func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32) fuse.Status {
 	a, st := r.attrOf(h, node)
 	switch {
@@ -128,9 +131,9 @@ func (r restrictedFS) checkPermission(h *fuse.InHeader, node uint64, need uint32
 	return fuse.OK
 }
 
-// attrOf returns a node's attributes for a permission check, or EACCES if the calling user cannot
-// reach the node. Only the user to whom this mount maps root or all users needs such a check. For
-// any other user, attrOf returns nil and OK.
+// attrOf returns a node's attributes for a permission check, or EACCES if the caller may not search
+// the directories above the node. Only the squashed user needs to be checked (see [Restrictions]).
+// For any other user, attrOf returns nil and OK.
 func (r restrictedFS) attrOf(h *fuse.InHeader, node uint64) (*fuse.Attr, fuse.Status) {
 	if !r.isSquashed(h.Uid) || r.isDaemonThread(h) {
 		return nil, fuse.OK
@@ -194,8 +197,8 @@ func (r restrictedFS) isReadOnly(h *fuse.InHeader, node uint64) bool {
 	return r.ReadOnly && !nodeid.IsControl(node) && !r.isDaemonThread(h)
 }
 
-// checkSetAttr returns an error if the user may not make these attribute changes. It may clear the
-// set-group-ID bit in the request.
+// checkSetAttr returns an error if the user may not make these attribute changes. Like chmod(2), it
+// also clears the set-group-ID bit in the request if the user is not in the file's group.
 func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 	if r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus
@@ -265,9 +268,9 @@ func (r restrictedFS) checkMovedDir(in *fuse.RenameIn, name string) fuse.Status 
 // The methods below check the restrictions and then delegate to the dispatcher. Requests on an open
 // handle need no check, because the restrictions were checked during OPEN.
 
-// Lookup handles a LOOKUP, and checks search permission if the directory is .lockfs or lies below
-// it. The kernel caches no names there. Elsewhere a check would be ineffective, because the kernel
-// shares its cached names among all users.
+// Lookup handles a LOOKUP. It checks search permission only in .lockfs and below, where names are
+// never cached and so every access causes a LOOKUP. Elsewhere the check would be ineffective,
+// because a name that one user has looked up is cached for all users.
 func (r restrictedFS) Lookup(cancel <-chan struct{}, h *fuse.InHeader, name string, out *fuse.EntryOut) fuse.Status {
 	if nodeid.IsControl(h.NodeId) {
 		if st := r.checkPermission(h, h.NodeId, permExecute); st != fuse.OK {
@@ -291,8 +294,8 @@ func (r restrictedFS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse
 	return r.dispatcher.OpenDir(cancel, in, out)
 }
 
-// Access handles the ACCESS request, which access(2) and chdir(2) cause. The kernel sends this
-// request only on mounts where permission checks are left to the daemon; see fusemount.Options.
+// Access handles the ACCESS request for access(2) and chdir(2). The kernel sends this request only
+// on mounts where permission checks are left to the daemon; see fusemount.Options.
 func (r restrictedFS) Access(_ <-chan struct{}, in *fuse.AccessIn) fuse.Status {
 	if in.Mask&permWrite != 0 && r.isReadOnly(&in.InHeader, in.NodeId) {
 		return readOnlyStatus

@@ -54,10 +54,10 @@ func (f *FS) openFlags(ino uint64) uint32 {
 	return fuse.FOPEN_DIRECT_IO
 }
 
-// hasSharedMemoryConflict reports whether r is a read lock that would let two hosts use one file as
-// shared memory. SQLite and LMDB hold such a lock while they map the file, so an overlapping lock
-// on another host means that the file is mapped there. Hosts cannot share memory, so each would
-// overwrite the other's database commits.
+// hasSharedMemoryConflict reports whether the lock r must be refused because another host is using
+// the file as shared memory. Mappings are not coherent across hosts, so two hosts would overwrite
+// each other's database commits. SQLite and LMDB hold a read lock while they map such a file, so an
+// overlapping lock on another host reveals the conflict.
 func (f *FS) hasSharedMemoryConflict(ino uint64, r lockd.Range) bool {
 	if r.Write || !f.isSharedMemory(ino) {
 		return false

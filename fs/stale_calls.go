@@ -30,14 +30,14 @@ func (f *FS) removedNode(h *fuse.InHeader, ino uint64) *state.Node {
 	return f.nodeOfStaleCall(h, ino)
 }
 
-// removedNodeForAttr returns the removed node whose attributes a GETATTR should report, or an
-// error. The error is normally ESTALE, which makes the kernel retry the system call.
+// removedNodeForAttr decides how to reply to a GETATTR for a removed node. It returns either the
+// node to report or an error. A system call's first attempt normally gets ESTALE, which makes the
+// kernel retry it.
 //
-// inotify_add_watch(2) is an exception, because the kernel does not retry the permission check that
-// follows its path walk. That check therefore gets the removed node's attributes, as on a local
-// file system. The link count is 0, which makes the kernel emit IN_DELETE_SELF for the new watch.
-// The daemon recognizes inotify_add_watch(2) by reading /proc/PID/syscall. If it cannot read that
-// file, the program gets ESTALE.
+// The kernel does not retry the permission check in inotify_add_watch(2), so that call gets the
+// removed node instead. Its link count is 0, which makes the kernel emit IN_DELETE_SELF for the new
+// watch. The daemon recognizes inotify_add_watch(2) by reading /proc/PID/syscall. If it cannot read
+// that file, the program gets ESTALE.
 func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	ino := nodeid.Resource(h.NodeId)
 	if n := f.removedNode(h, ino); n != nil {
@@ -58,10 +58,10 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	return nil, syscall.ENOENT
 }
 
-// nodeOfStaleCall returns the last state of a removed node, for a system call that the kernel is
-// retrying after ESTALE. The retry's LOOKUP must have found that node. In any other case,
-// nodeOfStaleCall returns nil, and the caller must reply ESTALE. That reply makes the kernel retry,
-// so nodeOfStaleCall records the thread in order to recognize the retry.
+// nodeOfStaleCall decides whether a system call may use a removed node. On the first attempt, it
+// records the thread and returns nil. The caller must then reply ESTALE, which makes the kernel
+// retry with a fresh LOOKUP. If the retry finds the same node, nodeOfStaleCall returns that node's
+// last state.
 func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.IsFor(ino) {
 		if n := f.node(ino); n != nil { // an unlinked file
@@ -73,8 +73,8 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 	return nil
 }
 
-// nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. A removed node can
-// be opened only without a lock, that is, if mode is queue.None. The caller must call the returned
+// nodeToOpen returns the node for an OPEN, or nil if the reply must be ESTALE. If the node has been
+// removed and the OPEN requests a lock, the result is always nil. The caller must call the returned
 // function once the OPEN's lock request has finished.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
 	// Retries cannot be recognized without a thread ID.
@@ -87,9 +87,9 @@ func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, 
 	return n, h.fs.staleCalls.HoldDuringOpen(in.Pid)
 }
 
-// pinUntilOpen keeps a file from being removed until the OPEN arrives, if the kernel is retrying an
-// open(2) after ESTALE. It returns false if the file is already gone. The last argument is true if
-// the open(2) itself created the file.
+// pinUntilOpen helps an open(2) succeed when the kernel retries it after ESTALE. It keeps the file
+// from being removed until the retry's OPEN request arrives, and returns false if the file is
+// already gone. Pass true for made if the open(2) itself created the file.
 //
 // Only an open that takes a lock needs this protection. Any other retried open succeeds even if the
 // file has just been removed (see nodeToOpen).
@@ -117,20 +117,18 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 	return exists
 }
 
-// checkKernelDirs checks that the kernel's cached entries for the given names refer to the same
-// directories as the tree does. names[0] is the directory being removed or moved, and names[1], if
-// present, is its new name. The remaining arguments are the nodes that these names refer to in the
-// tree.
+// checkKernelDirs checks that the kernel and the tree agree on which directories an RMDIR or RENAME
+// affects. names[0] is the directory being removed or moved, and names[1], if present, is its new
+// name. current[i] is the node that names[i] refers to in the tree.
 //
-// RMDIR and RENAME carry only names. On success, the kernel treats whichever directory it has
-// cached under the name as removed or moved. If that is a different directory, which still exists
-// elsewhere, it would look empty on this host forever.
+// These requests carry only names. On success, the kernel treats whichever directory it has cached
+// under a name as removed or moved. If its cache is stale, an unrelated directory would then look
+// empty on this host forever.
 //
-// If any invalidations are pending, the first attempt therefore gets ESTALE. The kernel then looks
-// up the names again and retries. It caches the replies to those lookups, so on the retry
-// checkKernelDirs can compare them with the tree. They may still differ if a directory has moved
-// again. A second ESTALE would reach the program, so the retry then gets ENOENT or ENOTEMPTY,
-// whichever was accurate at some point during the call.
+// If any invalidations are pending, the first attempt therefore gets ESTALE. The kernel looks up
+// the names again and retries, and checkKernelDirs compares the results of those lookups with the
+// tree. They may still differ if a directory has moved again. A second ESTALE would reach the
+// program, so the retry then fails with ENOENT for names[0], or ENOTEMPTY for names[1].
 func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...*state.Node) syscall.Errno {
 	f.host.AwaitObservers(func() { f.park(h) })
 	view := f.host.View()

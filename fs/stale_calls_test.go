@@ -11,8 +11,9 @@ import (
 )
 
 // An RMDIR must fail with ESTALE while invalidations are pending, so that the kernel looks up the
-// directory again. That holds even if the same thread's previous system call has just got ESTALE.
-// The RMDIR must not be mistaken for the retry of that call, which looked up a different name.
+// directory again and retries. The daemon accepts the retry, which it recognizes by its thread. An
+// earlier ESTALE for a different name on the same thread must not make a first attempt look like a
+// retry.
 func TestRmdirAfterStaleCall(t *testing.T) {
 	r := newRig(t)
 	h := header(rootIno, 0)

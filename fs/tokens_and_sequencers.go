@@ -33,8 +33,9 @@ func (f *FS) describeOwnLock(c *lockd.Call, kind alias.Kind, n *state.Node) ([]b
 	return append([]byte(s.String()), '\n'), 0
 }
 
-// fewHandles is the largest number of handles that ownLock scans without waiting. Longer scans are
-// queued and run round-robin by user (see FS.tokenTurns), so that one user cannot delay the others.
+// fewHandles is the largest number of handles that are searched immediately for a caller's lock.
+// Longer searches are queued and run round-robin by user (see FS.tokenTurns), so that one user
+// cannot delay the others.
 const fewHandles = 64
 
 // ownLock returns the handle through which the calling process holds a lock on a resource, whether
@@ -114,7 +115,7 @@ func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {
 
 // checkSequencer reports whether the lock that a sequencer identifies is still held with the same
 // token. It also returns the highest token that this host knows of for the resource. The error is
-// EACCES if the caller would not be allowed to stat(2) the path.
+// EACCES if the caller would not be allowed to stat(2) s.Path.
 func (f *FS) checkSequencer(c *lockd.Call, s sequencer.Sequencer) (held bool, newest uint64, err error) {
 	if err := f.host.AwaitLinearizable(c); err != nil {
 		return false, 0, err

@@ -9,19 +9,18 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// announceAfter is how long a file made with the create alias option must exist before inotify
-// watchers are told about it.
+// announceAfter is how long a file must exist before inotify watchers are told about it, if it was
+// created through an alias with the `create` option.
 const announceAfter = 100 * time.Millisecond
 
-// unannouncedKeys tracks short-lived files that this mount's kernel has never been told about.
-// These are the ephemeral files that any host has created through an alias with the create option.
-// They are called keys here, but have nothing to do with keyed locks.
+// unannouncedKeys hides short-lived files from this mount's kernel. It covers the ephemeral files
+// that any host creates through an alias with the `create` option. They are called keys here, but
+// have nothing to do with keyed locks.
 //
-// Most keys are deleted within milliseconds. To report one, every host would have to make several
-// system calls, each with the directory locked in the kernel. That costs more than locking the key
-// does. It is also unnecessary, because the kernel caches neither the names nor the listing of an
-// ephemeral directory. A key that comes and goes unnoticed therefore causes only an IN_ATTRIB on
-// its directory, whose cached times may lag briefly.
+// Most keys are deleted within milliseconds, and emitting their inotify events on every host would
+// cost more than the locking itself. Hiding them is safe, because the kernel caches neither the
+// names nor the listing of an ephemeral directory. If a key is deleted while hidden, watchers get
+// an IN_ATTRIB for its directory instead. The directory's cached times may lag briefly.
 //
 // A key is announced, and becomes an ordinary file, once it is older than announceAfter, a program
 // looks it up, or anything about it changes.
@@ -48,9 +47,9 @@ func newUnannouncedKeys(f *FS) *unannouncedKeys {
 	return &unannouncedKeys{fs: f, keys: make(map[uint64]unannouncedKey), churnedDirs: make(map[uint64]struct{})}
 }
 
-// filter returns a log entry's changes, except those that create or delete short-lived files that
-// the kernel is not told about. It also returns the matching elements of the from slice, which say
-// who made each change (see lockd.Host.OnChange). The results are valid until the next call.
+// filter returns a log entry's changes, without the creations and deletions of files that are
+// hidden from the kernel. It also filters the parallel slice that says who made each change (see
+// lockd.Host.OnChange). The results are valid until the next call.
 func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []any) ([]state.Change, []any) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -71,8 +70,9 @@ func (u *unannouncedKeys) filter(index uint64, changes []state.Change, from []an
 	return u.changes, u.origins
 }
 
-// absorb updates the set of short-lived files that the kernel has not been told about, and reports
-// whether the given change should be hidden from the kernel. The caller must hold mu.
+// absorb reports whether a change should be hidden from the kernel. It hides the creation of a
+// short-lived file, and tracks that file in u.keys. It also hides the deletion of a tracked file.
+// Any other change to a tracked file makes absorb announce the file. The caller must hold mu.
 func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	f := u.fs
 	_, isUnannounced := u.keys[c.Ino]
@@ -98,9 +98,8 @@ func (u *unannouncedKeys) absorb(index uint64, c *state.Change) bool {
 	return true
 }
 
-// announceBeforeReply must be called before a reply makes an ephemeral file known to the kernel. If
-// the file's IN_CREATE event was held back because such files are usually short-lived, it emits
-// that event.
+// announceBeforeReply emits the deferred IN_CREATE event for an ephemeral file, if there is one. It
+// must be called before a reply makes the file known to the kernel.
 //
 // It returns false if the file has been deleted in the meantime. The reply must then not include
 // the file, because the kernel may never be told about the deletion.
@@ -127,9 +126,9 @@ func (u *unannouncedKeys) announce(ino uint64) {
 	}
 }
 
-// announceUntil emits the IN_CREATE events that have been held back for short-lived files, oldest
-// first. It covers the files that were created at or before the given time. If a file was deleted
-// before its IN_CREATE was emitted, its directory gets IN_ATTRIB instead. The caller must hold mu.
+// announceUntil emits the deferred IN_CREATE events of the files that were created no later than
+// limit, a time on the host's clock. The oldest file comes first. If a file was deleted before its
+// IN_CREATE was emitted, its directory gets IN_ATTRIB instead. The caller must hold mu.
 func (u *unannouncedKeys) announceUntil(limit time.Duration) {
 	var due []uint64
 	for ino, key := range u.keys {
@@ -154,8 +153,8 @@ func (u *unannouncedKeys) emit(add func(*inotify.EntryChanges)) {
 	}
 }
 
-// startTicking starts the timer that emits the deferred IN_CREATE events once the files are old
-// enough. It does nothing if the timer is already running. The caller must hold mu.
+// startTicking starts a timer, unless one is already running. The timer periodically emits
+// IN_CREATE for the files in u.keys that are older than announceAfter. The caller must hold mu.
 func (u *unannouncedKeys) startTicking() {
 	if u.isTicking {
 		return

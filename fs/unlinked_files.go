@@ -22,10 +22,11 @@ type removalPlan struct {
 }
 
 // planRemoval decides how an unlink or rename removes the node n. For an operation that removes
-// nothing, n is nil. planRemoval returns EBUSY if a lock on this host protects the file's name.
+// nothing, n is nil. planRemoval returns EBUSY if this host has a lock on the file that forbids
+// unlinking it (see lockd.Lock.OutlivesName).
 //
-// The decision depends on whether the file is open. On success, every OPEN of the file therefore
-// blocks until the returned function is called.
+// The plan depends on whether the file is open, so nobody may open it during the removal. On
+// success, every OPEN of the file therefore blocks until the returned function is called.
 func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno syscall.Errno) {
 	if !f.rules.hasUnlinkedFiles {
 		return removalPlan{}, doNothing, 0
@@ -44,9 +45,9 @@ func (f *FS) planRemoval(n *state.Node) (r removalPlan, done func(), errno sysca
 func doNothing() {}
 
 // hasUsableDescriptor reports whether this host has a descriptor, on any mount, through which the
-// file can be locked or written. If it has none, the replicated state need not keep the file for
-// this host after its removal. Readers use a copy in the daemon's memory instead (see package
-// opennodes), which counts against a reader's limit rather than the quota of the file's owner.
+// file can be locked or written. Only such descriptors need an unlinked file to stay in the
+// replicated state. Other descriptors read a copy in the daemon's memory (see package opennodes).
+// That copy is charged to a user who has the file open, not to the file's owner.
 func (f *FS) hasUsableDescriptor(ino uint64) bool {
 	if f.openNodes.MayBeUsed(ino) {
 		return true
@@ -101,9 +102,9 @@ func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
 }
 
-// noteClose records that a descriptor has been closed. The replicated state keeps an unlinked file
-// for each host that can still lock or write it. If this was the host's last such descriptor,
-// noteClose tells the cluster that the host does not need the file anymore.
+// noteClose records that a descriptor has been closed. An unlinked file stays in the replicated
+// state as long as any host can still lock or write it. If this host has no descriptor left that
+// can do so, noteClose tells the cluster.
 func (f *FS) noteClose(ino uint64, uid uint32) {
 	if f.openNodes.Remove(ino, uid) {
 		if f.hostMounts.mappedCount.Load() > 0 {
@@ -121,8 +122,8 @@ func (f *FS) noteClose(ino uint64, uid uint32) {
 	f.stopRetaining(ino)
 }
 
-// stopRetaining tells the cluster that this host no longer needs an unlinked file, unless a
-// descriptor on the host can still lock or write it. The command is proposed in the background.
+// stopRetaining tells the cluster, in the background, that this host is done with an unlinked file.
+// It does nothing if a descriptor on this host can still lock or write the file.
 func (f *FS) stopRetaining(ino uint64) {
 	if !f.host.View().IsRetainedBy(ino, f.host.Session()) {
 		return
@@ -144,9 +145,9 @@ func (f *FS) stopRetaining(ino uint64) {
 	})
 }
 
-// stopRetainingClosedFiles calls stopRetaining for each file that the changes have unlinked. If a
-// close on this host races with a removal on another host, the state can end up retaining the file
-// for this host even though it is no longer open here.
+// stopRetainingClosedFiles checks the files that the changes have unlinked, and releases those that
+// this host has already closed. This is needed because a local close can race with a removal on
+// another host. The state then retains the file for this host, and no later close would release it.
 func (m *HostMounts) stopRetainingClosedFiles(changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeRemoved && c.Unlinked && len(m.all()) > 0 {

@@ -11,8 +11,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Write writes to the handle's write buffer, which is committed later (see commit.go). In a
-// write-through mount view, it commits immediately.
+// Write writes to the handle's write buffer, which is committed later (see commit.go). In the posix
+// mount view, each write is committed immediately.
 func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
 	file := f.handles.get(in.Fh)
 	if w, ok := file.(virtualfile.WritableFile); ok {
@@ -114,10 +114,10 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 	return uint32(len(w.data)), fuse.OK
 }
 
-// lockToWrite acquires mu for a buffered write, and returns with mu held only on success. If a
-// commit is in progress, it waits for the commit. It then checks again that the write is permitted,
-// because the handle's lock may have been converted in the meantime. The owner argument is the
-// request's byte-range lock owner.
+// lockToWrite acquires mu for a buffered write, and returns with mu held only on success. It first
+// waits for any commit in progress. The handle's lock may be converted during that wait, so
+// lockToWrite then calls checkWrite with the given owner to confirm that the write is still
+// allowed.
 func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner uint64) fuse.Status {
 	for {
 		h.mu.Lock()

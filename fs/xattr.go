@@ -99,9 +99,9 @@ func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 type lockSummary struct {
 	holders, waiters int
 	mode             queue.Mode // the join of the granted modes
-	// token is the resource's highest fencing token that this host knows of. Another host may have
-	// issued a higher one, because a host that has the lock cached grants it without writing to the
-	// log.
+	// token is the highest fencing token that this host knows of for the resource. Another host may
+	// have issued a higher one, because a host that has the lock cached grants it without writing
+	// to the log.
 	token uint64
 }
 

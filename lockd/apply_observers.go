@@ -29,8 +29,8 @@ func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)
 }
 
 // AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
-// returned so far. That can take a long time after a snapshot. Before blocking, AwaitObservers
-// therefore calls its argument, in which a FUSE handler can park.
+// returned so far. That can take a long time after a snapshot is restored. If AwaitObservers has to
+// block, it first calls the wait function, so that a FUSE handler can park.
 func (h *Host) AwaitObservers(wait func()) {
 	if !h.observers.mu.TryLock() {
 		wait()
@@ -39,9 +39,9 @@ func (h *Host) AwaitObservers(wait func()) {
 	h.observers.mu.Unlock()
 }
 
-// originsOf returns a slice that says who made each of an entry's changes. If a local caller
-// modified the tree, the element is the Origin field of its Call, and otherwise it is nil. The
-// slice is reused for the next entry.
+// originsOf returns a slice that says who made each of an entry's changes. For a change that a
+// local caller made to the tree, the slice holds that caller's Call.Origin. For any other change,
+// it holds nil. The slice is reused for the next entry.
 //
 // A command's changes are always followed by its CommandDone. The next CommandDone for this host's
 // session therefore identifies the command, and with it the caller.
@@ -64,9 +64,9 @@ func (h *Host) originsOf(changes []state.Change) []any {
 	return o.origins
 }
 
-// appendOrigins extends a slice of Call.Origin values until it has one element per change, and
-// returns it. For each change that the given session made to the tree, it appends the first
-// argument. For any other change, it appends nil.
+// appendOrigins extends a slice that says who made each change, until the slice covers all the
+// given changes. It appends origin for each change that the given session made to the tree, and nil
+// for any other change.
 func appendOrigins(origin any, session uint64, changes []state.Change, from []any) []any {
 	for i := len(from); i < len(changes); i++ {
 		if c := &changes[i]; c.Session == session && c.Kind.ChangesTree() {

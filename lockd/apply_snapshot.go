@@ -71,9 +71,10 @@ func (h *Host) isRunning() bool {
 	return h.phase != phaseNew && h.phase != phaseClosed
 }
 
-// restoreSessions catches up on the sessions that were opened or ended in the entries that a
-// snapshot replaced. It publishes notices for them, and lets this host recognize a new session of
-// its own. The first argument is the ID of this host's session before the snapshot.
+// restoreSessions publishes notices for the sessions that a restored snapshot added or removed. If
+// the snapshot contains a new session with this host's name, restoreSessions also passes it to
+// handleSessionOpened. The parameter named own is the ID of this host's session before the
+// snapshot.
 func (h *Host) restoreSessions(own uint64, at applyContext) {
 	old, v := at.oldView, at.view
 	for s := range old.Sessions() {

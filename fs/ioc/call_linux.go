@@ -92,9 +92,9 @@ func CheckSequencer(fd int, sequencer string) (Check, error) {
 	return DecodeCheck(b)
 }
 
-// ActAlone declares that the calling thread is the only one that releases its process's locks, or
-// withdraws that declaration. See [Alone]. fd may be any descriptor of the mount. The caller must
-// have called runtime.LockOSThread.
+// ActAlone declares that only the calling thread releases its process's locks; see [Alone]. Passing
+// false withdraws the declaration. fd may be any descriptor of the mount. The caller must have
+// called runtime.LockOSThread.
 func ActAlone(fd int, alone bool) error {
 	b := make([]byte, AloneSize)
 	Alone{alone}.Encode(b)
@@ -102,8 +102,8 @@ func ActAlone(fd int, alone bool) error {
 }
 
 // ReadEntries returns one batch of lock descriptions from an open directory below .lockfs/held or
-// .lockfs/waiting. The second argument selects the batch: pass 0 in the first call, and the Next
-// field of the previous result in each later call. See [Entries].
+// .lockfs/waiting. Set next to 0 for the first batch, and to the previous result's Next field for
+// each later one. See [Entries].
 func ReadEntries(fd int, next uint32) (Entries, error) {
 	b := make([]byte, ValueSize)
 	Entries{Next: next}.Encode(b)

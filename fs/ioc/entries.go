@@ -1,15 +1,14 @@
 package ioc
 
-// Entries is the argument of CmdEntries, which works on an open directory below .lockfs/held or
-// .lockfs/waiting. One call returns the contents of many lock description files, whereas reading
-// them individually costs more than ten FUSE requests each.
+// Entries is the argument of CmdEntries, an ioctl that reads many lock descriptions in one call.
+// Reading them as individual files costs more than ten FUSE requests each. The descriptor must be
+// an open directory below .lockfs/held or .lockfs/waiting. The ioctl fails with ENOTTY on any other
+// descriptor, and on daemons before version 0.4.
 //
-// Successive calls iterate over the directory's entries as they were when it was opened. If an
-// entry is a lock, the result describes that lock. If it represents a file in the tree, the result
-// describes all locks below the entry. The daemon may skip any entry, such as one with very many
-// locks; the caller must then read that entry in the ordinary way.
-//
-// The error is ENOTTY for other descriptors, and before version 0.4.
+// Successive calls iterate over the directory's entries as they were when it was opened. An entry
+// is either a lock description or a subdirectory that represents a file in the tree. For a
+// subdirectory, the result describes all the locks below it. The daemon may skip any entry, such as
+// one with very many locks; the caller must then read that entry in the ordinary way.
 type Entries struct {
 	Next uint32 // in: 0, then the previous result's Next; out: 0 after the last entry
 	// Text (out) describes each lock with a line `entry=PATH`, followed by the contents of the file

@@ -83,8 +83,9 @@ const (
 	Unchecked Verdict = iota // the value to send in the request
 	// Stands means that the sequencer is valid: its lock is still held, with the same token.
 	Stands
-	// Passed means, despite its name, that the check FAILED: the sequencer's lock is no longer held
-	// with that token. Reject the request that carries the sequencer.
+	// Passed means that the sequencer is NOT valid: the lock that it identifies is not held
+	// anymore. Do not mistake this verdict for success; reject any request that carries the
+	// sequencer.
 	Passed
 )
 
@@ -98,8 +99,8 @@ const (
 // fails with EINVAL if the sequencer is malformed, and with EIO if there is no quorum.
 type Check struct {
 	Verdict Verdict // out
-	// Token (out) is a fencing token. CmdSequencer returns the token of the descriptor's lock, and
-	// CmdCheck returns the highest token known for the resource.
+	// Token is a fencing token, set by the daemon. CmdSequencer returns the token of the
+	// descriptor's lock, and CmdCheck returns the highest token known for the resource.
 	Token uint64
 	Text  string // the sequencer: out for CmdSequencer, in for CmdCheck
 }

@@ -69,7 +69,7 @@ func Size(cmd uint32) int {
 	return 0
 }
 
-// ErrMalformed is wrapped by every decoding error. The daemon replies to such a request with
+// ErrMalformed is wrapped by every decoding error. The daemon replies to a malformed request with
 // EINVAL.
 var ErrMalformed = errors.New("malformed ioctl payload")
 

@@ -13,15 +13,16 @@ const NoGrace time.Duration = -1
 // to get a later deadline. Work that finishes by the deadline has finished before another host gets
 // the lock, even if the daemon hangs. Package fs/lease implements this.
 //
-// Many holders need longer to stop than one, because they compete for the CPU. If many holders on a
-// host use CmdLease, the daemon therefore reduces Left by up to a tenth of the session TTL.
+// If many holders on a host use CmdLease, the daemon reduces Left by up to a tenth of the session
+// TTL. They need the extra time because they compete for the CPU when they all stop together.
 type Lease struct {
-	// Grace is an input. A positive value announces that the holder will stop its work and close
-	// the descriptor within this time after losing the lock. The next request then waits for that
-	// close, for at most one session TTL, in three cases: the lock is revoked, its TTL expires, or
-	// the daemon shuts down. The same applies to byte ranges locked through the descriptor with
-	// F_OFD_SETLK. The announcement lasts as long as the lock, and a Grace of 0 keeps any earlier
-	// one.
+	// Grace, if positive, is the caller's promise to stop its work and close the descriptor within
+	// this time after losing the lock. The promise lasts as long as the lock. Passing 0 leaves an
+	// earlier promise in effect.
+	//
+	// The next holder then waits for the descriptor to be closed, for at most one session TTL. This
+	// applies when the lock is revoked, when Request.TTL runs out, and when the daemon shuts down.
+	// It also covers byte ranges locked through the descriptor with F_OFD_SETLK.
 	Grace time.Duration
 
 	Left       time.Duration // out: time left on the lease, or 0 if there is none

@@ -29,7 +29,8 @@ const (
 var kindNames = [...]string{"", "granted", "blocking", "converted", "released", "deadlock", "lost", "value", "invalid",
 	"created", "removed", "renamed", "jeopardy", "safe", "leader", "host-joined", "host-left", "overflow", "failed"}
 
-// String returns the kind's name as it appears in name@events, or "" for an unknown kind.
+// String returns the word that identifies the kind in the text of a notice, or "" for an unknown
+// kind.
 func (k Kind) String() string {
 	if int(k) < len(kindNames) {
 		return kindNames[k]

@@ -21,21 +21,21 @@ const (
 	// Async makes the call return immediately. A later grant is reported through poll(2) and a
 	// notice, and a failure through a Failed notice.
 	Async
-	// Persistent turns the lock into an orphan lock when its descriptor is closed, instead of
-	// releasing it. The lock remains persistent across conversions.
+	// Persistent requests a lock that outlives its descriptor. When the descriptor is closed, the
+	// lock becomes an orphan lock. It remains persistent across conversions.
 	Persistent
 	// Adopt takes over an orphan lock of the requested mode, without waiting. The error is ENOENT
 	// if there is none, and EAGAIN if it has a different mode.
 	Adopt
-	// ThisHost restricts Adopt to a lock that became an orphan on this host. The request fails with
-	// EAGAIN as long as a process on this host holds a persistent lock on the file.
+	// ThisHost, combined with Adopt, adopts only a lock that was orphaned on this host. If there is
+	// none because a local process still holds the persistent lock, the request fails with EAGAIN.
 	ThisHost
 	// IvClose marks the value invalid if the lock is closed or lost while in PW or EX. The flag has
 	// no effect on a persistent lock, and lasts until the next conversion.
 	IvClose
-	// NoDlckTime exempts the request from --deadlock-wait, the time after which any wait cycle may
-	// count as a deadlock. A cycle that includes this request counts as one only if no thread can
-	// release any of its locks.
+	// NoDlckTime exempts the request from --deadlock-wait. Normally, a wait cycle that lasts that
+	// long may be treated as a deadlock even if it could still resolve itself. A cycle that
+	// includes this request is broken only if no thread can release any lock in the cycle.
 	NoDlckTime
 
 	allFlags = 1<<iota - 1
@@ -60,11 +60,10 @@ type Request struct {
 	// limit for a new lock, and leaves the TTL unchanged in a conversion.
 	TTL time.Duration
 
-	// Task is an input that identifies which part of a process, such as a goroutine, is requesting
-	// a new lock. Normally, a process's lock does not block that process's requests for a directory
-	// above it or a file below it. If the lock and the request belong to different tasks, it does.
-	// Task 0 stands for the whole process. Daemons before version 0.4 reject a nonzero Task with
-	// EINVAL.
+	// Task identifies the part of a process, such as a goroutine, that is requesting a new lock.
+	// The caller sets it, and 0 stands for the whole process. Normally, a process can lock both a
+	// directory and a file below that directory without blocking itself. Locks of different tasks
+	// get no such exemption. Daemons before version 0.4 reject a nonzero Task with EINVAL.
 	Task uint32
 
 	Token      uint64 // out: the fencing token of the grant

@@ -46,18 +46,18 @@ const (
 // format level 5 (EOPNOTSUPP otherwise), and daemons before version 0.6 return ENOTTY.
 //
 // A persistent lock with these options expires once it has been an orphan for Time. Without a key,
-// it is a hold. With a key, only its holder can adopt or revoke it, except by force.
+// it is a hold. With a key, it can be adopted or revoked only by presenting that key, or by force.
 //
 // Work under a keyed lock may continue for Time beyond the end of the lease. To get that deadline,
 // read CLOCK_BOOTTIME and then call CheckKey, which sets Left to the time left on the lease. The
 // deadline is the clock reading plus Left plus Time. If Left is 0, the call yields no new deadline.
 //
 // All operations except SetTerms work on any descriptor of the file, and apply only to the calling
-// user's locks. If there is no such lock, the error is ENOKEY.
+// user's locks. They fail with ENOKEY if none of those locks matches.
 //
-// A hold's Note may start with an owner, quoted as a Go string literal: [lockfs owner="job-17"].
-// Such a hold can be adopted only with Reclaim or ReclaimLocalHold, by a caller whose Note names
-// the same owner. A request with the Adopt flag skips the hold.
+// A hold's Note may start with an owner, quoted as a Go string literal: [lockfs owner="job-17"]. To
+// take over such a hold, use Reclaim or ReclaimLocalHold with the same owner in Note. CmdRequest
+// with the Adopt flag ignores holds that have an owner.
 type Terms struct {
 	Op    TermsOp
 	Flags Flags         // in: HasOwner; for Reclaim, also NoBAST and NoDlckBlk

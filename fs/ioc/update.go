@@ -8,9 +8,9 @@ const (
 	MaxUpdateSize  = 4 << 20 // size of the encoded Update, in bytes
 )
 
-// UpdateTTL limits how long a user may hold EX on another user's sticky directory. The strongest
-// mode allowed there is normally PR, but an [Update] needs EX. A request for EX is therefore
-// accepted if it sets a TTL of at most UpdateTTL.
+// UpdateTTL is the longest that a user may hold EX on a sticky directory owned by someone else.
+// Such a user is normally limited to PR, but needs EX to write several files atomically with an
+// [Update]. The daemon therefore allows EX if Request.TTL is set and is at most UpdateTTL.
 const UpdateTTL = 10 * time.Second
 
 // Update atomically stores the values of several files in one directory. The descriptor must hold

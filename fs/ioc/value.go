@@ -8,10 +8,12 @@ package ioc
 // lock as for read(2), but need not be open for reading.
 //
 // CmdValueSet accumulates pieces in the descriptor. A piece with Offset 0 starts a new value, and
-// each further piece must start where the previous one ended (EINVAL). The piece that reaches Size
-// replaces the whole value, commits it and returns the new Generation. Any uncommitted write(2)
-// data on the descriptor is discarded. The call needs a PW or EX lock or, in the posix view, write
-// permission. The error is EFBIG if Size exceeds the limit for values.
+// each further piece must start where the previous one ended. Once it has Size bytes, the daemon
+// commits them as the whole value and returns the new Generation. Any uncommitted write(2) data on
+// the descriptor is discarded.
+//
+// CmdValueSet needs a PW or EX lock or, in the posix view, write permission. It fails with EINVAL
+// if a piece has the wrong Offset, and with EFBIG if Size exceeds the limit for values.
 type Value struct {
 	Offset uint64 // in
 	// Generation is the value's generation on output. As input to CmdValueSet, it is an arbitrary

@@ -10,12 +10,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Each of these constants defines a time limit or an interval: the session TTL divided by the
-// constant.
+// The session TTL is divided by these constants to get time limits and polling intervals.
 const (
 	// GraceDivisor limits the grace period to a fifth of the session TTL. The grace period is the
-	// time before the deadline in which a holder stops its work. The rest of the TTL must be long
-	// enough to elect a new leader and renew the session, or holders would stop needlessly.
+	// time that a holder is given to stop its work, and it ends at the lease deadline. The rest of
+	// the TTL must be long enough to elect a new leader and renew the session, or holders would
+	// stop needlessly.
 	GraceDivisor    = 5
 	marginDivisor   = 40  // the deadline is TTL/40 before the lease expires
 	pollDivisor     = 10  // the daemon is polled every TTL/10
@@ -59,9 +59,9 @@ func Read(fd int, grace time.Duration) (Reading, error) {
 	}
 }
 
-// ReadingOf converts the daemon's reply to a Reading. The asked argument is the time of the query.
-// It must be read from the clock before the query is sent, so that a slow reply makes the deadline
-// earlier rather than later.
+// ReadingOf builds a Reading from the time of a CmdLease call and its result. The caller must read
+// the clock before making the call, so that a slow reply makes the deadline earlier rather than
+// later.
 func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 	return Reading{asked, asked + l.Left - l.SessionTTL/marginDivisor, l.SessionTTL, l.Session, l.State}
 }
@@ -70,8 +70,8 @@ func ReadingOf(asked time.Duration, l ioc.Lease) Reading {
 func (r Reading) PollInterval() time.Duration { return r.SessionTTL / pollDivisor }
 
 // AllowsGrace reports whether a grace period is short enough for the session TTL. A holder starts
-// to stop its work one grace period before its deadline. If that period were longer, an ordinary
-// leader failover could make the holder stop.
+// to stop its work one grace period before the lease deadline. If that is too early, the holder
+// could stop during an ordinary leader failover, which briefly delays renewals.
 func (r Reading) AllowsGrace(grace time.Duration) bool { return grace <= r.SessionTTL/GraceDivisor }
 
 // DefaultGrace returns the constant DefaultGrace, or the longest allowed grace period if that is

@@ -16,7 +16,7 @@ type Watch struct {
 	// Read queries the daemon. It may block forever, and is never called concurrently. An error
 	// leaves the deadline unchanged.
 	Read func() (Reading, error)
-	// Lead determines how early Await gives up. Its result is subtracted from the deadline.
+	// Lead returns how long before the given Reading's deadline Await should give up.
 	Lead func(Reading) time.Duration
 }
 
@@ -75,25 +75,27 @@ type countdown struct {
 	extensions    int           // number of extensions since the deadline last moved
 }
 
-// maxExtensions limits how many times Await postpones giving up. Await does so when this process
-// has been stopped or delayed, to give the daemon time to reply.
+// maxExtensions limits how many times Await extends its wait for a renewal. An extension gives the
+// daemon time to reply after this process has been stopped or delayed.
 const maxExtensions = 3
 
 func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
 	return &countdown{lead: lead, last: first, nextPollAt: first.PolledAt + first.SessionTTL/pollDivisor}
 }
 
-// update records the result of a lease query, if its deadline is later than the current one. An
-// earlier deadline is ignored: deadlines are counted from when the query was sent, so a slow reply
-// yields one that is too early.
+// update records a reading if it extends the deadline. Other readings can be ignored, because a
+// deadline only appears to move backward when the daemon is slow to reply.
 func (c *countdown) update(r Reading) {
 	if r.Deadline > c.last.Deadline || c.last.Deadline == boottime.Never {
 		c.last, c.extensions = r, 0
 	}
 }
 
-// advance decides what Await must do at the given time. It returns when to call advance next,
-// whether it is time to poll the lease, and whether it is time to stop waiting for a renewal.
+// advance decides what Await must do at the given time:
+//
+//   - wakeAt is the time of the next call to advance.
+//   - isDue is true if Await should poll the lease.
+//   - isOver is true if Await should stop waiting for a renewal.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
 	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
@@ -112,9 +114,10 @@ func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isO
 	return min(c.nextPollAt, end), isDue, now >= end
 }
 
-// extraWait returns how long to keep waiting for the daemon's reply when this process has been
-// delayed. The wait normally equals the delay, up to a tenth of the session TTL. It is shorter if
-// the lease has not expired yet, so that the holder still has time to stop its work.
+// extraWait returns how much longer to wait for the daemon's reply after this process has woken up
+// late. The result is the length of the delay, but at most a tenth of the session TTL. If the lease
+// has not expired yet, the holder can still stop in time, so the wait is shortened to preserve that
+// chance.
 func (c *countdown) extraWait(now, late time.Duration) time.Duration {
 	patience, margin := min(late, c.last.SessionTTL/pollDivisor), c.last.SessionTTL/marginDivisor
 	if now-margin < c.last.Deadline {

@@ -18,8 +18,8 @@ type span [2]time.Duration
 
 func (s span) has(t time.Duration) bool { return s[0] <= t && t < s[1] }
 
-// A history is a simulated scenario of outages and pauses. In every history, the holder stops
-// waiting for a renewal 2 s before its deadline, and the host renews its session every 2 s.
+// A history is a simulated scenario of outages and pauses. In every history, the host renews its
+// session every 2 s, and the holder gives up when the lease deadline is 2 s away.
 type history struct {
 	outage        span // no renewal is applied
 	daemonStopped span
@@ -27,8 +27,8 @@ type history struct {
 	oldDaemon     span
 }
 
-// reading returns the reply to a lease query, given the time at which the query was sent and the
-// time at which the daemon handles it.
+// reading simulates a CmdLease call. Its arguments are the times at which the call is made and
+// handled.
 func (h history) reading(asked, now time.Duration) Reading {
 	if h.oldDaemon.has(now) {
 		return Reading{PolledAt: asked, Deadline: boottime.Never, SessionTTL: assumedTTL}
@@ -40,9 +40,9 @@ func (h history) reading(asked, now time.Duration) Reading {
 	return Reading{PolledAt: asked, Deadline: asked + max(0, renewed+9750*ms-now) - 250*ms, SessionTTL: sessionTTL}
 }
 
-// play simulates a holder that polls the lease during the outages and pauses in h. The daemon takes
-// 3 ms to reply to each poll. play returns the time at which the holder stops waiting for a
-// renewal, or 0 if it is still running after 100 s.
+// play simulates a holder that polls the lease throughout the scenario h. The daemon takes 3 ms to
+// reply to each poll. play returns the time at which the holder stops waiting for a renewal, or 0
+// if it is still running after 100 s.
 func (h history) play() time.Duration {
 	c := newCountdown(h.reading(0, 0), Reading.DefaultGrace)
 	var wakeAt, asked time.Duration

@@ -62,8 +62,9 @@ func (t Tree) ControlPath(elem ...string) string {
 	return filepath.Join(append([]string{t.Point, ".lockfs"}, elem...)...)
 }
 
-// Locate finds a mount of the whole tree that contains dir. If dir is in a bind mount of part of
-// the tree, the result is another mount of the same FUSE connection, or ErrPartlyMounted.
+// Locate finds the lockfs tree that dir belongs to, and a mount that shows all of that tree. If dir
+// is in a bind mount of a subdirectory, Locate looks for a complete mount of the same FUSE
+// connection. It returns ErrPartlyMounted if there is none.
 func Locate(dir string) (Tree, error) {
 	place, err := mountinfo.Find(dir)
 	if err != nil {

@@ -87,8 +87,8 @@ type Mount struct {
 // privilege, it uses fusermount3. It first removes any dead mount of the same subtype from the
 // mount point, and fails with EBUSY if it finds a live one.
 //
-// The caller must serve the requests on Device, and eventually close it. This process must not use
-// the mount until it has replied to INIT.
+// The caller must serve the requests that arrive on [Mount.Device], and close that descriptor when
+// done. The calling process must reply to INIT before accessing the mount.
 func New(o Options) (*Mount, error) {
 	o, err := o.withDefaults()
 	if err != nil {

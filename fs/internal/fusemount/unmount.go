@@ -85,8 +85,8 @@ func (m *Mount) awaitUnlisted() bool {
 // mount. It checks by accessing the mount point. Our own connection has ended, so any response must
 // come from a different mount.
 //
-// The access would make a concurrent umount -f fail. Call isReplaced only after awaitUnlisted has
-// given that command time to finish.
+// Accessing the mount point would make a concurrent umount -f fail. Call awaitUnlisted first, which
+// waits for such an unmount to finish.
 func (m *Mount) isReplaced() bool {
 	point := m.listedPoint()
 	if point == "" {

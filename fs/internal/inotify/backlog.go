@@ -13,26 +13,27 @@ const (
 	// maxPending is the length at which a Backlog starts dropping changes. It matches the number of
 	// events that the kernel queues per watcher (fs.inotify.max_queued_events).
 	maxPending = 16384
-	// maxOverflow limits how many nodes can have their events set aside while a Backlog's queue is
-	// full. It equals the default limit on the number of files in the tree.
+	// maxOverflow limits the number of nodes in Backlog.overflow, which stores events while the
+	// queue is full. It equals the default limit on the number of files in the tree.
 	maxOverflow = 1 << 20
 )
 
 // A Backlog holds the changes whose inotify events have not been emitted yet, in log order. Each is
 // stored as a [Step]. A Backlog is a pure data structure, and the zero value is empty.
 //
-// A short backlog keeps every name change. In a long backlog, the creation of a name and its later
-// removal cancel each other out, and the directory gets IN_ATTRIB instead. Even then, a removal is
-// reported if a program has looked up the name, and a file that was renamed into place gets
-// IN_MOVED_TO. A new change never postpones a queued one, so a constantly changing name is not
-// starved.
+// A long Backlog merges changes in order to catch up. If a name is created and then removed,
+// watchers get only an IN_ATTRIB for the directory. Merging has three limits:
+//
+//   - If a program has looked up a name, its removal is still reported.
+//   - A file that was renamed into place still gets IN_MOVED_TO.
+//   - A queued change is never postponed, so a constantly changing name is not starved.
 type Backlog struct {
 	steps        list.List // of *pendingStep
 	byName       map[Name][]*pendingStep
 	touches      map[uint64]*pendingStep // the last Touch of each node
 	deletedNodes map[uint64]Entry        // nodes with a pending DeleteSelf
-	// overflow holds, by node, the events that arrived when maxPending nodes already had events
-	// queued. They join the queue once there is space.
+	// overflow stores events, by node, while the queue is full. The events move to the queue once
+	// there is space.
 	overflow map[uint64]Events
 
 	current        *Step // the step being emitted
@@ -63,7 +64,7 @@ func (b *Backlog) RemoveName(n Name, e Entry) {
 	}
 }
 
-// MoveName records a rename. The last argument is true if the rename overwrote an existing node.
+// MoveName records a rename. If replaces is true, the rename overwrote an existing node.
 func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	events, isMerged := b.cancelArrival(from, e)
 	if isMerged {
@@ -134,25 +135,25 @@ func (b *Backlog) takeOverflow() {
 	}
 }
 
-// MarkMovedSelf records that replaying a directory's rename has already made the kernel emit
-// IN_MOVE_SELF. A rename also queues IN_MOVE_SELF and IN_ATTRIB for the moved node, and only the
-// IN_ATTRIB is still needed.
+// MarkMovedSelf records that the directory moved by s has already received IN_MOVE_SELF. To avoid a
+// duplicate, it replaces the directory's queued MoveSelf event with a plain IN_ATTRIB.
 func (b *Backlog) MarkMovedSelf(s *Step) {
 	if p := b.touches[s.Entry.Ino]; p != nil && p.Name == s.To && p.Events&MoveSelf != 0 {
 		p.Events = p.Events&^MoveSelf | Attrib
 	}
 }
 
-// NoteSeen records that a program has successfully looked up a name. The program may be waiting for
-// that name to be removed, so the removal event must not be merged away.
+// NoteSeen records that a program has successfully looked up a name. Because the program knows that
+// the name exists, it must get an event when the name is removed, even if the Backlog is merging
+// changes.
 func (b *Backlog) NoteSeen(n Name) {
 	if last := b.lastChange(n); last != nil {
 		last.wasSeen = true
 	}
 }
 
-// MarkEmitted records that the kernel has itself emitted events for a name, because a local program
-// changed it. The name's pending events are older than those, so they are dropped.
+// MarkEmitted drops the pending events for a name that a local program has just changed. The kernel
+// reports a local change itself, so the pending events would arrive out of order.
 func (b *Backlog) MarkEmitted(n Name) {
 	if n.isNone() {
 		return
@@ -194,10 +195,11 @@ func (b *Backlog) FinishStep() { b.current = nil }
 // CurrentStep returns the change whose inotify events are being emitted, or nil.
 func (b *Backlog) CurrentStep() *Step { return b.current }
 
-// cancelArrival is called when the node e loses the name n. It tries to drop the queued change that
-// added the name, so that the two changes cancel out. This is allowed only if the backlog is long
-// (see maxUnmergedSteps) and no watcher needs to see either change. On success, it also removes and
-// returns any events that were queued for the node under that name.
+// cancelArrival tries to shorten a long backlog when the name n is removed or renamed. If the
+// change that added n is still queued, and no watcher needs to see it, cancelArrival drops that
+// change and returns true. The caller then omits the removal too.
+//
+// Any events queued for the node e under that name are removed and returned.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
 	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
@@ -230,9 +232,8 @@ func (b *Backlog) lastChange(n Name) *pendingStep {
 	return nil
 }
 
-// add queues a change. If the backlog is full, it records an IN_ATTRIB event instead (see
-// addFallbackEvent). Changes of kind Touch, which affect a node rather than a name, must use
-// AddEvents instead.
+// add queues a change, or falls back to an IN_ATTRIB event if the backlog is full. To queue a
+// change of kind Touch, use AddEvents.
 func (b *Backlog) add(s Step) {
 	if b.Len()-len(b.touches) < maxPending {
 		b.push(s)

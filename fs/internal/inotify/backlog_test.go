@@ -13,10 +13,11 @@ import (
 // tree is a test model of a file tree. It maps each name to the node that it refers to.
 type tree map[Name]Entry
 
-// TestStepsLeadToTheActualTree changes a tree at random, and replays the changes from a Backlog on
-// a second tree, which models what inotify watchers see. Each replayed [Step] must be valid in the
-// second tree, and in the end the two trees must match. If any program has looked up a name, the
-// removal of that name must produce an event.
+// TestStepsLeadToTheActualTree checks that a Backlog gives inotify watchers an accurate picture of
+// a randomly changing tree. It applies each [Step] to a second tree, which models what the watchers
+// see. Every step must be valid there, and the two trees must match in the end.
+//
+// The test also simulates lookups. Once a lookup has found a name, watchers must see its removal.
 func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
@@ -125,9 +126,11 @@ func checkSteps(t *rapid.T) {
 	}
 }
 
-// show takes the next change, if any, from the Backlog and applies it to shown, the tree as inotify
-// watchers see it. The ended slice lists the deleted nodes that have yet to get IN_DELETE_SELF.
-// show returns the updated list.
+// show applies the Backlog's next change, if any, to the tree that inotify watchers see. It also
+// checks off the event that the change emits:
+//
+//   - ended lists the nodes that still need IN_DELETE_SELF. The updated list is returned.
+//   - awaited holds the names that still need a removal event.
 func (shown tree) show(t *rapid.T, names *Backlog, ended []uint64, awaited map[Name]bool) []uint64 {
 	s, ok := names.StartStep()
 	if !ok {
@@ -189,8 +192,8 @@ func (t tree) isBelow(dir, top uint64) bool {
 	return false
 }
 
-// TestSteps checks which [Step] values a Backlog queues for various changes to the tree. Each case
-// runs on a short Backlog, and on one that is long enough to merge changes.
+// TestSteps checks which [Step] values a Backlog queues for various changes to the tree. A Backlog
+// merges changes only when it is long, so each case runs on both a short and a long one.
 func TestSteps(t *testing.T) {
 	file, other := Entry{Ino: 2}, Entry{Ino: 3}
 	a, b := Name{1, "a"}, Name{1, "b"}

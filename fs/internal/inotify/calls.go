@@ -63,8 +63,8 @@ func (r *Emitter) callAt(p namePath, call func(root, dir int) error) (err error)
 	return err
 }
 
-// hasCurrentStep reports whether the change that the Emitter is working on still needs its inotify
-// events. MarkEmitted can drop that change even after the Emitter has started on it.
+// hasCurrentStep reports whether the [Step] in progress still needs to be emitted. A step can be
+// canceled midway if a local program changes the same name.
 func (r *Emitter) hasCurrentStep() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -119,25 +119,22 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 	return err
 }
 
-// isBehind reports whether more than maxAheadOfMove changes are waiting for their inotify events.
-//
-// This matters for a directory that was moved twice. After the first move's events, the Emitter
-// normally leaves it to the second move to tell the kernel the final name. If the Emitter is
-// behind, that would take too long, so it makes the kernel look up the final name immediately.
+// isBehind reports whether so many changes are queued that a moved directory should not wait its
+// turn. The Emitter then makes the kernel look up the directory's current name immediately, even if
+// the events for its latest move are still queued. See maxAheadOfMove.
 func (r *Emitter) isBehind() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.backlog.Len() > maxAheadOfMove
 }
 
-// movesActualDir reports whether the Emitter should rename the real directory to emit the events of
-// a move. Otherwise it renames a throwaway inode, and the directory gets no IN_MOVE_SELF. A file
-// gets that event from a separate rename, under a second name (see moveSelf), but the kernel allows
-// a directory only one name.
+// movesActualDir reports whether the Emitter should emit the move s by renaming the real directory.
+// The Emitter normally renames a placeholder inode, but only renaming the real directory gives its
+// watchers IN_MOVE_SELF.
 //
-// The rename must not put the directory back into a parent that it has since left, because ".."
-// would then point there again. movesActualDir returns false in that case, unless the kernel would
-// itself refuse the move between two directories with ESTALE (__d_unalias).
+// That is unsafe if the directory has since moved to a different parent, because the rename would
+// make ".." point to a former parent. If s itself is a move between parents, the kernel prevents
+// this by failing with ESTALE (see __d_unalias). For other moves, movesActualDir must return false.
 func (r *Emitter) movesActualDir(s *Step) bool {
 	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
 		return false
@@ -155,15 +152,15 @@ func (r *Emitter) lookUp(n Name) {
 	})
 }
 
-// maxAheadOfMove is how many changes may be queued ahead of a directory's move before the Emitter
-// takes a shortcut. Normally, it emits the move's events first and then makes the kernel look up
-// the new name, because an earlier lookup can suppress IN_MOVE_SELF. With a longer queue, the
-// kernel would keep the old name for too long, so the lookup comes first.
+// maxAheadOfMove is the longest backlog that a moved directory waits for before the kernel learns
+// its new name. Waiting is preferable, because the directory may miss IN_MOVE_SELF if the kernel
+// looks up the new name before the move's events are emitted. Behind a longer backlog, however, the
+// kernel would keep the old name for too long.
 const maxAheadOfMove = 32
 
-// lookUpMovedDirs makes the kernel look up moved directories under their new names, without waiting
-// for their inotify events. It does so for moves that were queued behind more than maxAheadOfMove
-// other changes. Otherwise the kernel would keep the old names for too long.
+// lookUpMovedDirs makes the kernel learn the new names of directories that moved while the backlog
+// was long. The kernel normally learns a new name when the move's inotify events are emitted, but
+// that would take too long. See maxAheadOfMove.
 func (r *Emitter) lookUpMovedDirs() {
 	r.mu.Lock()
 	dirs, index := r.movedDirs, r.index

@@ -19,9 +19,9 @@ type Mount interface {
 	// PathByNumber returns a path, relative to the root, through which the Emitter's thread can
 	// reach a node by inode number, even if the node has no name.
 	PathByNumber(node uint64) string
-	// UnwatchedPath returns a path that no program can watch, because only the Emitter's thread can
-	// see it. A rename to or from this path shows watchers only one half of a move. The path is
-	// relative to the root, and the file system passes it to the Emitter as Name{}.
+	// UnwatchedPath returns a path, relative to the root, that only the Emitter's thread can see.
+	// The Emitter renames to or from this path to emit IN_MOVED_FROM or IN_MOVED_TO alone. In calls
+	// to the Emitter, the file system represents this path as the zero Name.
 	UnwatchedPath() string
 	// HasNode reports whether the kernel has cached a node.
 	HasNode(node uint64) bool
@@ -79,10 +79,11 @@ type Emitter struct {
 	// lookedUp records which names the kernel has looked up during the Emitter's current system
 	// call. Element 0 is for Step.Name, and element 1 for Step.To.
 	lookedUp [2]bool
-	// stagedEntry is set while emitAtStagedName makes a system call on a name. During that call,
-	// the name resolves to a throwaway inode instead of the real one.
+	// stagedEntry describes the placeholder inode to return when the kernel looks up the current
+	// step's name. It is nil except during emitAtStagedName.
 	stagedEntry *Entry
-	// isRenaming is set once the Emitter has opened both directories for its current rename.
+	// isRenaming is set just before the Emitter calls renameat(2). It distinguishes that call's
+	// lookups from the earlier ones that open the source and target directories.
 	isRenaming bool
 	// movesActual is set while the Emitter's rename(2) moves a real directory, so that the
 	// directory gets IN_MOVE_SELF. Its other renames move a throwaway inode. See movesActualDir.
@@ -159,7 +160,8 @@ func (r *Emitter) EmitIfStillBlocking(node uint64, isBlocking func() bool) {
 }
 
 // After each batch, the Emitter pauses for pauseFactor times as long as the batch took, within
-// these bounds. The upper bound exists because the batch may have spent most of its time blocked.
+// these bounds. Without maxPause, a batch that was slow only because it blocked would cause a
+// needlessly long pause.
 const (
 	minPause    = 5 * time.Millisecond
 	maxPause    = 100 * time.Millisecond
@@ -225,12 +227,11 @@ func (r *Emitter) emitPending() {
 }
 
 // runAfterInvalidations runs a callback once the kernel's cache reflects the log up to the given
-// index and the Emitter is not paused. If the Emitter has been stopped, it returns false without
-// running the callback.
+// index. This ensures that a program can see a change by the time it receives the inotify event. If
+// the Emitter has been stopped, runAfterInvalidations returns false without running the callback.
 //
-// A program that receives an inotify event must be able to see the change, so stale cache entries
-// have to be invalidated first. That can take seconds, so Pause does not wait for it. If an event
-// is still waiting here during a reload, Export hands it over to the next daemon.
+// The callback never runs while the Emitter is paused for a reload. Invalidations can take seconds,
+// so a reload does not wait for them; it hands the pending event over to the next daemon.
 func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 	r.mount.AwaitInvalidations(index, r.stop)
 	if !r.gate.Enter(r.stop) {
@@ -248,8 +249,8 @@ func (r *Emitter) runAfterInvalidations(index uint64, do func()) bool {
 // emitPending starts with an empty set.
 type cachedNodes map[uint64]bool
 
-// isCached reports whether the kernel has cached a node, and if so adds the node to the given set.
-// A negative result is not saved, because it becomes wrong as soon as a process looks up the node.
+// isCached reports whether the kernel has cached a node. It memoizes positive results in the given
+// set. Negative results are not memoized, because a process could look up the node at any moment.
 func (r *Emitter) isCached(cached cachedNodes, node uint64) bool {
 	if !cached[node] && r.mount.HasNode(node) {
 		cached[node] = true

@@ -22,7 +22,7 @@ func (m *uncachedMount) PathByNumber(uint64) string                 { return "" 
 func (m *uncachedMount) UnwatchedPath() string                      { return "" }
 func (m *uncachedMount) AwaitInvalidations(uint64, <-chan struct{}) {}
 
-// namelessTree is a tree without names.
+// namelessTree is a stub [Tree] that finds no name for any node.
 type namelessTree struct{}
 
 func (namelessTree) NameOf(uint64) (Name, bool) { return Name{}, false }
@@ -31,9 +31,9 @@ func (namelessTree) IsDir(uint64) bool          { return false }
 func (namelessTree) AwaitChanges()              {}
 func (namelessTree) Root() uint64               { return 1 }
 
-// TestBlockingLocksOfOneFile calls EmitIfStillBlocking for two locks on one file. Only one of them
-// keeps blocking a request. The file must get an inotify event regardless of the order of the
-// calls.
+// TestBlockingLocksOfOneFile checks that a file gets an inotify event if any of its locks is still
+// blocking a request. It passes two locks to EmitIfStillBlocking, in both orders: one that is still
+// blocking and one that is not.
 func TestBlockingLocksOfOneFile(t *testing.T) {
 	for _, blocking := range [][]bool{{true, false}, {false, true}} {
 		faketime.Test(t, func(t *testing.T) {

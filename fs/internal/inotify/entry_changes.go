@@ -2,8 +2,7 @@ package inotify
 
 import "time"
 
-// EntryChanges is the handle through which a caller tells an Emitter about the changes in one log
-// entry: see [Emitter.AddChanges].
+// EntryChanges collects the changes of one log entry for an Emitter. See [Emitter.AddChanges].
 type EntryChanges struct{ r *Emitter }
 
 // AddChanges calls the add callback to record the changes of the log entry at the given index. None
@@ -22,7 +21,7 @@ func (c *EntryChanges) AddName(n Name, e Entry) { c.r.backlog.AddName(n, e) }
 // RemoveName records that a name was removed.
 func (c *EntryChanges) RemoveName(n Name, e Entry) { c.r.backlog.RemoveName(n, e) }
 
-// MoveName records a rename. The last argument is true if the rename overwrote an existing node.
+// MoveName records a rename. If replaces is true, the rename overwrote an existing node.
 func (c *EntryChanges) MoveName(from, to Name, e Entry, replaces bool) {
 	if e.Dir && c.r.backlog.Len() > maxAheadOfMove && len(c.r.movedDirs) < maxPending {
 		c.r.movedDirs = append(c.r.movedDirs, e.Ino)
@@ -44,9 +43,9 @@ func (c *EntryChanges) AddEvent(node uint64, e Events) { c.AddEventUnder(nil, no
 // AddLinkCount records that a hard link to a file was added or removed.
 func (c *EntryChanges) AddLinkCount(node uint64) { c.r.backlog.AddEvents(Name{}, node, LinkCount) }
 
-// AddEventUnder records events for a node under each name that the node had at the time of the
-// change. Every name gets the events, because FUSE does not say under which name a program opened a
-// file. If the names slice is nil, the node's current names are used.
+// AddEventUnder records events for a node under each of the given names. Pass all the names that
+// the node had when the events occurred, or nil to use its current names. Every name gets the
+// events, because FUSE does not say which one a program opened.
 func (c *EntryChanges) AddEventUnder(names []Name, node uint64, e Events) {
 	first, links := c.r.splitNames(names, node)
 	c.r.backlog.AddEvents(first, node, e)
@@ -112,9 +111,9 @@ func (c *EntryChanges) FinishWrites(names []Name, node uint64) {
 	}
 }
 
-// NoteSeen records that a program has successfully looked up a name. The name then gets an event
-// when it is removed, even though a long [Backlog] normally lets a creation and a removal cancel
-// out. If no changes are pending, NoteSeen costs one atomic load.
+// NoteSeen records that a program has successfully looked up a name. This guarantees an event when
+// the name is removed, even if the [Backlog] is merging changes. If no changes are pending,
+// NoteSeen costs one atomic load.
 func (r *Emitter) NoteSeen(n Name) {
 	if r.isBusy.Load() {
 		r.mu.Lock()

@@ -13,12 +13,11 @@ type Handover struct {
 	Index  uint64 // newest log index that it covers
 }
 
-// Difference is a change to a name whose inotify events have not been emitted yet. Shown is the
-// node that the name refers to according to the events so far, and Actual is the node that it
-// refers to after the change.
+// Difference describes a change that inotify watchers have not been told about yet. Watchers
+// believe that Name refers to the node Shown, whereas after the change it refers to Actual.
 //
-// A Difference with a zero Name field records the deletion of a node, which is stored in Shown. A
-// rename is encoded as two Differences, for compatibility with version 0.3.
+// If Name is zero, the change is the deletion of the node Shown. A rename is encoded as two
+// Differences, for compatibility with version 0.3.
 type Difference struct {
 	Name          Name
 	Shown, Actual Entry
@@ -47,8 +46,8 @@ func (r *Emitter) Pause(ctx context.Context) error {
 // Resume restarts a paused Emitter. It does nothing if the Emitter is not paused.
 func (r *Emitter) Resume() { r.gate.Resume() }
 
-// Export returns the events that a paused Emitter has not emitted yet. Pending EmitIfStillBlocking
-// checks are not included.
+// Export returns the events that a paused Emitter has not emitted yet. It omits the conditional
+// events scheduled by [Emitter.EmitIfStillBlocking].
 func (r *Emitter) Export() Handover {
 	r.mu.Lock()
 	defer r.mu.Unlock()

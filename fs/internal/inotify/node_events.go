@@ -68,10 +68,10 @@ func (r *Emitter) emitByNumber(node uint64, events Events) error {
 	return r.callByNumber(node, func(uint64) error { return r.emitAt(namePath{name: r.mount.PathByNumber(node)}, events) })
 }
 
-// callByNumber runs a callback that makes a system call on a node, addressing the node by inode
-// number. The file system resolves the number of a deleted node only after the Emitter has recorded
-// the deletion, which may be slightly after the node leaves the tree. If the callback fails and the
-// node has no name, callByNumber therefore waits for the Emitter to catch up, and retries once.
+// callByNumber runs a callback that accesses a node by inode number, and retries once if the node
+// has just been deleted. The file system can find a deleted node only after the Emitter has
+// recorded the deletion, which can lag slightly. callByNumber therefore waits for the Emitter to
+// catch up before retrying.
 func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error {
 	err := call(node)
 	if _, hasName := r.tree.NameOf(node); err != nil && !hasName {
@@ -81,9 +81,9 @@ func (r *Emitter) callByNumber(node uint64, call func(node uint64) error) error 
 	return err
 }
 
-// emitAtStagedName emits events for a name, but only to the watchers of its directory. It makes a
-// system call on the name, which resolves to a throwaway inode for the duration of that call. It
-// therefore works even if the file has since been renamed or removed.
+// emitAtStagedName emits events to the watchers of a name's directory, but not to those of the file
+// itself. It temporarily makes the name resolve to a placeholder inode, and generates the events on
+// that inode. This works even if the real file has been renamed or removed.
 func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	setStaged := func(e *Entry) {
 		r.mu.Lock()
@@ -96,10 +96,9 @@ func (r *Emitter) emitAtStagedName(n Name, e Entry, events Events) error {
 	return r.emitAt(r.pathOfName(n), events)
 }
 
-// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a node's watchers. To leave the real name alone, it
-// renames the node between two private paths, Mount.PathByNumber and Mount.UnwatchedPath. That
-// gives the node a second name, which the kernel does not allow for a directory. moveSelf therefore
-// fails for a directory that still exists.
+// moveSelf emits IN_MOVE_SELF and IN_ATTRIB to a node's watchers. It gives the node a second name,
+// which only the Emitter can see, and then renames that. The kernel allows a directory only one
+// name, so moveSelf fails for a directory unless it has been deleted.
 func (r *Emitter) moveSelf(node uint64) error {
 	return r.callAt(namePath{}, func(root, _ int) error {
 		path := r.mount.PathByNumber(node)

@@ -17,9 +17,9 @@ const (
 	Moved                       // with the directory being renamed, under its old name
 )
 
-// NoteLookup records a LOOKUP caused by the Emitter's current system call, and returns the kind of
-// reply that the file system must send. For [Staged] (a throwaway inode) and [Moved] (the directory
-// being renamed), e identifies the node to put in the reply.
+// NoteLookup records a LOOKUP that the Emitter itself caused, and tells the file system how to
+// reply. If the first result is [Staged] or [Moved], the second identifies the node to put in the
+// reply.
 func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -50,8 +50,9 @@ func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	return Actual, Entry{}
 }
 
-// PermitsMake reports whether a request to create the name n is the one that the Emitter's current
-// system call should cause. If so, it also returns the node to put in the reply.
+// PermitsMake reports whether the Emitter is currently generating IN_CREATE for the name n. If so,
+// the file system must accept the Emitter's request to create that name, and reply with the
+// returned node.
 func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	s := r.permittedStep(Create, n)
 	if s == nil || s.Entry.Dir != isDir {
@@ -60,12 +61,12 @@ func (r *Emitter) PermitsMake(n Name, isDir bool) (Entry, bool) {
 	return s.Entry, true
 }
 
-// PermitsRemove reports whether a request to remove the name n is the one that the Emitter's
-// current system call should cause.
+// PermitsRemove reports whether the Emitter is currently generating IN_DELETE for the name n. If
+// so, the file system must accept the Emitter's request to remove that name.
 //
-// It returns false unless the kernel has looked up the name during that call. The lookup gives the
-// kernel a throwaway inode to remove. Without it, the kernel might remove a real inode from its
-// cache, and the request would not show that, because it contains only the name.
+// The kernel must have looked up the name first, and so received a placeholder inode to remove.
+// Otherwise PermitsRemove returns false, because the kernel might be about to remove a real inode
+// from its cache.
 func (r *Emitter) PermitsRemove(n Name, isDir bool) bool {
 	s := r.permittedStep(Delete, n)
 	return s != nil && s.Entry.Dir == isDir
@@ -88,9 +89,9 @@ func (r *Emitter) PermitsDeleteSelf(node uint64, isDir bool) bool {
 	return s != nil && s.Kind == DeleteSelf && s.Entry.Ino == node && s.Entry.Dir == isDir
 }
 
-// RemovedEntry returns the inode number and type of a deleted node, if the Emitter's current system
-// call must reach that node. That is the case if the call emits the node's IN_DELETE_SELF, emits
-// events from before the deletion, or changes a name inside a deleted directory.
+// RemovedEntry returns the inode number and type of a deleted node, if the Emitter currently needs
+// that node to generate an event. The event may be the node's IN_DELETE_SELF, an older event for
+// the node, or a change to a name inside a deleted directory.
 func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,8 +109,8 @@ func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 }
 
 // PermitsTouch reports whether the Emitter is currently generating inotify events for the given
-// node. It does so by setting the node's times, opening it, or renaming it to Mount.UnwatchedPath,
-// and the file system must accept those requests.
+// node. If so, the file system must accept the requests that trigger those events: setting the
+// node's times, opening it, and renaming it.
 func (r *Emitter) PermitsTouch(node uint64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -117,10 +118,9 @@ func (r *Emitter) PermitsTouch(node uint64) bool {
 	return s != nil && s.Kind == Touch && s.Entry.Ino == node
 }
 
-// permittedStep returns the change whose events the Emitter is generating, if that change has the
-// given kind and name. Otherwise it returns nil. It also returns nil unless the kernel has looked
-// up the name, or both names of a move, during the current system call. Once permittedStep has
-// returned a change, MarkEmitted cannot drop it.
+// permittedStep returns the [Step] that is being emitted, if it matches a request with the given
+// kind and name. The kernel must also have looked up the step's names while making that request.
+// Otherwise permittedStep returns nil. Once a step has been returned, it cannot be canceled.
 func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -28,8 +28,8 @@ const (
 	// Touch emits the events in Step.Events for a node. They are emitted under Step.Name or, if
 	// that field is unset, under the node's current name.
 	Touch
-	// TouchLink emits the events in Step.Events for an additional hard link to a file. Only the
-	// watchers of the link's directory receive them.
+	// TouchLink emits the events in Step.Events under another name of a file that has several hard
+	// links. Only the watchers of that name's directory receive them.
 	TouchLink
 )
 
@@ -41,9 +41,8 @@ const (
 	Modify     Events = 1 << iota // IN_MODIFY
 	Attrib                        // IN_ATTRIB
 	CloseWrite                    // IN_OPEN and IN_CLOSE_WRITE
-	// MoveSelf emits IN_MOVE_SELF and IN_ATTRIB for a file. For a directory, it emits only
-	// IN_ATTRIB, because IN_MOVE_SELF needs a rename under a second name, which a directory cannot
-	// have. See Emitter.movesActualDir.
+	// MoveSelf emits IN_MOVE_SELF and IN_ATTRIB for a file, but only IN_ATTRIB for a directory. A
+	// directory gets IN_MOVE_SELF from its Move step instead; see Emitter.movesActualDir.
 	MoveSelf
 	LinkCount // IN_ATTRIB for the file's own watchers only
 )
@@ -65,9 +64,9 @@ func (s *Step) addsName(n Name) bool {
 // removesName reports whether the step deletes n or renames a node away from n.
 func (s *Step) removesName(n Name) bool { return (s.Kind == Delete || s.Kind == Move) && s.Name == n }
 
-// withoutName returns a copy of s that emits no inotify events for the name n. It returns false if
-// no events would remain. If s is a rename, the event for its other name is kept. So are events for
-// the watchers of the node itself.
+// withoutName returns a copy of s that emits no inotify events for the name n, or false if no
+// events would remain. A Move keeps the event for its other name, and a Touch keeps the events for
+// its node's own watchers.
 func (s Step) withoutName(n Name) (Step, bool) {
 	switch {
 	case s.Kind == Move && s.To == n:

@@ -25,8 +25,9 @@ type AbsentNames struct {
 
 const (
 	absentSlots = 1 << 16
-	// absentMargin is added to a negative entry's timeout, which starts only when the kernel
-	// receives the reply.
+	// absentMargin is how long AbsentNames remembers a negative entry beyond the entry's timeout.
+	// The kernel starts the timeout only when it receives our reply, so the entry expires somewhat
+	// later than we calculate.
 	absentMargin = 10 * time.Second
 )
 

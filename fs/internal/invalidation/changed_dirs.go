@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// ChangedDirs batches invalidations for the directories whose entries were changed through this
-// mount, so that each is invalidated at most once per changedDirsTime.
+// ChangedDirs batches the invalidations of directories that were changed through this mount. It
+// invalidates each directory at most once per changedDirsTime.
 type ChangedDirs struct {
 	mu   sync.Mutex
 	dirs map[uint64]struct{}

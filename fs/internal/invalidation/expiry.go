@@ -25,10 +25,10 @@ type expiry struct {
 	lowestDropped uint64    // lowest dropped index whose cache entries may be live, or noIndex
 }
 
-// CacheTime returns the cache timeout to put in a reply that contains a name or attributes. The
-// result is the given maximum, or 0 while q is late in sending invalidations to the kernel. Every
-// timeout sent to the kernel must come from CacheTime, so that q knows when the kernel's cache
-// expires.
+// CacheTime returns how long the kernel may cache a name or attributes. It returns its argument, or
+// 0 if the queue has fallen behind with its invalidations. Every timeout sent to the kernel must
+// come from CacheTime, because the queue uses these timeouts to calculate when the whole cache will
+// have expired.
 func (q *Queue) CacheTime(most time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -77,9 +77,9 @@ func (q *Queue) drop(index uint64) {
 	q.lowestUnwritten.Store(min(q.lowestUnwritten.Load(), index))
 }
 
-// forgetDropped wakes the Wait calls that are waiting for invalidations that a full queue has
-// discarded. It runs once the kernel's cache has expired, which makes those invalidations
-// unnecessary.
+// forgetDropped stops [Queue.Wait] from waiting for discarded invalidations. A full queue discards
+// invalidations, but they become unnecessary once the kernel's cache has expired. forgetDropped
+// runs at that time.
 func (q *Queue) forgetDropped() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -87,12 +87,13 @@ func (q *Queue) forgetDropped() {
 	q.wakeWaiters()
 }
 
-// MarkOverdue records that a reply is about to overtake the invalidations up to the given log
-// index. It disables caching until those invalidations have reached the kernel.
+// MarkOverdue is for a FUSE handler that must reply before the invalidations up to the given log
+// index have reached the kernel. It marks those invalidations as overdue, which disables caching
+// until they have been sent.
 //
-// It also calls dropAttributes for each inode that has a pending invalidation, and for the
-// directory of each name that has one. It skips the inodes that an earlier call covered, unless the
-// kernel has cached something since.
+// It also calls dropAttributes for each inode that a pending invalidation affects. For a name, that
+// is its directory. An inode is skipped if an earlier call dropped its attributes and the kernel
+// has cached nothing since.
 func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	q.markMu.Lock()
 	defer q.markMu.Unlock()
@@ -101,9 +102,9 @@ func (q *Queue) MarkOverdue(index uint64, dropAttributes func(ino uint64)) {
 	}
 }
 
-// takeUnmarked records that a reply is overtaking the invalidations up to the given log index. It
-// returns the inodes whose cached attributes MarkOverdue must drop: those that have a pending
-// invalidation and that an earlier call has not covered.
+// takeUnmarked marks the invalidations up to the given log index as overdue, which disables
+// caching. It returns the inodes whose cached attributes may be stale, for [Queue.MarkOverdue] to
+// drop. While caching stays disabled, later calls return only the inodes that have changed since.
 func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -126,10 +127,10 @@ func (q *Queue) takeUnmarked(index uint64) map[uint64]bool {
 	return inodes
 }
 
-// addInodes adds the inode that v affects, and its parent directory v.Dir, to a set. MarkOverdue
-// drops the cached attributes of the inodes in that set. The kernel cannot drop the attributes of
-// an inode that it is still looking up. Dropping the parent's covers that case, because every path
-// to the inode leads through the parent.
+// addInodes adds to a set the inodes whose cached attributes MarkOverdue must drop for v. These are
+// the affected inode and its parent directory, v.Dir. The parent is included because the kernel
+// cannot drop the attributes of an inode that it is still looking up. A path to that inode leads
+// through the parent, so the kernel must then contact the daemon before reaching the inode.
 func (v *Invalidation) addInodes(set map[uint64]bool) {
 	set[v.Ino] = true
 	if v.Dir != 0 {
@@ -137,8 +138,8 @@ func (v *Invalidation) addInodes(set map[uint64]bool) {
 	}
 }
 
-// Overdue returns the highest log index whose invalidations a reply has overtaken (see
-// MarkOverdue). It returns 0 once all invalidations up to that index have reached the kernel.
+// Overdue returns the highest log index passed to [Queue.MarkOverdue]. It returns 0 once all
+// invalidations up to that index have reached the kernel.
 func (q *Queue) Overdue() uint64 {
 	if index := q.overdue.Load(); !q.IsWritten(index) {
 		return index

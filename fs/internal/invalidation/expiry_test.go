@@ -12,8 +12,8 @@ import (
 const cacheTime = 10 * time.Second
 
 // overflowedQueue returns a full queue that has dropped the invalidations for log entries 2 and 3.
-// The queue has also let the kernel cache a name, so the dropped invalidations matter until that
-// name expires.
+// It calls CacheTime first, because a queue ignores dropped invalidations if the kernel has nothing
+// cached.
 func overflowedQueue(t *testing.T) *Queue {
 	q := New(func(*Invalidation) {})
 	t.Cleanup(q.Close)

@@ -54,9 +54,9 @@ type Pending struct {
 	Flags          uint32
 	At             Name // At.Parent holds Invalidation.Dir
 	Index          uint64
-	// ExpiresIn is the time left until the kernel's cache expires. It is set only if Kind is
-	// dropped. Such a Pending stands for all invalidations that were discarded because the queue
-	// was full.
+	// ExpiresIn is the time left until the kernel's cache expires. It is set only when Kind ==
+	// dropped, in the single record that represents all the invalidations that a full queue
+	// discarded.
 	ExpiresIn time.Duration
 }
 

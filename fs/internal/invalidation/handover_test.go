@@ -8,9 +8,9 @@ import (
 	"github.com/lockfs/lockfs/tests/faketime"
 )
 
-// TestPauseKeepsUnwrittenInvalidations pauses a queue in the middle of a batch. A second queue that
-// imports the remaining invalidations must write each of them once. After Resume, the original
-// queue must do the same.
+// TestPauseKeepsUnwrittenInvalidations checks that pausing a queue in the middle of a batch loses
+// no invalidations. The remaining ones must be written exactly once after either outcome of a
+// reload: a new queue imports them, or the original queue resumes.
 func TestPauseKeepsUnwrittenInvalidations(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		gate := make(chan struct{})

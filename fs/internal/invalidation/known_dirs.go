@@ -6,10 +6,10 @@ import "sync"
 // or watches in any other directory, so changes there need no invalidation or inotify event. That
 // helps because most hosts use only a small part of the tree.
 //
-// A concurrent lookup cannot miss a change. A directory is added to the set before any reply tells
-// the kernel about it, and a change appears in the host's view before the set is checked. If the
-// check does not find the directory, every LOOKUP in it is therefore still to come, and will see
-// the change.
+// This is safe even if a lookup races with a change. A directory is added to the set before the
+// kernel learns of it, and a change is applied before the set is checked. So if the directory is
+// missing from the set, the kernel has not looked inside it yet, and will see the change when it
+// does.
 type KnownDirs struct {
 	mu   sync.Mutex
 	inos map[uint64]struct{}
@@ -17,8 +17,9 @@ type KnownDirs struct {
 	allBelow uint64 // see AddAllBelow
 }
 
-// AddAllBelow treats all directories with inode numbers below ino as known, because the previous
-// daemon may have passed them to the kernel. It must be called before the first request.
+// AddAllBelow adds to the set every directory whose inode number is less than ino. It is used after
+// a reload, when the kernel may have cached any existing directory. It must be called before the
+// first request.
 func (k *KnownDirs) AddAllBelow(ino uint64) { k.allBelow = ino }
 
 // Add records a directory. Call it before sending the reply that passes the directory to the

@@ -84,8 +84,9 @@ type subject struct {
 	Kind Kind
 	Ino  uint64 // the inode; for Entry the directory
 	Name string // for Entry
-	// Dir is the directory in which the kernel may currently be looking up the inode, or 0. It is
-	// used only for the kinds Inode and Value.
+	// Dir is the parent directory of Ino, or 0. It lets the invalidation wait for a concurrent
+	// LOOKUP, whose reply could carry stale attributes. It is used only for the kinds Inode and
+	// Value.
 	Dir uint64
 }
 
@@ -139,24 +140,24 @@ func NewClosed() *Queue {
 	return q
 }
 
-// Inode queues an invalidation of an inode's attributes and of the pages in a byte range. The first
-// argument is the index of the log entry that caused it. A length of 0 extends the range to the end
-// of the file, and an offset of -1 keeps all pages. If a different range of the inode is already
-// queued, the whole file is invalidated.
+// Inode queues an invalidation of an inode's attributes and a byte range of its pages, for the log
+// entry at the given index. A length of 0 extends the range to the end of the file. An offset of -1
+// invalidates only the attributes. If a different range of the inode is already queued, the whole
+// file is invalidated.
 func (q *Queue) Inode(index, ino uint64, offset, length int64) {
 	q.InodeIn(index, 0, ino, offset, length)
 }
 
-// InodeIn queues an inode invalidation like Inode, for an inode that the kernel may concurrently be
-// looking up in dir. The reply to that LOOKUP or READDIRPLUS may carry attributes from before the
-// change, so the invalidation must not overtake it.
+// InodeIn is like [Queue.Inode], but the invalidation also waits for any concurrent lookup in the
+// directory dir. Otherwise the reply to a LOOKUP or READDIRPLUS could arrive after the invalidation
+// and leave stale attributes in the cache.
 func (q *Queue) InodeIn(index, dir, ino uint64, offset, length int64) {
 	q.add(&Invalidation{subject: subject{Kind: Inode, Ino: ino, Dir: dir}, index: index, Offset: offset, Length: length})
 }
 
 // Value queues an invalidation of the pages and attributes of a file whose value was changed on
-// another host or through another mount. dir is the directory in which the kernel may concurrently
-// be looking up the file (see InodeIn), or 0.
+// another host or through another mount. If dir is not 0, the invalidation waits for concurrent
+// lookups in that directory, as in [Queue.InodeIn].
 func (q *Queue) Value(index, dir, ino uint64) {
 	q.add(&Invalidation{subject: subject{Kind: Value, Ino: ino, Dir: dir}, index: index})
 }
@@ -188,23 +189,25 @@ func (q *Queue) DropUnused(name Name) bool {
 }
 
 // IsWritten reports whether every invalidation up to the given log index has been sent to the
-// kernel. One that was discarded counts as sent once the kernel's cache has expired. IsWritten
-// costs one atomic load.
+// kernel. Discarded invalidations are ignored after the kernel's cache has expired. IsWritten costs
+// one atomic load.
 func (q *Queue) IsWritten(index uint64) bool {
 	return q.lowestUnwritten.Load() > index
 }
 
-// Wait blocks until the invalidations up to the given log index have been sent to the kernel. It
-// covers only those that were queued before the call. It returns false if the cancel channel is
-// closed first. After the timeout, it also returns false as soon as all names and attributes in the
-// kernel's cache have expired. Cached pages do not expire.
+// Wait blocks until the invalidations already queued, up to the given log index, have been sent to
+// the kernel. It returns false if it gives up, which happens in two cases:
+//
+//   - The cancel channel is closed.
+//   - The timeout has passed, and all cached names and attributes have expired. The kernel may
+//     still have stale pages, because pages do not expire.
 //
 // A handler whose reply reveals a change calls Wait with that change's log index. If IsWritten is
 // false, the handler must call conn.Loop.Park first.
 //
-// An invalidation may itself be waiting for a reply. A handler must therefore not call Wait for a
-// READ that fills the page cache, or while the kernel has a directory locked for its request
-// (LOOKUP, MKNOD, MKDIR, UNLINK, RMDIR, RENAME, SETATTR).
+// A handler must not call Wait while the kernel holds a page or directory lock for its request. An
+// invalidation may need the same lock, which would cause a deadlock. This rules out LOOKUP, MKNOD,
+// MKDIR, UNLINK, RMDIR, RENAME, SETATTR, and any READ that fills the page cache.
 func (q *Queue) Wait(index uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	if q.IsWritten(index) {
 		return true
@@ -340,10 +343,11 @@ func (q *Queue) run() {
 	}
 }
 
-// takeAll removes all queued invalidations and returns them as a batch. If DropUnused has queued
-// any evictions, it appends one of them. Later invalidations are never merged into the batch: the
-// one that they would join may already be on its way to the kernel, and so would not cover the
-// later change.
+// takeAll removes all queued invalidations and returns them as a batch. The batch also includes one
+// of the names passed to DropUnused, if any are left.
+//
+// New invalidations are never merged into this batch, because it may already be on its way to the
+// kernel and would then miss the newer change.
 func (q *Queue) takeAll() []*Invalidation {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -389,9 +393,9 @@ func (q *Queue) finishWrite(v *Invalidation) {
 	q.wakeWaiters()
 }
 
-// wakeWaiters recomputes the lowest log index that has an unwritten invalidation, and wakes the
-// callers waiting for earlier indexes. It re-enables caching if the queue has caught up. The caller
-// holds mu.
+// wakeWaiters wakes the Wait calls whose invalidations have all been sent to the kernel, and
+// updates lowestUnwritten. If caching was disabled because the queue fell behind, wakeWaiters
+// enables it again once the queue is empty. The caller holds mu.
 func (q *Queue) wakeWaiters() {
 	if q.closed {
 		return

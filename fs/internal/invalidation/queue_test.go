@@ -188,9 +188,9 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 	})
 }
 
-// TestWaitCoversAllQueuedBefore queues random invalidations, and calls Wait after some of them.
-// Wait must always return, but not before the name that was just queued has been invalidated again.
-// An earlier invalidation of the same name does not count.
+// TestWaitCoversAllQueuedBefore queues invalidations of random names, and calls Wait after some of
+// them. Wait must return, but only after the latest invalidation has been written. An earlier write
+// for the same name does not count.
 func TestWaitCoversAllQueuedBefore(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
 	rapid.Check(t, func(t *rapid.T) {

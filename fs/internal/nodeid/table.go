@@ -77,9 +77,9 @@ func (t *Table[T]) Add(bit uint64, node T, h *fuse.InHeader, name string) (uint6
 	return id, nil
 }
 
-// noteSurplus limits how many names the kernel caches for one file, such as its aliases. It is
-// called for each new FUSE node. If the underlying file then has more than maxNamesOfFile names, it
-// schedules an older name for eviction. The caller holds mu.
+// noteSurplus limits how many aliases and other names of one file the kernel caches. It is called
+// for each new FUSE node. If the node's file has more than maxNamesOfFile names, noteSurplus
+// schedules an older one for eviction. The caller holds mu.
 func (t *Table[T]) noteSurplus(node T) {
 	if t.FileOf == nil {
 		return
@@ -106,22 +106,23 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 }
 
 const (
-	// maxKeptNames is how many of a Table's names the kernel may keep cached while no program has
-	// them open. DropOldNames keeps fewer if the names would otherwise take more than an eighth of
+	// maxKeptNames limits how many of a Table's names the kernel keeps cached, not counting those
+	// of open files. DropOldNames lowers the limit if the names would take more than an eighth of
 	// the per-user memory limit.
 	maxKeptNames = 1 << 16
-	// maxNamesOfFile is how many cached names may belong to a single file. The limit is needed
-	// because every change to the file invalidates all of them. Names can pile up quickly: a
-	// timeout is part of an alias's name, so a program that retries with a decreasing timeout uses
-	// a new name each time.
+	// maxNamesOfFile limits how many aliases and other names of one file the kernel keeps cached,
+	// because every change to the file invalidates them all. Aliases can pile up quickly. For
+	// example, an alias can specify a timeout, so a program that retries with a decreasing timeout
+	// creates a new alias each time.
 	maxNamesOfFile = 64
-	// dropsPerLookup is how many old names each LOOKUP considers for eviction.
+	// dropsPerLookup is how many of the oldest cached names are considered for eviction from the
+	// kernel's cache after each LOOKUP.
 	dropsPerLookup = 4
 )
 
-// DropOldNames asks the kernel to evict some of the oldest names if too many are cached. The kernel
-// then sends FORGET for their nodes. Names of open files are kept, because programs see them in
-// /proc. DropOldNames must be called after each LOOKUP.
+// DropOldNames asks the kernel to evict its oldest directory entries for the table's nodes, if it
+// has too many. The kernel then sends FORGET for those nodes. The entries of open files are kept,
+// so that /proc still shows their paths correctly. DropOldNames must be called after each LOOKUP.
 func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	kept := min(maxKeptNames, int(t.Memory.Limit().PerUser/nodeBytes/8))
 	t.mu.Lock()
@@ -157,8 +158,8 @@ func (t *Table[T]) set(id uint64, node T) {
 	t.index(id, node)
 }
 
-// index records an ID in t.ids and t.byFile. Replace can make two IDs refer to the same node.
-// LOOKUP then returns the ID that was recorded last. The caller holds mu.
+// index records an ID in t.ids and t.byFile. If the node already has an ID, which can happen after
+// [Table.Replace], later LOOKUPs return the new one. The caller holds mu.
 func (t *Table[T]) index(id uint64, node T) {
 	t.ids[node] = id
 	if t.FileOf == nil || t.FileOf(node) == 0 {
@@ -172,8 +173,7 @@ func (t *Table[T]) index(id uint64, node T) {
 	t.byFile[file] = slices.Insert(t.byFile[file], i, id)
 }
 
-// unindex reverses index, so that an ID is no longer found by its node or its file. The caller
-// holds mu.
+// unindex removes an ID from t.ids and t.byFile. The caller holds mu.
 func (t *Table[T]) unindex(id uint64, node T) {
 	if t.ids[node] == id {
 		delete(t.ids, node)
@@ -201,7 +201,8 @@ func (t *Table[T]) Replace(id uint64, node T) {
 	}
 }
 
-// Each calls yield for every node, and returns the ID counter for RestoreCounter.
+// Each iterates over all nodes in the table. It returns the current value of the ID counter, which
+// can be passed to [Table.RestoreCounter].
 func (t *Table[T]) Each(yield func(id uint64, node T, lookups uint64)) (last uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

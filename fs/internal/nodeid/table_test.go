@@ -87,8 +87,8 @@ func TestCachedNamesPerFileAreLimited(t *testing.T) {
 	})
 }
 
-// TestOpenNamesAreNotEvicted checks that a name is not evicted until its file is closed. While the
-// file is open, the name is considered for eviction only once, however many lookups follow.
+// TestOpenNamesAreNotEvicted checks that the name of an open file stays cached until the file is
+// closed. In the meantime, the table must not reconsider that name for eviction on every lookup.
 func TestOpenNamesAreNotEvicted(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const kept, opened = 10, 50

@@ -50,9 +50,9 @@ type removedNode struct {
 // DeletedNode is a copy of a node as of its deletion from the state.
 type DeletedNode struct {
 	Node *state.Node
-	// Index is the log index of the deletion. It is 0 if the host learned of the deletion from a
-	// snapshot. Node is then the last state that the host saw, and may lack changes from the
-	// entries that it skipped.
+	// Index is the log index of the deletion, or 0 if the host learned of the deletion from a
+	// snapshot. In that case, the Node field holds the last version that the host saw, which may be
+	// out of date.
 	Index uint64
 }
 
@@ -90,7 +90,7 @@ func (o *Table) countOther(ino uint64, uid uint32, by int) {
 	}
 }
 
-// isOpenBy reports whether a user has a descriptor of a node. The caller holds mu.
+// isOpenBy reports whether a user has a node open. The caller holds mu.
 func (o *Table) isOpenBy(ino uint64, uid uint32) bool {
 	c, others := o.counts[ino], o.others[ino]
 	return others.Of(uid) > 0 || uid == c.uid && int(c.descriptors()) > others.Total()
@@ -148,8 +148,8 @@ func (o *Table) IsOpen(ino uint64) bool {
 	return o.counts[ino].descriptors() > 0
 }
 
-// HasWriter reports whether a node is open and has had a writer at any time since it was first
-// opened.
+// HasWriter reports whether a node is or was open for writing. The result stays true until all of
+// the node's descriptors are closed, including read-only ones.
 func (o *Table) HasWriter(ino uint64) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -171,9 +171,8 @@ func (o *Table) NoteDeletion(e DeletedNode) {
 	}
 }
 
-// keepRemoved keeps a copy of an open, deleted node, replacing any earlier copy. Among the users
-// who have the node open, it charges the memory to the first one whose limit allows it. The caller
-// holds mu.
+// keepRemoved keeps a copy of an open, deleted node, replacing any earlier copy. The memory is
+// charged to the first user who has the node open and can afford the copy. The caller holds mu.
 func (o *Table) keepRemoved(e DeletedNode) {
 	ino := e.Node.Ino
 	o.dropRemoved(ino)
@@ -219,9 +218,11 @@ func (o *Table) Deleted(ino uint64) DeletedNode {
 	return o.removed[ino].DeletedNode
 }
 
-// RemovedOrRecent returns the last state of a deleted node, or nil. The table has that state if the
-// node is open on this mount or was deleted recently. If the node was opened after its deletion,
-// RemovedOrRecent also keeps the state until the last close.
+// RemovedOrRecent returns the last version of a deleted node that is open on this mount or was
+// deleted recently. For any other node, it returns nil.
+//
+// An open can race with a deletion. If a recently deleted node turns out to be open,
+// RemovedOrRecent makes the table keep its copy until the last close.
 func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -235,8 +236,8 @@ func (o *Table) RemovedOrRecent(ino uint64) *state.Node {
 	return e.Node
 }
 
-// Truncate empties this mount's private copy of a deleted file. It implements O_TRUNC when the file
-// cannot be kept in the replicated state for this host. It returns ESTALE if the mount has no copy.
+// Truncate empties this mount's private copy of a deleted file. It implements O_TRUNC for a file
+// that is gone from the replicated state. It returns ESTALE if the mount has no copy.
 func (o *Table) Truncate(ino uint64) syscall.Errno {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -268,9 +269,9 @@ func (o *Table) Import(x ExportedNode) {
 	}
 }
 
-// Export returns the last state of each deleted node that the next daemon needs. It includes every
-// deleted node that is still open. A recently deleted node that is not open is included only if the
-// caller passes its inode number.
+// Export returns the table's copies of deleted nodes, for a reload. Nodes that are still open are
+// always exported. Other recently deleted nodes are exported only if the caller passes their inode
+// numbers.
 func (o *Table) Export(further []uint64) (list []ExportedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

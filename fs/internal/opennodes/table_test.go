@@ -64,10 +64,9 @@ func TestUserIsChargedOnlyWhileFileIsOpen(t *testing.T) {
 	}
 }
 
-// TestOldCopyIsDroppedIfTheNewOneDoesNotFit deletes an open node twice. The second version exceeds
-// the memory limit, and the table must not keep the stale first version in its place. A node can be
-// deleted twice because a host that still has it open can restore it to the replicated state and
-// modify it.
+// An open node can be deleted twice, because a host can restore it to the replicated state and
+// modify it in between. If the newer copy exceeds the memory limit, the Table must not keep the
+// stale one.
 func TestOldCopyIsDroppedIfTheNewOneDoesNotFit(t *testing.T) {
 	o := openedBy(1)
 	o.NoteDeletion(endedWith(100))

@@ -53,8 +53,8 @@ func (t *Table) NoteRead(f File, off uint64, data []byte) {
 	t.keep(e, off, data)
 }
 
-// NoteWrite records that pages written back by the kernel have been committed. [Table.Changes]
-// compares later write-backs against this data.
+// NoteWrite saves a copy of pages that the kernel has written back, once they have been committed.
+// [Table.Changes] compares later write-backs against that copy.
 func (t *Table) NoteWrite(f File, off uint64, data []byte) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -77,8 +77,8 @@ func (t *Table) ensure(f File) *Entry {
 	return t.files[f.Ino][f.Node]
 }
 
-// keep saves a copy of each page that the data slice contains. It ignores the user's memory limit,
-// because a failed READ of a mapped page would raise SIGBUS.
+// keep saves a copy of the given pages, even if that exceeds the user's memory limit. Enforcing the
+// limit would mean failing a READ, which raises SIGBUS if the page is mapped.
 func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	for i := 0; i < len(data) && t.KeepsCopies; i += pageSize {
 		page := make([]byte, pageSize)
@@ -88,9 +88,9 @@ func (t *Table) keep(e *Entry, off uint64, data []byte) {
 	t.Memory.Set(&e.charge, len(e.Copies)*pageSize)
 }
 
-// Changes returns the byte ranges that programs have modified in pages that the kernel is writing
-// back. It compares the pages with the contents that NoteRead or NoteWrite last saved. Two ranges
-// are merged if mayJoin returns true for the gap between them.
+// Changes returns the modified byte ranges in pages that the kernel is writing back. It compares
+// the pages with the contents that NoteRead or NoteWrite last saved. Two ranges are merged if
+// mayJoin returns true for the gap between them.
 func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) bool) (spans []Span) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -112,8 +112,9 @@ func (t *Table) Changes(f File, off uint64, data []byte, mayJoin func(gap Span) 
 	return spans
 }
 
-// Cached yields the node IDs under which the kernel may have cached pages of a resource. Each ID
-// comes with a function, which the caller must call after invalidating that node's pages.
+// Cached yields those node IDs of a resource that may have pages in the kernel's cache. Each ID
+// comes with a function that records that the pages are gone. The caller must call that function
+// after invalidating them.
 func (t *Table) Cached(ino uint64) iter.Seq2[uint64, func()] {
 	t.mu.Lock()
 	defer t.mu.Unlock()

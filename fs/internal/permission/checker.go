@@ -16,8 +16,8 @@ type Checker struct {
 	GroupsOf func(c *lockd.Call) ([]uint32, error)
 }
 
-// OnFile returns the caller's permissions on a file, or on a directory's lock file. The proven
-// argument is the set of permissions that the kernel has already checked.
+// OnFile returns the caller's permissions on a file, or on a directory's lock file. The result
+// includes the given set, which holds any permissions that the kernel has already granted.
 func (k *Checker) OnFile(c *lockd.Call, n *state.Node, proven Set) Set {
 	return k.permissionsOn(c, ownership{perm: ResourcePerm(n), uid: n.UID, gid: n.GID}, proven)
 }
@@ -37,8 +37,8 @@ func (k *Checker) permissionsOn(c *lockd.Call, file ownership, proven Set) Set {
 	return permissionsOf(file, k.userOf(c), proven)
 }
 
-// userOf returns the caller's identity. Its supplementary groups are looked up lazily, so the
-// result is valid only during the call.
+// userOf returns the caller's identity. The result is valid only while c is in progress, because
+// the supplementary groups are read on demand from the calling thread.
 func (k *Checker) userOf(c *lockd.Call) User {
 	return User{UID: c.UID, GID: c.GID, Groups: func() []uint32 {
 		if process.InOtherNamespace(c.PID) {

@@ -113,9 +113,9 @@ func (o User) ListGroups() []uint32 {
 // IsInGroup reports whether gid is the user's primary group or a supplementary group.
 func (o User) IsInGroup(gid uint32) bool { return o.GID == gid || slices.Contains(o.Groups(), gid) }
 
-// permissionsOf returns a user's permissions on a file. The last argument holds the permissions
-// that the kernel has already checked, and the result always includes them. For a process with
-// capabilities, those permissions may exceed what the permission bits grant.
+// permissionsOf returns a user's permissions on a file. The result includes the given set, which
+// holds any permissions that the kernel has already granted. The kernel may grant more than the
+// permission bits allow, because it honors capabilities.
 func permissionsOf(file ownership, user User, proven Set) Set {
 	switch {
 	case user.UID == 0 || proven == All:

@@ -10,7 +10,8 @@ import (
 
 const reuseFactor = 10
 
-// Results caches one result per key. The zero value is empty, and it is safe for concurrent use.
+// Results caches one result per key. It is safe for concurrent use. The zero value is an empty
+// cache.
 type Results[K comparable, V any] struct{ byKey sync.Map }
 
 // Get returns the cached result for a key, or nil.
@@ -20,8 +21,8 @@ func (r *Results[K, V]) Get(key K) *V {
 	return result
 }
 
-// Keep caches a result that has just been computed. began is when the computation started, which
-// determines how long the result is kept.
+// Keep caches a result whose computation started at the given time and has just finished. The
+// result is kept for reuseFactor times as long as the computation took.
 func (r *Results[K, V]) Keep(key K, result *V, began time.Time) {
 	r.byKey.Store(key, result)
 	time.AfterFunc(reuseFactor*time.Since(began), func() { r.byKey.CompareAndDelete(key, result) })

@@ -26,7 +26,7 @@ import (
 )
 
 // StaleSet tracks a mount's files whose cached size may be stale, and refreshes them in batches
-// called rounds. Until Start is called, it only collects them.
+// called rounds. Files can be added before Start is called, but are not refreshed until then.
 type StaleSet struct {
 	Gate pause.Gate // entered before each round
 
@@ -49,8 +49,9 @@ type StaleSet struct {
 	closed     bool
 }
 
-// Start starts the thread that refreshes sizes. pathOf returns a node's path relative to the
-// mount's root. stop must be closed when the mount ends.
+// Start starts the thread that refreshes the kernel's cached file sizes. The pathOf function must
+// return a node's path relative to the mount's root. The caller must close the stop channel when
+// the mount ends.
 func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
 	s.mount, s.pathOf, s.stop = mount, pathOf, stop
 	s.thread, err = thread.New()
@@ -133,10 +134,12 @@ func (s *StaleSet) Close() {
 	}
 }
 
-// StartRound starts a round that refreshes the sizes of all stale open files, unless one is already
-// in progress. It returns a channel that is closed when the round completes, or nil if there is
-// nothing to refresh. If the second result is false, the round does not cover all of those files,
-// and the caller must wait for another. Call StartRound only after IsDue has returned true.
+// StartRound starts refreshing the sizes of all stale open files, in one batch called a round. It
+// returns a channel that is closed when the round completes, or nil if there is nothing to refresh.
+// Call it only after IsDue has returned true.
+//
+// If a round is already running, StartRound returns that round's channel instead. If that round
+// misses some stale files, the second result is false, and the caller must wait for another round.
 func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -166,8 +169,9 @@ func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 
 // update makes the kernel refresh the sizes of the given files. It runs on s.thread.
 //
-// It sets each file's access time, because the kernel always accepts the size in the reply to a
-// SETATTR. Watchers see only IN_ACCESS, which they must expect from readers on other hosts anyway.
+// It sets each file's access time, which makes the kernel send a SETATTR. The kernel always accepts
+// the size in the reply. The only inotify event is IN_ACCESS, which any reader could cause.
+//
 // An unprivileged daemon is not allowed to set the times of other users' files, so it falls back to
 // statx(2), which is less reliable.
 func (s *StaleSet) update(nodes map[uint64]struct{}) {

@@ -34,8 +34,7 @@ func (t *Table) Export() (list []Handover) {
 	return list
 }
 
-// Import restores the system calls that the kernel was retrying after ESTALE when the previous
-// daemon called Export.
+// Import restores the table from the records that the previous daemon exported.
 func (t *Table) Import(host *lockd.Host, list []Handover) {
 	t.calls = make(map[uint32]Call)
 	for _, x := range list {

@@ -36,8 +36,8 @@ type Table struct {
 type Call struct {
 	since       time.Time
 	awaitedName inotify.Name // see ExpectLookup; zero: none
-	// Lookups records what the last two distinct names resolved to in this thread's LOOKUP or MKNOD
-	// requests. Lookups[1] is the more recent.
+	// Lookups holds the results of the thread's most recent LOOKUP or MKNOD requests, for up to two
+	// different names. Lookups[1] is the newer.
 	Lookups    [2]Lookup
 	pinnedFile *PinnedFile // see SetPinnedFile; nil: none
 	isOpening  bool        // see HoldDuringOpen
@@ -51,9 +51,8 @@ type PinnedFile struct {
 	timer   *time.Timer
 }
 
-// Pin takes an NL lock on a file, and releases it after MaxRetryTime at the latest. It returns nil
-// if the lock could not be taken. The exists result is false if the reason is that the file is
-// gone.
+// Pin keeps a file from being deleted for up to MaxRetryTime, by taking an NL lock on it. It
+// returns nil if the lock could not be taken. The second result is false only if the file is gone.
 func Pin(host *lockd.Host, c *lockd.Call, ino uint64) (kept *PinnedFile, exists bool) {
 	kept = new(PinnedFile)
 	if err := host.Lock(c, &kept.lock, lockd.Request{Ino: ino, Mode: queue.NL, Flags: queue.Expedite, Wait: MaxRetryTime}); err != nil {
@@ -69,8 +68,8 @@ func (k *PinnedFile) startReleaseTimer(host *lockd.Host) {
 	k.timer = time.AfterFunc(MaxRetryTime, k.Release)
 }
 
-// Lookup records which node a name resolved to. The zero value means that there was no lookup. This
-// type is also used in a [Handover].
+// A Lookup is the result of resolving a name: the name and the node that it referred to. The zero
+// value means that no name has been resolved. This type is part of the [Handover].
 type Lookup struct {
 	Name inotify.Name
 	Ino  uint64 // 0: the name does not exist
@@ -111,10 +110,9 @@ func (t *Table) Add(thread uint32) {
 	t.count.Store(int64(len(t.calls)))
 }
 
-// ExpectLookup gives a thread's retried system call more time: MaxRetryTime is counted afresh from
-// the thread's next lookup of the given name. RMDIR and RENAME need this, because the kernel waits
-// for the directory lock before that lookup. Other calls may hold the lock for longer than
-// MaxRetryTime.
+// ExpectLookup restarts the expiry of a thread's record when the thread next looks up the given
+// name. RMDIR and RENAME need this after they get ESTALE. The kernel's retry must first wait for
+// the directory lock, which can take longer than MaxRetryTime.
 func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -124,7 +122,8 @@ func (t *Table) ExpectLookup(thread uint32, name inotify.Name) {
 	}
 }
 
-// NoteLookup records the result of a thread's LOOKUP or MKNOD, if the thread is retrying a call.
+// NoteLookup records the result of a LOOKUP or MKNOD, if the thread is retrying a system call after
+// ESTALE. Later requests of that retry use the record to learn which nodes the kernel found.
 func (t *Table) NoteLookup(thread uint32, name inotify.Name, ino uint64) {
 	if t.count.Load() == 0 {
 		return
@@ -173,8 +172,8 @@ func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	return call.pinnedFile.Release
 }
 
-// SetPinnedFile attaches a [PinnedFile], a lock that keeps a file from being deleted, to a thread's
-// retried system call. It releases any that was attached earlier.
+// SetPinnedFile stores a [PinnedFile] in the record of a thread that is retrying a system call
+// after ESTALE. It releases the thread's previous PinnedFile, if any.
 func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 	t.mu.Lock()
 	call, ok := t.calls[thread]
@@ -198,10 +197,10 @@ func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 	}
 }
 
-// HoldDuringOpen keeps the table from forgetting that an OPEN is a retry after ESTALE, however long
-// the OPEN waits for a lock. A reload may replay the OPEN, and the new daemon must recognize it as
-// a retry too. Any lock that [Pin] took for the system call is kept as well. The caller must invoke
-// the returned function when the OPEN completes.
+// HoldDuringOpen keeps a thread's record, including its [PinnedFile], from expiring while an OPEN
+// waits for a lock. The record shows that the OPEN is a retry after ESTALE, which a new daemon must
+// know if it replays the OPEN after a reload. The caller must invoke the returned function when the
+// OPEN completes.
 func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	call, repeated := t.Get(thread)
 	if !repeated {
@@ -224,8 +223,9 @@ func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 	}
 }
 
-// age returns the time since the system call got the ESTALE that makes the kernel retry it. It
-// returns 0 while the retry's OPEN request is in progress, so that the record does not expire.
+// age returns the time since the system call got ESTALE, which determines when c expires. It
+// returns 0 while the call has an OPEN in progress, so that c does not expire during a wait for a
+// lock.
 func (c Call) age() time.Duration {
 	if c.isOpening {
 		return 0
@@ -235,15 +235,15 @@ func (c Call) age() time.Duration {
 
 func (c Call) isExpired() bool { return c.age() > MaxRetryTime }
 
-// IsFor reports whether the retried system call targets the given resource. That is the case if the
-// retry's most recent LOOKUP found the resource. It is also assumed if the retry made no LOOKUP, as
-// when opening through /proc/self/fd.
+// IsFor reports whether the kernel's retry after ESTALE targets the given resource, judging by the
+// most recent LOOKUP. It also returns true if there was no LOOKUP, as when opening through
+// /proc/self/fd.
 func (c Call) IsFor(ino uint64) bool {
 	return c.Lookups[1].Ino == ino || c.Lookups[1] == Lookup{}
 }
 
-// FoundNoName reports whether the most recent LOOKUP of the retried system call found nothing. If
-// the system call continues after such a result, it is creating the name.
+// FoundNoName reports whether the most recent LOOKUP since the ESTALE found nothing. Only a system
+// call that creates the name would continue after such a result.
 func (c Call) FoundNoName() bool { return c.Lookups[1].Ino == 0 }
 
 func doNothing() {}

@@ -15,17 +15,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Thread is an OS thread with a private descriptor table. Apart from the standard descriptors and
-// those of Go's poller, the table contains only the descriptors passed to New.
+// Thread is an OS thread that can safely make system calls on its own process's FUSE mount. It has
+// a private descriptor table, which contains only the standard descriptors, those of Go's poller,
+// and those passed to New.
 //
-// A thread cannot be killed while it waits in the kernel for a FUSE reply, or for a lock whose
-// holder is waiting for one. If the reply must come from the thread's own process, and that process
-// is killed, it never arrives. An ordinary thread shares the process's descriptors, so it keeps the
-// FUSE device open. The connection then never ends, and only an abort from another process can
-// unblock the thread.
+// An ordinary thread could hang forever if the process were killed during such a call. The kernel
+// cannot kill a thread that is waiting, even indirectly, for a FUSE reply, and nobody is left to
+// send that reply. The stuck thread would also keep the FUSE device open, so only an abort from
+// another process could free it.
 //
-// A Thread does not hold the device open. The device is closed when the other threads exit, which
-// fails the pending requests and lets the Thread exit too.
+// With a private descriptor table, the device is closed when the other threads exit. That fails the
+// pending requests, so the last thread can exit too.
 type Thread struct {
 	id     uint32
 	jobs   chan func()
@@ -68,8 +68,8 @@ func (t *Thread) Do(f func()) {
 	<-t.done
 }
 
-// Close makes the thread exit after its current call, without waiting for that. Do must not be
-// called afterwards.
+// Close tells the thread to exit once it is idle, and returns immediately. Do must not be called
+// afterwards.
 func (t *Thread) Close() { close(t.jobs) }
 
 // Exited returns a channel that is closed when the thread exits after Close.

@@ -31,8 +31,8 @@ type NoticeStream struct {
 	rest []byte          // the unread remainder of the last line
 }
 
-// streamBytes is how much client memory each stream is charged up front. It covers the ring buffer,
-// and the notices that a subscription can always buffer (see notice.UnchargedNotices).
+// streamBytes is the client memory charged to a user for opening a NoticeStream. It covers the ring
+// buffer and a guaranteed minimum of buffered notices (see notice.UnchargedNotices).
 const streamBytes = notice.UnchargedNotices + 16<<10
 
 var _ File = (*NoticeStream)(nil)

@@ -11,24 +11,24 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Buffer holds one file handle's uncommitted writes. It becomes active on O_TRUNC or the first
-// write, and records the file's value at that moment as its base. It stays active until it is
-// committed or discarded. The zero value is an inactive buffer.
+// Buffer holds one file handle's uncommitted writes. It starts in state None, which is the zero
+// value. On O_TRUNC or the first write, it records the file's current value as its base. It returns
+// to None when it is committed or discarded.
 //
 //	          O_TRUNC                write                      commit
-//	none ───────────────► truncated ───────► dirty ──────────────────────► none
+//	None ───────────────► Truncated ───────► Dirty ──────────────────────► None
 //	  └───────────────── write ────────────────▲ │ refused write, failed commit
-//	                                             └──────────► failed ── FLUSH ──► none
+//	                                             └──────────► Failed ── FLUSH ──► None
 //
-// Truncation alone does not count as a write: it is committed together with the first write, or on
-// RELEASE.
+// Truncation alone does not count as a write. If no write follows, the truncation is not committed
+// until RELEASE.
 type Buffer struct {
 	state          State
 	baseGeneration uint64 // generation of the value that the buffer is based on
 	baseHash       uint64 // hash of that value; 0: unknown
-	// beforeLock is set if O_TRUNC came before the lock was granted. The file's value may change
-	// between O_TRUNC and the grant, so the first write records again which value the buffer will
-	// replace.
+	// beforeLock is set if the buffer was truncated before the handle's lock was granted. The
+	// file's value may change before the grant, so the first write must update baseGeneration and
+	// baseHash.
 	beforeLock bool
 	data       []byte        // the whole new value
 	failure    syscall.Errno // in state Failed
@@ -36,7 +36,7 @@ type Buffer struct {
 	// time of the commit.
 	mtime   *int64
 	writers []uint64 // lock owners of the WRITEs since the last commit
-	// hasMappedWrites is set after a WRITE without a lock owner, which comes from a memory mapping.
+	// hasMappedWrites is set after a WRITE from a memory mapping. Such a WRITE has no lock owner.
 	hasMappedWrites bool
 }
 
@@ -78,9 +78,9 @@ func (d *Buffer) Command(ino uint64) *statepb.Commit {
 	}
 }
 
-// Start prepares the buffer for a write, given the file's current value. If the buffer is not in
-// use yet, Start fills it with a copy of that value. If O_TRUNC came before the lock was granted,
-// the buffer stays empty. Start then only records that the commit will replace this value.
+// Start prepares the buffer for a write, given the file's current value. An unused buffer is filled
+// with a copy of the value. A buffer that was truncated before the handle got its lock stays empty,
+// but takes the value as its new base: the version that its commit will replace.
 func (d *Buffer) Start(value []byte, generation uint64) {
 	if d.state == None && d.data == nil {
 		d.baseGeneration, d.baseHash, d.data = generation, hashValue(value), slices.Clone(value)
@@ -103,9 +103,8 @@ var valueSeed = maphash.MakeSeed()
 
 func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
 
-// Truncate empties the buffer for O_TRUNC. The first two arguments describe the file's current
-// value, which the commit will replace. The last is true if the handle's lock has already been
-// granted.
+// Truncate empties the buffer for O_TRUNC, given the file's current value and generation. Pass true
+// for granted if the handle already holds its lock.
 func (d *Buffer) Truncate(value []byte, generation uint64, granted bool) {
 	*d = Buffer{state: Truncated, baseGeneration: generation, baseHash: hashValue(value), beforeLock: !granted}
 }
@@ -177,8 +176,9 @@ func (d *Buffer) HasWriter(owner uint64) bool {
 	return d.hasMappedWrites || slices.Contains(d.writers, owner)
 }
 
-// Fail drops the buffered data, and records and returns the given error. Later calls to write(2),
-// fsync(2) and close(2) fail with that error, until the FLUSH for such a close discards the buffer.
+// Fail drops the buffered data, puts the buffer in the Failed state, and returns errno. From then
+// on, write(2), fsync(2) and close(2) fail with that error. The buffer is reset once close(2) has
+// reported the error.
 func (d *Buffer) Fail(errno syscall.Errno) syscall.Errno {
 	d.state, d.failure, d.data = Failed, errno, nil
 	return errno
