@@ -269,10 +269,9 @@ func TestUnreachableProgramIsNoOutage(t *testing.T) {
 	d.Shell(t).MustExit(unavailable, "$BIN run $M/a "+dead.LockMount+"/program")
 }
 
-// TestSlowTryBlamesNoHealthyHost checks that a try-lock that times out does not report the holder's
-// healthy host as unresponsive. In practice, such a timeout can happen when the try-lock loses a
-// race for a persistent lock on a semaphore slot. This test causes it by pausing the local daemon
-// instead.
+// TestSlowTryBlamesNoHealthyHost makes a try-lock time out while the holder's host is healthy. The
+// error must not call that host unresponsive. In practice, such a timeout can occur when two
+// requests race for a persistent slot. The test causes it by pausing the local daemon instead.
 func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
