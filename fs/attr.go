@@ -84,10 +84,12 @@ func splitTime(ns int64) (sec uint64, nsec uint32) {
 	return uint64(s), uint32(rest)
 }
 
-// fillAliasAttr fills in all attributes of an alias except the inode number. It copies them from
-// the underlying file, but replaces the permission bits: a user who has the permission that the
-// alias requires may open the alias in any access mode. It returns false if neither the file nor
-// its directory exists.
+// fillAliasAttr fills in all attributes of an alias except the inode number. They are based on
+// those of the underlying file, with permission bits that show who may use the alias.
+//
+// An alias with the create option may have no file yet. It then gets placeholder attributes, which
+// require the file's directory to exist. The result is false if there is nothing to take the
+// attributes from.
 func (f *FS) fillAliasAttr(a *fuse.Attr, al aliasNode) bool {
 	n := f.node(al.node)
 	if n == nil {
@@ -282,7 +284,8 @@ func toNanoseconds(t time.Time) int64 {
 	return t.UnixNano()
 }
 
-// setSize handles ftruncate(2), and truncate(2), which arrives without a handle.
+// setSize implements ftruncate(2) and truncate(2). A request from truncate(2) carries no file
+// handle.
 func (f *FS) setSize(cancel <-chan struct{}, in *fuse.SetAttrIn, ino uint64) fuse.Status {
 	h, _ := f.handles.get(in.Fh).(*handle)
 	if in.Valid&fuse.FATTR_FH == 0 {

@@ -42,9 +42,9 @@ func (l *fixedListing) size() (bytes int) {
 // entryBytes returns the memory used by one listing entry, plus 25% for unused slice capacity.
 func entryBytes(name string) int { return int(unsafe.Sizeof(fuse.DirEntry{}))*5/4 + len(name) }
 
-// hasReservedMemory reports whether an OPEN is exempt from the check of its user's memory limit. It
-// is exempt if the previous daemon already accepted the request, or if the check was made by the
-// MKNOD that has just created the file.
+// hasReservedMemory reports whether an OPEN may skip the check of its user's memory limit. That is
+// the case if the previous daemon had already accepted the request. It is also the case if the user
+// has just created the file, because the MKNOD has already checked the limit.
 func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	if f.kernel.HasReservedMemory(in.Unique) {
 		return true
@@ -53,12 +53,11 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 	return n != nil && n.UID == in.Uid && f.emptyFiles.createdSlot(ino).Load() == ino
 }
 
-// checkWriteMayWait returns ENOMEM if the user is too far over their memory limit for another write
-// to block. A blocked write ties up a large request buffer.
+// checkWriteMayWait must be called before a buffered write blocks, because a blocked write ties up
+// a large request buffer. It returns ENOMEM if the user is too far over their memory limit.
 //
-// The request loop checks other large requests itself, but passes on all buffered writes (see
-// conn.Options.ServesAllWrites). Few of those have to block, and they must call this function
-// first.
+// The request loop makes this check for other large requests. It skips buffered writes, since most
+// of them never block (see conn.Options.ServesAllWrites).
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)

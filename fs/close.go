@@ -49,9 +49,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 	return h.flush(f.call(&in.InHeader, cancel), in.LockOwner)
 }
 
-// needsFlush reports whether a FLUSH may have work to do. It may if the handle has buffered writes
-// or holds a write lock. The lock matters because a killed process sends a FLUSH as it exits, which
-// is how the daemon learns that it must invalidate the value.
+// needsFlush reports whether a FLUSH may have work to do. Buffered writes may need to be committed.
+// A write lock needs attention too: if the FLUSH comes from a holder that is being killed, the
+// value must be marked invalid.
 func (h *handle) needsFlush() bool {
 	if h.lock.Mode().Writes() {
 		return true
@@ -86,14 +86,13 @@ func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
 	return fuse.Status(errno)
 }
 
-// invalidateIfPossiblyKilled marks the value invalid after a process in another PID namespace has
-// committed it by closing the file. The daemon cannot tell whether such a process closed the file
-// itself, or whether it was killed between two writes and the kernel closed the file.
+// invalidateIfPossiblyKilled marks the value invalid after a FLUSH from another PID namespace has
+// committed it. The daemon cannot inspect the writer, so it must assume that the writer was killed
+// between two writes.
 //
-// The dlmfs view is an exception. An invalid value reads as empty there, so everything that such
-// processes write would be lost. In that view, the value is invalidated only if the FLUSH was
-// interrupted. This still catches a killed process, because the kernel sends INTERRUPT immediately
-// if a signal such as SIGKILL, SIGTERM or SIGINT is pending.
+// In the dlmfs view, that assumption would lose all data from such writers, because an invalid
+// value reads as empty. There, the value is invalidated only if the FLUSH was interrupted. The
+// kernel interrupts it immediately if a signal such as SIGKILL, SIGTERM or SIGINT is pending.
 func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 	if h.fs.rules.fixedSize != 0 {
 		select {

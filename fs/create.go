@@ -34,9 +34,9 @@ import (
 type aliasTarget struct {
 	dir  uint64
 	name string
-	// uid gives each user a separate inode for the alias. The file may be deleted and recreated
-	// with different permissions. With a shared inode, a user could then read cached pages from a
-	// file that they may not access.
+	// uid keeps users from sharing an inode, and with it the kernel's cached pages. Otherwise a
+	// user could read data from another file that has had this name, without permission to read
+	// that file.
 	uid uint32
 }
 
@@ -56,9 +56,9 @@ func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name 
 	return f.replyAlias(h, name, node, out)
 }
 
-// findTarget returns the file that currently has t's directory and name on this mount, or nil. An
-// ephemeral file that this host is releasing lazily counts as deleted. OPEN then creates a
-// replacement, and one log entry carries both the release and the creation.
+// findTarget looks up t's name in t's directory, and returns nil if this mount has no such file. An
+// ephemeral file that this host is releasing lazily counts as already deleted. This lets OPEN
+// create a new file in the same log entry that deletes the old one.
 func (f *FS) findTarget(h *fuse.InHeader, t aliasTarget) *state.Node {
 	if f.rules.hasDomains && !f.acquireName(h, t.dir, t.name) {
 		return nil
@@ -240,9 +240,9 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	})
 }
 
-// bindAlias makes an alias refer to the file that h has opened through it. It does nothing if h was
-// not opened through an alias. The argument is the file that the alias referred to when the OPEN
-// started, or 0 if there was none.
+// bindAlias points an alias's inode at the file that h has just opened through it. The former
+// parameter is the alias's file at the start of the OPEN, or 0 if it had none. bindAlias does
+// nothing if that file is unchanged, or if h was not opened through an alias.
 func (h *handle) bindAlias(former uint64) {
 	f, id := h.fs, h.nodeID()
 	file := f.fileOf(h.ino)
@@ -260,9 +260,9 @@ func (h *handle) bindAlias(former uint64) {
 	}
 }
 
-// mayReleaseLazily reports whether the handle's lock may be released lazily, with the host's next
-// log entry. It is called after lockd.Host.Release, to decide whether to wait for the cluster to
-// apply the release. A lazy release is allowed only if the file was opened with the create option.
+// mayReleaseLazily reports whether a release that has just started may be left to complete lazily.
+// If so, later lookups need not wait for the cluster to apply it. Only files opened with the create
+// option qualify.
 func (h *handle) mayReleaseLazily() bool {
 	a, _ := h.fs.aliases.Get(h.nodeID())
 	return a.Create && h.fs.host.IsReleasingLazily(h.ino)

@@ -16,13 +16,12 @@ import (
 // This file handles name operations in the dlmfs view, where each host has its own set of names.
 // See dlmfs.Names.
 
-// acquireName is called when a program looks up a name in the dlmfs view. In that view, each host
-// lists only the names that it has claimed (see package dlmfs). acquireName claims the name for
-// this host if the program has permission, and returns false if the name has been removed on this
-// host.
+// acquireName handles a lookup in the dlmfs view, where each host lists only the names that its own
+// programs have used. It adds the name to this host's list, if the program has permission. It
+// returns false if the name has been removed on this host.
 //
-// The daemon's own lookups never claim a name. They only serve to report other hosts' changes to
-// the kernel, and do not mean that a local program uses the name.
+// A lookup by the daemon itself never adds a name, because it only serves to report a remote change
+// to the kernel.
 func (f *FS) acquireName(h *fuse.InHeader, parent uint64, name string) bool {
 	view := f.host.View()
 	n := view.Lookup(parent, name)
@@ -44,16 +43,15 @@ func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 	return !f.options.Restrictions.ReadOnly && v.CanStat(n.Ino) && v.User.OnNode(n).Includes(permission.Write)
 }
 
-// mayAcquireName reports whether a lookup of n could claim its name for this host. In the dlmfs
-// view, a host claims a name when a program first looks it up. The daemon must see that lookup, so
-// the kernel must not serve it from the cache.
+// mayAcquireName reports whether looking up n could add it to this host's directory listings in the
+// dlmfs view (see acquireName). Such a lookup must reach the daemon, so the kernel must not serve
+// it from the cache.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
 	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
-// isListed reports whether a node appears in directory listings. The dlmfs view lists only the
-// names that this host has claimed, which it does when a local program creates them or looks them
-// up.
+// isListed reports whether a node appears in directory listings. The dlmfs view lists a name only
+// after a program on this host has created it or looked it up.
 func (f *FS) isListed(ino uint64) bool {
 	return !f.rules.hasDomains || f.hostMounts.dlmfsNames.Has(ino)
 }
@@ -144,8 +142,8 @@ func (f *FS) removeDlmfsName(h *fuse.InHeader, name string, dir bool) fuse.Statu
 	return fuse.OK
 }
 
-// hasNamesIn reports whether a dlmfs domain (a directory) contains any file whose name this host
-// has claimed. If not, the domain appears empty to local programs.
+// hasNamesIn reports whether the dlmfs view on this host lists any files in a domain (a top-level
+// directory). Files that only other hosts have used are not listed.
 func (f *FS) hasNamesIn(domain uint64) bool {
 	for n := range f.host.View().ReadDir(domain, "") {
 		if f.hostMounts.dlmfsNames.Has(n.Ino) {

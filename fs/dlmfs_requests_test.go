@@ -9,9 +9,9 @@ import (
 	"github.com/lockfs/lockfs/lockd"
 )
 
-// A host claims a name in the dlmfs view by taking an NL lock. If the claim is dropped just before
-// that lock is requested, neither the claim nor the lock may remain. A rename through another mount
-// view can cause this race.
+// A lookup in the dlmfs view first records the name, and then takes an NL lock on its file. A
+// rename through another mount view can drop the record between those two steps. The lock must not
+// be leaked in that case.
 func TestNameReleasedDuringLookupLeavesNoLock(t *testing.T) {
 	r := newRig(t)
 	var domain fuse.EntryOut

@@ -25,10 +25,9 @@ import (
 // It is the minimum time between two such entries for the same file.
 const emptyCloseInterval = time.Second
 
-// emptyFiles tracks the files on a mount that have never had a value and were recently created or
-// closed. Programs use such files to signal each other, as in `: >done`. The close commits no
-// value, so it needs a log entry of its own for watchers on other hosts to see it. These entries
-// are rate-limited.
+// emptyFiles tracks recently created or closed files that have never had a value. Programs use such
+// files to signal each other, as in `: >done`. Closing one commits nothing, so an extra log entry
+// is needed to notify watchers on other hosts. These entries are rate-limited.
 type emptyFiles struct {
 	justCreated [64]atomic.Uint64 // inodes created here but not opened yet, by inode modulo 64
 
@@ -36,8 +35,8 @@ type emptyFiles struct {
 	markers map[uint64]*marker // by inode; present while its announceEmptyCloses runs
 }
 
-// A marker tracks a recently closed file that has never had a value. Watchers on other hosts learn
-// of such a close only through a log entry, and the marker lets repeated closes share one entry.
+// A marker records whether other hosts still need to be told that an empty file was closed. They
+// are told at most once per emptyCloseInterval, however often the file is closed.
 type marker struct {
 	ino        uint64
 	announceMu sync.Mutex // held from taking the pending close until it is committed
@@ -69,7 +68,7 @@ func (e *emptyFiles) noteClose(ino uint64, origin any) (m *marker, isNew bool) {
 	return m, isNew
 }
 
-// takeClose reports whether m's file has been closed since the last call, and clears that flag. It
+// takeClose reports whether an empty file has been closed since the previous call for that file. It
 // also returns the lockd.Call.Origin of the most recent close.
 func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	e.mu.Lock()
@@ -78,8 +77,8 @@ func (e *emptyFiles) takeClose(m *marker) (origin any, ok bool) {
 	return m.origin, ok
 }
 
-// forgetUnlessClosed stops tracking an empty file and returns true. If the file has been closed
-// again and watchers on other hosts have yet to be notified, it does nothing and returns false.
+// forgetUnlessClosed removes m from e, unless other hosts still need to be told that m's file was
+// closed. It reports whether it removed m.
 func (e *emptyFiles) forgetUnlessClosed(m *marker) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -101,9 +100,9 @@ func (e *emptyFiles) allMarkers() []*marker {
 	return slices.Collect(maps.Values(e.markers))
 }
 
-// touchEmptyFile implements O_TRUNC in a write-through mount view for a file that has never had a
-// value. Like a local file system, it updates the mtime, unless this open has just created the
-// file.
+// touchEmptyFile implements O_TRUNC in the posix view for a file that has never had a value. There
+// is nothing to truncate, but the mtime must change, as on a local file system. A file that this
+// open has just created is left alone.
 func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	if f.emptyFiles.createdSlot(ino).Load() == ino {
 		return 0
@@ -115,17 +114,16 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 	}), treeCall)
 }
 
-// marksFile reports whether the open(2) flags are typical of a program that creates an empty file
-// as a signal to others. Closing such a file costs a log entry, which notifies watchers on other
-// hosts. Plain O_RDWR does not count, because it is the usual way to take a lock and must stay
-// cheap.
+// marksFile reports whether the open(2) flags suggest that a program is creating an empty file as a
+// signal, as in `: >done`. If so, the close is written to the log to notify watchers on other
+// hosts. Plain O_RDWR is excluded, because it is the usual way to take a lock and must stay cheap.
 func marksFile(flags uint32) bool {
 	access := flags & syscall.O_ACCMODE
 	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
 }
 
-// noteEmptyClose arranges for watchers on other hosts to be notified that the handle's empty file
-// was closed. It does not wait for the log entry that notifies them.
+// noteEmptyClose tells watchers on other hosts, in the background, that the handle's file was
+// closed. It does so only for a file that has never had a value, where no commit would notify them.
 func (h *handle) noteEmptyClose() {
 	f, ino := h.fs, h.ino
 	var origin any
@@ -141,17 +139,16 @@ func (h *handle) noteEmptyClose() {
 }
 
 // isEmptyMarker reports whether closing a file needs a log entry just to notify watchers on other
-// hosts. The file must never have had a value and must still have a name. The format level must
-// also support such an entry.
+// hosts. That is true of a file that has never had a value and has not been unlinked, provided that
+// the format level supports such an entry.
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
 	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
 
-// announceEmptyCloses notifies watchers on other hosts that an empty file was closed. If the file
-// is closed again, it repeats the notification, at most once per emptyCloseInterval. It returns
-// after an interval in which the file was not closed.
+// announceEmptyCloses notifies watchers on other hosts of the closes of an empty file, at most once
+// per emptyCloseInterval. It returns after an interval in which the file was not closed.
 func (f *FS) announceEmptyCloses(m *marker) {
 	for isOver := false; !isOver; isOver = f.emptyFiles.forgetUnlessClosed(m) {
 		f.announceClose(m)
@@ -162,9 +159,9 @@ func (f *FS) announceEmptyCloses(m *marker) {
 	}
 }
 
-// announceClose commits a log entry that tells watchers that an empty file was closed. It does
-// nothing if they have already been told. It also waits for any concurrent call, so that no such
-// entry for the file is still in flight when it returns.
+// announceClose writes a log entry to tell watchers about the latest close of an empty file, unless
+// they already know. If another goroutine is already writing that entry, announceClose waits for it
+// to finish.
 func (f *FS) announceClose(m *marker) {
 	m.announceMu.Lock()
 	defer m.announceMu.Unlock()
@@ -178,9 +175,9 @@ func (f *FS) announceClose(m *marker) {
 	}
 }
 
-// announcePendingClose immediately notifies watchers that an empty file was closed, if that
-// notification is still pending. It is called before the file is removed or renamed, so that
-// watchers see the close first.
+// announcePendingClose is called before a file is removed or renamed. Notifications for the close
+// of an empty file are rate-limited, so one may still be pending. announcePendingClose sends it
+// immediately, so that watchers see the events in order.
 func (f *FS) announcePendingClose(h *fuse.InHeader, ino uint64) {
 	if m := f.emptyFiles.findMarker(ino); m != nil {
 		f.park(h)

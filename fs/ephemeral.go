@@ -29,9 +29,9 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 }
 
 // ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
-// attributes. It succeeds if the directory already behaves as requested. It sets the attribute only
-// on an empty directory that does not have the attribute yet. Any other directory may be in use by
-// programs that rely on its current behavior.
+// attributes. It succeeds if the directory already behaves as requested. Otherwise it fails, unless
+// the directory is empty and does not have the attribute yet. This protects programs that rely on
+// the directory's current behavior.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -65,9 +65,8 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 }
 
 // isUnlockedEphemeral reports whether n is an ephemeral file that has never been locked, such as
-// one created in the posix view. Such a file stays until a program locks and releases it, so
-// callers must treat locking it as deleting it. Locking any other ephemeral file is harmless,
-// because the release of its existing locks would delete it anyway.
+// one created in the posix view. Such a file is deleted when its first lock is released, so callers
+// must not lock it unless deleting it is acceptable.
 func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 	if !isEphemeral(v, n) {
 		return false
@@ -91,8 +90,8 @@ func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 }
 
 // pinForFlock keeps an ephemeral file alive between an open with O_CREAT and the handle's first
-// lock. Otherwise, the release of another lock could delete the file in between. It returns false
-// if the file has already been deleted.
+// lock. It returns false if the file has already been deleted. Without the pin, another process
+// could release the file's last lock during that time, which would delete the file.
 func (h *handle) pinForFlock(c *lockd.Call, in *fuse.OpenIn) bool {
 	n := h.currentNode()
 	if n == nil || !isEphemeral(h.fs.host.View(), n) || h.isBarredReader() {
@@ -121,9 +120,9 @@ func (h *handle) releasePinnedFile() {
 	}
 }
 
-// wouldDeleteReadOnly reports whether locking the handle's file would delete the file through a
-// read-only mount. This happens with an ephemeral file that has never been locked, because the
-// first release deletes it.
+// wouldDeleteReadOnly reports whether the mount is read-only and a lock would cause the handle's
+// file to be deleted. An ephemeral file that has never been locked is deleted when its first lock
+// is released.
 func (h *handle) wouldDeleteReadOnly() bool {
 	if !h.fs.options.Restrictions.ReadOnly {
 		return false
@@ -132,8 +131,8 @@ func (h *handle) wouldDeleteReadOnly() bool {
 	return isUnlockedEphemeral(v, v.Node(h.ino))
 }
 
-// awaitEphemeral waits until any release that could delete the named ephemeral file has been
-// applied. If the name is empty, it waits for the releases of all files in the directory.
+// awaitEphemeral waits for pending lock releases that could delete the named ephemeral file. An
+// empty name stands for all files in the directory.
 func (f *FS) awaitEphemeral(h *fuse.InHeader, cancel <-chan struct{}, dir uint64, name string) fuse.Status {
 	ino := f.findEphemeral(dir, name)
 	switch {

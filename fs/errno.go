@@ -89,7 +89,8 @@ func errnoRow(tree, lock, flock, ranges syscall.Errno) [callKindCount]syscall.Er
 	return [callKindCount]syscall.Errno{tree, lock, flock, ranges}
 }
 
-// unknownErrno gives the errno for each kind of call if an error is not in the errnos table.
+// unknownErrno is the fallback for errors that match no row of the errnos table. Like those rows,
+// it is indexed by the kind of system call that failed.
 var unknownErrno = errnoRow(syscall.EIO, syscall.EIO, syscall.ENOLCK, syscall.ENOLCK)
 
 // errno maps err to the errno for the given kind of call. It returns 0 for nil, and passes a

@@ -27,9 +27,9 @@ func (f *FS) describeFencing(c *lockd.Call, ino uint64) []byte {
 	return []byte(fence.String())
 }
 
-// changeFence sets or removes a fence. If the file is busy, it retries after the host's other
-// mounts have handled their pending RELEASEs, so that a descriptor that was just closed does not
-// block the change.
+// changeFence sets or removes a fence. A file can appear busy because another mount has not yet
+// handled the RELEASE for a closed descriptor. In that case, changeFence waits for the other mounts
+// and retries. This mount needs no such wait, because it handles closes in order.
 func (f *FS) changeFence(c *lockd.Call, ino uint64, command *statepb.Command) error {
 	err := f.host.ChangeFence(c, ino, command)
 	if errors.Is(err, lockd.ErrBusy) && f.awaitOtherMounts(c, ino) {

@@ -58,12 +58,12 @@ func kernelTime() time.Duration {
 	return time.Duration(now.Nano())
 }
 
-// awaitAbsentNames waits until the kernel has stopped reporting newly created names as absent. It
-// returns true once the mount's invalidations up to the given log index have been written to the
-// kernel. It returns false if the kernel's negative dentries expire first.
+// awaitAbsentNames waits until the kernel's negative dentries cannot hide any name that was created
+// up to the given log index. It returns true if all invalidations up to that index have been sent
+// to the kernel. It returns false if some are still pending, but the negative dentries have expired
+// anyway.
 //
-// The last argument is a reading of kernelTime. Dentries that were cached after that time are
-// ignored.
+// Only dentries cached before since, which is a value of kernelTime, are considered.
 func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 	for !f.invalidations.IsWritten(index) {
 		if kernelTime()-since > negativeCacheTime()+kernelTick()/2 {
@@ -77,11 +77,12 @@ func (f *FS) awaitAbsentNames(index uint64, since time.Duration) bool {
 }
 
 // expireCaches keeps a program from seeing stale data in the kernel's caches after the reply to its
-// request. It is for requests during which the kernel holds a directory lock. Those cannot use
-// awaitInvalidations, because the invalidations may need that lock.
+// request. Use it instead of awaitInvalidations if the kernel holds a directory lock during the
+// request, because the invalidations may need that lock.
 //
-// It waits only until negative dentries have expired. It also drops the stale attributes, so that
-// the kernel must send a GETATTR, which waits for the remaining invalidations (see awaitOverdue).
+// If invalidations are still pending, expireCaches waits only until negative dentries have expired,
+// and then drops the stale attributes. The kernel's next GETATTR waits for the rest (see
+// awaitOverdue).
 func (f *FS) expireCaches(h *fuse.InHeader) {
 	f.host.AwaitObservers(func() { f.park(h) })
 	index, since := f.host.View().Index(), kernelTime()
@@ -98,9 +99,10 @@ func (f *FS) expireCaches(h *fuse.InHeader) {
 	}
 }
 
-// expireAbsentName ensures that no other mount of the host still caches a name as absent. It is
-// called when a LOOKUP has found the name, because the kernel may then return EEXIST without
-// another request. A program that has received EEXIST must be able to find the name on every mount.
+// expireAbsentName ensures that no other mount of the host still caches a name as absent. A program
+// whose attempt to create the name fails with EEXIST must be able to find it on every mount. The
+// kernel returns that EEXIST directly after a successful LOOKUP, so LOOKUP has to call this
+// function.
 func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	for _, g := range f.hostMounts.all() {
 		if g == f || !g.absentNames.Has(h.NodeId, name, f.host.Now()) {
@@ -113,9 +115,10 @@ func (f *FS) expireAbsentName(h *fuse.InHeader, name string) {
 	}
 }
 
-// awaitOverdue delays a GETATTR until the invalidations that expireCaches left pending have been
-// written. If the caller's system call might modify the tree, awaitOverdue gives up after a few
-// milliseconds. Such a call may hold the directory lock that those invalidations need.
+// awaitOverdue delays a GETATTR until the kernel has received the invalidations that an earlier
+// request could not wait for (see expireCaches). If the program's system call might modify the
+// tree, awaitOverdue gives up after a few milliseconds. Such a call may hold a directory lock that
+// the invalidations need.
 func (f *FS) awaitOverdue(h *fuse.InHeader) {
 	index := f.invalidations.Overdue()
 	if index == 0 {
@@ -140,8 +143,8 @@ func (f *FS) refreshAfterRefusal(h *fuse.InHeader, st fuse.Status) fuse.Status {
 }
 
 // refreshAfterNewName brings the kernel's caches up to date after a failed attempt to create a
-// name, as refreshAfterRefusal does. If the name already exists, the program may next wait for its
-// removal. The function therefore also makes sure that the removal will cause an inotify event.
+// name, as refreshAfterRefusal does. If the name already exists, it also ensures that removing the
+// name will cause an inotify event, because the program may wait for that event.
 func (f *FS) refreshAfterNewName(h *fuse.InHeader, parent uint64, name string, st fuse.Status) fuse.Status {
 	if errno := syscall.Errno(f.refreshAfterRefusal(h, st)); errno == syscall.EEXIST || errno == syscall.ENOTEMPTY {
 		f.noteNameSeen(parent, name)
@@ -172,8 +175,8 @@ func (f *FS) awaitLatestState(h *fuse.InHeader) fuse.Status {
 // awaitIfLinearizable calls awaitLatestState if the mount has Options.Linearizable. .lockfs is
 // exempt, so that it can still be used for diagnosis when the cluster is unreachable.
 //
-// The option does not cover memory mappings or stat(2) of the root directory. If a reload turns it
-// on, the kernel keeps what it has already cached for up to one lease.
+// Memory mappings and stat(2) of the root directory are never linearizable. If a reload enables the
+// option, data that the kernel cached earlier can remain in use for up to one lease.
 func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	if !f.options.Linearizable || nodeid.IsControl(h.NodeId) {
 		return fuse.OK
@@ -181,17 +184,18 @@ func (f *FS) awaitIfLinearizable(h *fuse.InHeader) fuse.Status {
 	return f.awaitLatestState(h)
 }
 
-// freshDirs avoids a redundant linearizable read during path walks. On a mount with
-// Options.Linearizable, the kernel caches no attributes, so it sends a GETATTR to check a
-// directory's permissions right before each LOOKUP in it. Both requests belong to one system call,
-// so the LOOKUP can rely on the GETATTR's read. Each element, chosen by thread ID, records the
-// thread and directory of the latest GETATTR.
+// freshDirs saves a linearizable read in each step of a path walk. On a mount with
+// Options.Linearizable, the kernel sends a GETATTR for a directory before each LOOKUP in it. Both
+// requests belong to the same system call, so one linearizable read is enough.
+//
+// The array is a hash table, keyed by thread ID, that records each thread's latest GETATTR.
 type freshDirs [256]atomic.Uint64
 
 func (s *freshDirs) note(h *fuse.InHeader) { s[h.Pid%uint32(len(s))].Store(freshDirKey(h)) }
 
-// take reports whether a LOOKUP can skip its linearizable read, because the same thread has just
-// made one in a GETATTR of the same directory. Each GETATTR counts for only one LOOKUP.
+// take reports whether the thread that sent a LOOKUP has just sent a GETATTR for the same
+// directory. If so, the LOOKUP can skip its linearizable read. take forgets the GETATTR, so that
+// only one LOOKUP benefits from it.
 func (s *freshDirs) take(h *fuse.InHeader) bool {
 	return h.Pid != 0 && s[h.Pid%uint32(len(s))].CompareAndSwap(freshDirKey(h), 0)
 }
@@ -218,9 +222,10 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
-// awaitKernel waits until pending invalidations have been written and the kernel has the correct
-// sizes of all open files. A handler must call it before replying with a grant. A signal does not
-// interrupt the wait for invalidations, because the program gets the lock regardless.
+// awaitKernel waits until the kernel has received all pending invalidations and has the correct
+// sizes of all open files. A handler must call it before replying with a grant. Signals do not
+// interrupt the wait for invalidations, because the program would then hold the lock but see stale
+// data.
 func (f *FS) awaitKernel(h *fuse.InHeader, cancel <-chan struct{}) {
 	f.awaitInvalidations(h, nil)
 	f.awaitSizes(h, cancel)

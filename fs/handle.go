@@ -43,9 +43,9 @@ type handle struct {
 	// rather than by flock(2). On such a handle, flock(2) only converts the existing lock.
 	ownMode  bool
 	isClosed bool // guarded by noticesMu instead; once set, notices are dropped
-	// holderPID is the process that opened the handle, once a mode that permits writing has been
-	// granted. If that process is killed, the value is marked invalid. The field is 0 before such a
-	// grant, because a reader cannot damage the value.
+	// holderPID is the process whose death by a signal marks the value invalid. It is set to the
+	// PID of the handle's opener when a mode that permits writing is granted. Until then it is 0,
+	// because a reader cannot damage the value.
 	holderPID uint32
 	work      *handleWork // nil before the first read, write or byte-range lock
 	mu        sync.Mutex
@@ -99,8 +99,8 @@ func (h *handle) ensureWork() *handleWork {
 	return h.work
 }
 
-// uncommittedValue returns the value including the handle's buffered writes. ok is false if there
-// are none, in which case the committed value applies. w may be nil.
+// uncommittedValue returns the value as it would be after committing the handle's buffered writes.
+// If there are no buffered writes, or w is nil, ok is false.
 func (w *handleWork) uncommittedValue() (value []byte, ok bool) {
 	if w == nil {
 		return nil, false
@@ -142,7 +142,8 @@ func (h *handle) initLock(node uint64, thread uint32, opened time.Duration) {
 	h.countAliasOpen(1)
 }
 
-// countAliasOpen adjusts the open count of the alias that the handle was opened through, if any.
+// countAliasOpen keeps an alias's count of open handles up to date. Pass 1 when h is opened and -1
+// when it is closed. It does nothing unless h was opened through an alias.
 func (h *handle) countAliasOpen(by int) {
 	if nodeid.IsAlias(h.nodeID()) {
 		h.fs.aliases.CountOpen(h.nodeID(), by)
@@ -182,7 +183,7 @@ func (h *handle) noteGrant() {
 func (h *handle) currentNode() *state.Node { return h.fs.host.View().Node(h.ino) }
 
 // currentValue is like currentNode, but also returns the generation to report to programs. That
-// number can be higher than n.Generation if a large directory above the file has been moved.
+// number can be higher than the one stored in the node; see state.View.Generation.
 func (h *handle) currentValue() (n *state.Node, generation uint64) {
 	v := h.fs.host.View()
 	if n = v.Node(h.ino); n == nil {
@@ -202,10 +203,11 @@ func (h *handle) writeLimit() writebuffer.Limit {
 	return writebuffer.Limit{Size: size, Errno: rules.fullErrno}
 }
 
-// isLost reports whether the handle has lost its lock or any related byte-range lock. A byte-range
-// lock is related if it was taken through the handle, or by the given lock owner (0 if unknown).
-// isLost reads the clock, so it detects an expired lease immediately. After a loss, the handle can
-// neither read nor write.
+// isLost reports whether a lock has been lost, in which case the handle must neither read nor
+// write. It checks the handle's own lock, and the byte-range locks taken through the handle or by
+// the given lock owner. Pass 0 if the owner is unknown.
+//
+// An expired lease is detected immediately, without waiting for a timer.
 func (h *handle) isLost(owner uint64) bool {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return true

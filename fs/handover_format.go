@@ -78,8 +78,8 @@ type AliasHandover struct {
 	UID       uint32
 }
 
-// ControlNodeHandover passes a node below .lockfs to the new daemon during a reload, because the
-// kernel still refers to it by its node ID.
+// ControlNodeHandover describes a node below .lockfs in a handover. The new daemon needs it because
+// the kernel keeps using the same node IDs after a reload.
 type ControlNodeHandover controldir.NodeHandover
 
 // FileHandover passes an open file to the new daemon during a reload. Exactly one of the pointer

@@ -109,9 +109,9 @@ func (m *HostMounts) emitBlockingEvent(h *handle) {
 	}
 }
 
-// awaitClosed waits until the descriptors that programs have already closed hold no locks on a
-// resource. That takes a moment, because close(2) waits neither for RELEASE nor for the commit that
-// RELEASE triggers. It returns ctx.Err() if ctx is done first.
+// awaitClosed waits until earlier calls to close(2) have released their locks on a resource. The
+// system call itself waits neither for RELEASE nor for the commit that RELEASE triggers.
+// awaitClosed returns ctx.Err() if ctx is done first.
 func (m *HostMounts) awaitClosed(ctx context.Context, ino uint64) error {
 	for _, f := range m.all() {
 		// This fails if the mount has been detached, but files may still be open on it.

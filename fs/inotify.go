@@ -90,9 +90,10 @@ func isVisibleChange(c *state.Change) bool {
 	return c.Kind.ChangesTree() || c.Kind == state.DeadlockFound
 }
 
-// emitChanges queues the inotify events for the changes of one log entry. It queues none for
-// changes made through this mount, because the kernel has already emitted those. If such a change
-// affects a name, any older events still queued for that name are dropped.
+// emitChanges queues the inotify events for the changes of one log entry. It skips changes made
+// through this mount, because the kernel has already emitted their events. If a local program has
+// created, removed or moved a name, the events still queued for that name are dropped, since they
+// would arrive out of order.
 func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from []any) {
 	f.emitSnapshotMoves(t, changes)
 	former := formerNames(changes, f.currentNames)
@@ -150,9 +151,9 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 	}
 }
 
-// emitAttrChange queues the inotify events for an attribute change. A program such as touch(1) sets
-// the times while it has the file open for writing, and then closes the file. The log does not
-// record that close, so the change is treated like a write, which is followed by IN_CLOSE_WRITE.
+// emitAttrChange queues the inotify events for an attribute change. If the file was open for
+// writing at the time, as with touch(1), the change is treated like a write. That way watchers also
+// get IN_CLOSE_WRITE, even though the log does not record the close.
 func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []inotify.Name) {
 	events := inotify.Attrib
 	if c.MtimeOnly {
@@ -166,10 +167,9 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 	}
 }
 
-// emitSnapshotMoves queues a removal event for the old name of each node that a snapshot has moved.
-// A snapshot does not say which session made the moves, or in what order: two files may even have
-// swapped names. The inotify events for all old names are therefore queued before those for any new
-// name.
+// emitSnapshotMoves queues a removal event for the old name of each node that turns out to have
+// moved when the host loads a snapshot. The order of those moves is unknown, and two files may even
+// have swapped names. All old names are therefore removed before any new name is added.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {

@@ -11,9 +11,9 @@ import (
 // batches, and the tree shows only the names after the last one. This file reconstructs the earlier
 // names.
 
-// formerNames returns the names that each affected node had just before each change, because
-// inotify events must use those names. The result is keyed by the index of the change. A change is
-// omitted if the node's names at that point were the same as its current names.
+// formerNames returns the names that inotify events must use for a list of changes. The result maps
+// the index of a change to the names that its node had just before it. If an index is missing, the
+// node's current names apply.
 func formerNames(changes []state.Change, presentNames func(ino uint64) []inotify.Name) (former map[int][]inotify.Name) {
 	type namedNode struct {
 		names []inotify.Name

@@ -116,8 +116,9 @@ func (h *Health) addJobs(c JobCounts) {
 	}
 }
 
-// group returns one line that summarizes n similar problems, in the given singular or plural
-// wording. The total in h.Headline counts that line as n problems.
+// group returns a single line that summarizes n similar problems. It uses the text in one if n is
+// 1, and the text in many otherwise. As a side effect, it makes the total in h.Headline include all
+// n problems.
 func (h *Health) group(n int, one, many string) string {
 	h.unlisted += n - 1
 	return countOf(n, one, many)
@@ -126,8 +127,8 @@ func (h *Health) group(n int, one, many string) string {
 func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
 
 // SetDown sets h.Down if the host is not alive and its absence is a problem. An absent voter is
-// always a problem. A nonvoter may be absent because its daemon was stopped, or because it is
-// transient (the cluster removes such a host automatically once it is gone).
+// always a problem. An absent nonvoter is not a problem if its daemon was shut down cleanly, or if
+// it is transient (removed from the cluster automatically once it is gone).
 func (h *Host) SetDown(isTransient bool) {
 	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
 }

@@ -40,7 +40,7 @@ type Host struct {
 	Address string `json:"address"`
 	Version string `json:"version"`
 	Session uint64 `json:"session,omitempty"` // 0 if it has no session
-	// Lease is the time left until the session expires, unless it is renewed.
+	// Lease is the number of seconds for which the host can keep its locks without another renewal.
 	Lease    float64 `json:"lease-seconds,omitempty"`
 	TTL      float64 `json:"ttl-seconds,omitempty"` // the lease right after a renewal
 	Zone     string  `json:"zone,omitempty"`
@@ -79,8 +79,9 @@ func (l *Locks) HasTerms() bool {
 	return slices.ContainsFunc(l.Held, func(l Lock) bool { return !l.Ends.IsZero() || l.Note != "" })
 }
 
-// Path is a file's path on the status page, in both raw and printable form. It is empty if the path
-// is unknown or if some users may not see it.
+// Path is a file's path on the status page, in both raw and printable form. The page does not know
+// who is viewing it, so a Path is empty unless every user has permission to see it. It is also
+// empty if the path is unknown.
 type Path struct {
 	Path  string `json:"path,omitempty"`
 	Bytes []byte `json:"path-bytes,omitempty"` // see control.NonUTF8

@@ -60,9 +60,9 @@ type Run struct {
 	ExitCode *int      `json:"exit,omitempty"`
 }
 
-// PublicJobs returns the jobs that every user on this machine may see and whose paths contain the
-// filter string. It also returns counts of all jobs. If no mount is open to all users, every job
-// counts as hidden and the list is nil.
+// PublicJobs lists the jobs that every user on this machine is allowed to see and whose paths
+// contain the filter string. It also returns totals, which include the jobs that are not listed. If
+// none of the mounts is accessible to all users, no job is public and the list is nil.
 func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
 	var counts JobCounts
 	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // non-nil, so that JSON shows []
@@ -118,7 +118,8 @@ func compareJobs(a, b Job) int {
 	return 1
 }
 
-// newJob describes a job, without its path and its history.
+// newJob returns the status page's row for the job file n. It leaves the Path and Runs fields
+// unset.
 func newJob(v *state.View, n *state.Node, now time.Time) Job {
 	s := job.StatusOf(v, n)
 	last := Run{State: s.State(now), Host: output.Printable(s.Host), Started: s.StartTime, Took: wholeSeconds(s.Duration(now)), ExitCode: s.ExitCode}

@@ -286,11 +286,11 @@ func (p *publicReader) process(x lockd.StateLock) Process {
 	return process
 }
 
-// holderOf describes who created a hold. The result is one of:
+// holderOf returns the name to display as the holder of a hold. It takes one of these forms:
 //
-//	alice                 the user
-//	alice (as root)       alice ran the command through sudo
-//	pipeline-17 (as ci)   the user ci set the hold's owner to pipeline-17
+//	alice                 the user alice created the hold
+//	alice (as root)       alice created it through sudo
+//	pipeline-17 (as ci)   the user ci created it, and set its owner to pipeline-17
 func (p *publicReader) holderOf(hold *state.PersistentLock) string {
 	name, isKnown := p.users[hold.UID]
 	if !isKnown {

@@ -35,8 +35,8 @@ type Daemon interface {
 	Ready() error
 	// Warning describes a problem that does not affect readiness, or returns "".
 	Warning() string
-	// Page returns the contents of the status page. It includes file and process names only if the
-	// first argument is true. If the filter is not empty, only paths that contain it are shown.
+	// Page returns the contents of the status page. The names parameter says whether to include
+	// file and process names. If filter is not empty, only paths that contain it are shown.
 	Page(names bool, filter string) *Page
 }
 
@@ -47,8 +47,8 @@ type Server struct {
 	page        pageCache
 }
 
-// Serve starts an HTTP server on the listener, which runs in the background until Close is called.
-// The gatherer supplies the data for /metrics.
+// Serve starts an HTTP server on l and returns immediately. The server runs until Close is called.
+// It gathers the data for /metrics from the figures parameter.
 func Serve(l net.Listener, d Daemon, figures prometheus.Gatherer, log *slog.Logger) *Server {
 	names := isLoopback(l.Addr())
 	s := &Server{serveResult: make(chan error, 1), page: pageCache{build: func(filter string) *Page { return d.Page(names, filter) }}}
@@ -103,9 +103,9 @@ func writeCheck(w http.ResponseWriter, err error, warning string) {
 
 // checkRequests is middleware that sets the security headers and rejects requests with a body.
 //
-// It also prevents DNS rebinding, in which a malicious web page makes a browser send requests to a
-// loopback address under a host name that the page controls. If the status page shows file names,
-// the Host header must therefore be an IP address or localhost.
+// If the status page shows file names, checkRequests also requires the Host header to be an IP
+// address or localhost. Without this check, a malicious web site could read those names through a
+// local browser, by pointing its own domain at the loopback address (DNS rebinding).
 func checkRequests(next http.Handler, names bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()

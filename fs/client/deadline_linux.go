@@ -13,13 +13,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
-// Context returns a context, derived from parent, for the work done under the lock. It is canceled
-// when the lock is lost, and also shortly before the host's lease runs out: 2 seconds before the
-// deadline described at [HeldLock.Lost], or a fifth of the session TTL if that is less. This gives
-// the work time to stop before another host can get the lock. In both cases, context.Cause matches
-// ErrLost, and the context stays canceled even if the lease is renewed at the last moment.
+// Context returns a context, derived from parent, for the work done under the lock. The context is
+// canceled when the lock is lost or is about to be lost, with a cause that matches ErrLost. Unlock
+// also cancels it, with the cause ErrUnlocked.
 //
-// Unlock also cancels the context, with the cause ErrUnlocked.
+// So that the work has time to stop, the context is canceled one grace period before the deadline
+// described at [HeldLock.Lost]. The grace period is 2 seconds or a fifth of the session TTL,
+// whichever is less. The context stays canceled even if the lease is then renewed.
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
 	l.Lost()
@@ -72,8 +72,9 @@ var deadlines = struct {
 	watches map[deadlineKey]*deadlineWatch
 }{watches: map[deadlineKey]*deadlineWatch{}}
 
-// setAlarm arranges for the ring callback to be called at the lock's deadline or, if isEarly is
-// set, one grace period before the deadline. It never blocks on the daemon.
+// setAlarm arranges for ring to be called when the host's lease reaches its deadline. If isEarly is
+// set, the call comes a little sooner, as described at [HeldLock.Context]. setAlarm never blocks on
+// the daemon.
 func (l *HeldLock) setAlarm(isEarly bool, ring func(error)) (stop func()) {
 	done, err := l.use()
 	if err != nil {

@@ -43,12 +43,12 @@ func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error)
 //		connect(string(leader))
 //	}
 //
-// The file's directory must exist. An observer learns of a change only after it has happened, so
-// only the leader's fencing token can protect other systems from a former leader.
+// The file's directory must exist. Changes arrive with a delay, so the last value yielded may
+// belong to a former leader. Use fencing tokens to protect other systems from such a leader.
 //
-// A leader that exits without Unlock leaves its value behind. To detect that, Observe first
-// attempts a try-lock in CR mode, which fails as long as there is a leader. If the caller lacks
-// permission to lock the file, Observe assumes that the stored value belongs to a live leader.
+// A leader that exits without Unlock leaves its value in the file. To avoid yielding that stale
+// value, Observe first checks with a try-lock in CR mode that the file is still locked. If the
+// caller lacks permission to lock the file, Observe assumes that the leader is alive.
 func Observe(ctx context.Context, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		o := observer{path: path, yield: yield}
@@ -124,9 +124,9 @@ func (o *observer) follow(ctx context.Context) error {
 	return nil
 }
 
-// awaitFile waits for the missing election file to be created, and meanwhile tells the caller of
-// Observe that there is no leader. It also returns if a directory has been removed or renamed,
-// because that may change what the path refers to.
+// awaitFile waits for the election file at o.path to be created, and meanwhile tells the caller of
+// Observe that there is no leader. It returns early if it sees any directory being removed or
+// renamed, because o.path may then lead somewhere else.
 func (o *observer) awaitFile(ctx context.Context) error {
 	dir := filepath.Dir(o.path)
 	if err := lockfile.CheckMounted(dir); err != nil {
@@ -171,8 +171,8 @@ func (o *observer) handle(event Event) (err error) {
 	return o.setLeader(now)
 }
 
-// setLeader records the current leader. It reports the leader to o.yield on the first call and
-// after every change.
+// setLeader records the current leader. It passes the leader's value to o.yield on the first call
+// and whenever the leader has changed.
 func (o *observer) setLeader(now leader) error {
 	before := o.leader
 	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)

@@ -36,12 +36,11 @@ var (
 	}
 )
 
-// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If the meanings map
-// translates the errno to one of this package's errors, the result matches both that error and the
-// errno.
+// pathError wraps err in an *fs.PathError, or returns nil if err is nil. If err is an errno listed
+// in meanings, the result also matches the error that it maps to.
 //
-// An existing PathError is normally returned unchanged. If its errno translates to ErrDisconnected,
-// it is rebuilt with the same operation and path, so that it matches ErrDisconnected too.
+// If err is already a PathError, it is not wrapped again. The only mapping applied in that case is
+// the one to ErrDisconnected.
 func pathError(op, path string, err error, meanings map[unix.Errno]error) error {
 	if err == nil {
 		return nil

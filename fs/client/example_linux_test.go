@@ -128,7 +128,7 @@ func ExampleHeldLock_Blocked() {
 	// the other one has it
 }
 
-// At most two processes across all hosts restart at a time.
+// This example limits a rolling restart to two processes at a time across all hosts.
 func ExampleLockSlot() {
 	l, err := client.LockSlot(context.Background(), "/locks/restart", 2)
 	if err != nil {

@@ -86,8 +86,8 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 	return l, nil
 }
 
-// TryLock is like Lock, but does not wait. The error matches ErrBusy if another process holds the
-// lock or is waiting for it. It may take up to a second if another host does not respond.
+// TryLock is like Lock, but fails with an error matching ErrBusy if another process holds the lock
+// or is waiting for it. The call can still take up to a second if another host does not respond.
 func TryLock(path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return Lock(context.Background(), path, mode, append(flags, ioc.NoQueue)...)
 }
@@ -192,9 +192,8 @@ func (l *HeldLock) Path() string { return l.path }
 // Slot returns the slot number if the lock came from LockSlot, and 0 otherwise.
 func (l *HeldLock) Slot() int { return l.slot }
 
-// IsAdopted reports whether the lock was obtained by adopting an orphan lock. For a slot that was
-// requested with ioc.Persistent, true means that the host already had the slot before LockSlot was
-// called.
+// IsAdopted reports whether the lock was obtained by adopting an orphan lock. LockSlot with
+// ioc.Persistent does this if an earlier process on the host left its slot as an orphan.
 func (l *HeldLock) IsAdopted() bool { return l.isAdopted }
 
 // FD returns the lock's file descriptor, for use with package ioc or for passing to child processes

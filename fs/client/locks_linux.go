@@ -25,13 +25,13 @@ type keyDirectory struct {
 	opens   chan struct{} // semaphore for the opens in progress
 }
 
-// OpenLocks returns the locks in dir, creating the directory if necessary. The directory must be in
-// a mount with the lock view; otherwise nothing is created. OpenLocks fails with ErrDisconnected if
-// the cluster has no quorum. The result does not need to be closed.
+// OpenLocks returns a Locks that keeps its lock files in dir, creating the directory if necessary.
+// It fails unless dir is in a mount with the lock view, and fails with ErrDisconnected if the
+// cluster has no quorum. The result does not need to be closed.
 //
-// Without KeepValues, OpenLocks makes the directory ephemeral. It fails if the directory is already
-// set up to keep its files, or contains files and is not ephemeral yet. With KeepValues, it fails
-// if the directory is ephemeral.
+// By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
+// if a non-ephemeral directory contains files or is set up to keep them. With KeepValues, the
+// directory must not be ephemeral.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
 	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}

@@ -17,7 +17,8 @@ import (
 // a key's lock.
 type backend func(t *testing.T, o client.LocksOptions) (locks *client.Locks, revoke func(key string))
 
-// backends contains the fake and, on Linux, a real mount. Both must pass the same tests.
+// backends lists the implementations of client.Locks that must pass the same tests: the one from
+// NewFakeLocks and, on Linux, one that uses a real mount.
 var backends = map[string]backend{
 	"fake": func(_ *testing.T, o client.LocksOptions) (*client.Locks, func(string)) {
 		fake := client.NewFakeLocks(o)

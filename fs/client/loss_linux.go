@@ -35,11 +35,11 @@ func (l *HeldLock) Blocked() <-chan struct{} {
 }
 
 // Err returns nil unless the lock has been lost, in which case the error matches ErrLost and gives
-// the reason. After Unlock, it reports whether the lock was held up to that point.
+// the reason. After Unlock, a nil result means that the lock was held until the end.
 //
 // Err queries the daemon, so it can report a loss before the channel returned by [HeldLock.Lost] is
-// closed. If the daemon hangs, Err blocks until the daemon responds. If the program has called
-// Lost, Err also returns as soon as that channel is closed.
+// closed. It blocks if the daemon hangs. To limit that wait to the lock's deadline, call Lost
+// first.
 func (l *HeldLock) Err() error {
 	if l.lostCtx.Err() != nil {
 		return context.Cause(l.lostCtx)
@@ -68,13 +68,12 @@ func (l *HeldLock) checkLoss() {
 	}
 }
 
-// firstPollMu lets only one goroutine at a time start watching a lock (see watchFor). Starting a
-// watch makes a system call that blocks if the daemon hangs. Without the mutex, every such
-// goroutine would tie up an OS thread.
+// firstPollMu serializes calls to watchFor. The first poll of a descriptor blocks if the daemon
+// hangs. Without the mutex, a hung daemon would tie up one OS thread for each lock.
 var firstPollMu sync.Mutex
 
-// watchFor starts watching the lock for a loss and for the given epoll events. It blocks while the
-// daemon hangs, so it must run in its own goroutine.
+// watchFor starts polling the lock's descriptor, to detect the given epoll events and the loss of
+// the lock. It can block if the daemon hangs, so it must run in its own goroutine.
 func (l *HeldLock) watchFor(events uint32) {
 	firstPollMu.Lock()
 	defer firstPollMu.Unlock()

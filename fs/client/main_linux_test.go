@@ -10,8 +10,8 @@ import (
 	"github.com/lockfs/lockfs/tests/harness"
 )
 
-// These are the fixed paths at which the tests and examples find the mounts. The tests run in a
-// child process of TestOnMounts, because a process that uses a mount can hang if the mount does.
+// The tests and examples find the mounts at these paths. They run in a child process of
+// TestOnMounts, so that a hung mount cannot block the parent, which reports the failure.
 const (
 	lockView  = "/locks"
 	posixView = "/posix"
@@ -34,8 +34,9 @@ func TestMain(m *testing.M) {
 	harness.Main(m, nil)
 }
 
-// enterRoot is a script that runs a command in a chroot that mirrors the machine's root directory,
-// with the lockfs mounts at the fixed paths. It changes nothing outside its mount namespace.
+// enterRoot is a script that runs a command in a chroot. The chroot mirrors the machine's root
+// directory, and adds lockfs mounts at /locks, /posix and /bound. The script changes nothing
+// outside its mount namespace.
 const enterRoot = `
 mkdir -p "$T/root" "$M/part" && mount -t tmpfs tmpfs "$T/root" || exit 1
 for entry in /*; do

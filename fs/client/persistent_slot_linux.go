@@ -24,9 +24,8 @@ import (
 //	LockSlot ──► DIR/.queue.HOST EX ──► adopt the slot of this host ──► none: wait for a slot,
 //	                                                                    and make it persistent
 
-// ownSlotPollInterval is the delay between attempts to adopt the slot that this host holds with a
-// persistent lock. The slot can be adopted only after the local process that holds it has left it
-// as an orphan. A request cannot wait for that to happen, so we poll.
+// ownSlotPollInterval is how often awaitOwnSlot checks whether this host's persistent lock on a
+// slot has become an orphan. It has to poll because a request to adopt a lock cannot wait.
 const ownSlotPollInterval = 100 * time.Millisecond
 
 // lockPersistentSlot returns the slot in dir that this host holds with a persistent lock. If there
@@ -48,8 +47,8 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 	}
 }
 
-// errTurnLost means that the lock on DIR/.queue.HOST was lost. That lock serializes this host's
-// requests for a persistent slot, so another request may have taken a slot in the meantime.
+// errTurnLost means that the lock on DIR/.queue.HOST was lost. Without that lock, another process
+// on this host may have taken a slot with a persistent lock, and a host must not have two.
 var errTurnLost = errors.New("the turn on this host was lost")
 
 func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
@@ -73,8 +72,8 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 	return l, nil
 }
 
-// awaitTurnOnHost locks DIR/.queue.HOST, which serializes this host's requests for a persistent
-// slot in dir.
+// awaitTurnOnHost locks the file .queue.HOST in dir. That lock lets only one process on this host
+// at a time request a slot with ioc.Persistent.
 func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	host, err := hostName(dir)
 	if err != nil {
@@ -107,9 +106,8 @@ func hostName(dir string) (string, error) {
 	return "", fmt.Errorf("%s names no host", tree.ControlPath("status"))
 }
 
-// awaitOwnSlot adopts the slot in dir that this host holds with a persistent lock. Unlike
-// adoptOwnSlot, it waits if a local process is still using the slot, unless the flags forbid
-// waiting.
+// awaitOwnSlot is like adoptOwnSlot, but if a local process is still using the slot, it waits for
+// the lock to become an orphan. It does not wait if flags includes ioc.NoQueue.
 func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
 	for {
 		l, slot, err := adoptOwnSlot(dir, flags)
@@ -127,9 +125,8 @@ func awaitOwnSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, 
 	}
 }
 
-// adoptOwnSlot adopts the slot in dir that this host holds with a persistent lock. If that lock is
-// not an orphan because a local process is still using it, adoptOwnSlot returns the slot's number
-// and EAGAIN.
+// adoptOwnSlot adopts the orphan lock that this host has left on one of the slots in dir. If a
+// local process is still using that lock, adoptOwnSlot returns the slot's number and EAGAIN.
 func adoptOwnSlot(dir string, flags ioc.Flags) (l *HeldLock, slot int, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {

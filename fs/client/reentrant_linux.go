@@ -67,9 +67,9 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 	return ctx, r, nil
 }
 
-// Reentrant makes an existing lock reentrant, such as one returned by Inherited or Campaign. Calls
-// to LockReentrant with the returned context share the lock instead of waiting for it. From then
-// on, use the returned lock instead of l.
+// Reentrant makes an existing lock reentrant. Use it for a lock returned by Inherited or Campaign,
+// for example. Calls to LockReentrant with the returned context share the lock instead of waiting
+// for it. From then on, use the returned lock instead of l.
 func (l *HeldLock) Reentrant(ctx context.Context) (context.Context, *ReentrantLock) {
 	return newShare(ctx, l, l.Unlock)
 }
@@ -97,8 +97,8 @@ func (r *ReentrantLock) Unlock() {
 	}
 }
 
-// Mode returns the mode of the lock. If this call joined a lock that was already held, the mode may
-// be stronger than the one requested.
+// Mode returns the mode of the lock. If LockReentrant shared a lock that was already held, the mode
+// may be stronger than the one requested.
 func (r *ReentrantLock) Mode() Mode { return r.lock.Mode() }
 
 // Token returns the fencing token, which is the same for all callers that share the lock. See
@@ -143,8 +143,8 @@ func (r *ReentrantLock) SetValue(value []byte) error {
 	return r.lock.SetValue(value)
 }
 
-// enter lets a nested call share r's lock until the returned function is called. If r has been
-// unlocked in the meantime, enter returns a nil function and no error.
+// enter lets a nested LockReentrant call share r's lock until the returned function is called. If r
+// has already been released, enter returns a nil function and no error.
 func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (leave func(), err error) {
 	if mode < NL || mode > EX || flags&persistenceFlags != 0 {
 		return nil, unix.EINVAL
@@ -164,9 +164,9 @@ func (r *ReentrantLock) enter(ctx context.Context, mode Mode, flags ioc.Flags) (
 	return func() { endTurn(); r.removeUser() }, nil
 }
 
-// takeTurn lets only one of the calls nested directly inside r share its lock at a time. It blocks
-// until the previous call is done, and returns a function that admits the next one. It does not
-// block in modes weaker than PW, because those modes allow concurrent holders.
+// takeTurn waits until no other LockReentrant call is sharing the lock through r. The caller must
+// call the returned function to let the next one in. Modes weaker than PW allow concurrent holders,
+// so in those modes takeTurn does not wait.
 func (r *ReentrantLock) takeTurn(ctx context.Context, flags ioc.Flags) (end func(), err error) {
 	if r.Mode() < PW {
 		return func() {}, nil

@@ -126,9 +126,9 @@ func sendRequest(fd int, r ioc.Request) (ioc.Request, error) {
 	return granted, err
 }
 
-// pollResult is the set of epoll events that signal a grant. EPOLLIN means that the descriptor has
-// obtained a lock that permits reading the value. An NL lock does not, so its grant shows only as
-// EPOLLPRI, which means that a notice (Granted) is queued.
+// pollResult is the set of epoll events that can signal a grant. Most grants raise EPOLLIN, because
+// the value becomes readable. An NL lock gives no access to the value, so its grant raises only
+// EPOLLPRI, for the Granted notice.
 const pollResult = unix.EPOLLIN | unix.EPOLLPRI
 
 // errWaiting means that a request has been neither granted nor refused yet.

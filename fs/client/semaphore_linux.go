@@ -40,18 +40,18 @@ const (
 )
 
 // LockSlot waits for one of the n slots in a directory, so that at most n processes across all
-// hosts work at a time. It is equivalent to `lockfs run --slots`, and both can share a directory.
-// The returned lock is on the file named after the slot number.
+// hosts work at a time. It uses the same slots as `lockfs run --slots`. The returned lock is on the
+// file named after the slot number.
 //
 // The first caller creates the directory and sets its number of slots; a call with a different n
 // gets a [SlotCountError]. A call that is already waiting adapts if the number is changed. Waiters
 // are served first come, first served. If ctx is done first, the request leaves nothing behind.
 //
-// With ioc.Persistent, the slot stays with this host across a reboot. A host has at most one such
-// slot per directory. If that slot is an orphan, LockSlot adopts it immediately. If another process
-// on the host holds the slot, LockSlot waits.
+// With ioc.Persistent, the lock survives a reboot. A host can have only one persistent lock in the
+// directory. If it already has one, LockSlot adopts that lock, after waiting for any local process
+// that is still using it.
 //
-// With ioc.Adopt, LockSlot takes only this host's orphaned slot and never waits; the error matches
+// With ioc.Adopt, LockSlot only adopts this host's orphan lock and never waits; the error matches
 // ErrNoOrphanLock if there is none. Unlock releases the slot even if it was taken with
 // ioc.Persistent or ioc.Adopt.
 func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*HeldLock, error) {

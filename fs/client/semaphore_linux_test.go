@@ -74,7 +74,8 @@ func TestContextCancelsWaitForSlot(t *testing.T) {
 	})
 }
 
-// Every user of a directory must be able to use its slots, whatever the first user's umask.
+// Slot files must be usable by everyone with access to their directory, even if the user who
+// creates them has a strict umask.
 func TestSlotFilesInheritDirectoryPermissions(t *testing.T) {
 	dir := filepath.Join(lockView, "shared")
 	if err := os.Mkdir(dir, 0o700); err != nil {

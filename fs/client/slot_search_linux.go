@@ -15,9 +15,10 @@ import (
 )
 
 const (
-	// queuePlaceTTL is the TTL of the lock on DIR/.queue, which the first process in line for a
-	// slot holds. Slots are requested with the same TTL, and the process removes it once it notices
-	// the grant. If a slow process loses either lock, it requests that lock again.
+	// queuePlaceTTL keeps a stalled process from blocking others that want a slot. It is the TTL of
+	// the lock on DIR/.queue, which marks the first place in line. It is also the TTL of a newly
+	// granted slot, until the process confirms the grant. A process that loses either lock requests
+	// it again.
 	queuePlaceTTL = 3 * time.Second
 	// groupInterval is how long a slotSearch waits for a grant before it requests more slots. It is
 	// long enough for a free slot to be granted. The delay avoids needless requests, each of which
@@ -107,9 +108,9 @@ func (s *slotSearch) checkSize() error {
 	return err
 }
 
-// requestGroup requests more slots that appear to be free, but no more than the given number. If
-// none are left, it requests all busy slots instead. The returned lock is nil unless a request is
-// granted immediately.
+// requestGroup requests the next group of slots. The group consists of up to size slots that appear
+// to be free. Once all free slots have been requested, the last group consists of all the busy
+// ones. The returned lock is nil unless a request is granted immediately.
 func (s *slotSearch) requestGroup(ctx context.Context, size int) (*HeldLock, error) {
 	group := s.busySlots
 	if len(s.freeSlots) > 0 {
@@ -197,11 +198,11 @@ func (s *slotSearch) handleResult(ctx context.Context, a slotResult) (*HeldLock,
 	return nil, s.refusalError(err)
 }
 
-// confirm makes the lock on a newly granted slot last indefinitely. Slots are requested with a
-// short TTL, so that a process that is slow to notice the grant does not keep the slot.
+// confirm removes the TTL from the lock on a newly granted slot. Slots are requested with a short
+// TTL, so that a stalled process does not keep one.
 //
 // It returns ESTALE if the slot's file was renamed between the open and the grant, because the lock
-// is then on the wrong file. The file cannot be renamed after the grant.
+// is then on the wrong file. One check is enough, since the lock prevents later renames.
 func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	r := ioc.Request{Mode: uint32(EX), TTL: ioc.Forever, Flags: s.flags &^ (ioc.HeadQue | ioc.NoQueue)}
 	granted, err := retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(fd, r) })
@@ -266,9 +267,11 @@ func awaitQueueHead(ctx context.Context, path string, flags ioc.Flags) (*queuePl
 	}
 }
 
-// renew extends the TTL of the lock on DIR/.queue once a third of the TTL has passed. Errors are
-// harmless. If the lock is lost, the next process in line starts requesting slots too, but on each
-// slot that we have already requested, it waits behind us.
+// renew extends the TTL of the lock on DIR/.queue, which marks this process as first in line for a
+// slot. It does so only after a third of the TTL has passed.
+//
+// Errors are ignored, because losing the lock is harmless. The slot requests that this process has
+// already made stay ahead of any later ones.
 func (p *queuePlace) renew() {
 	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})

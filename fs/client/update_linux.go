@@ -23,17 +23,18 @@ type Tx struct {
 	files map[string]ioc.FileUpdate // Value also caches files that were only read
 }
 
-// Update changes several values in a directory atomically. It takes EX on the directory with
-// [LockReentrant], so ctx may already carry that lock, and then calls the change callback once. If
-// the callback returns nil and ctx is not done, Update commits the values that were set. It never
-// stores only some of them. If the callback returns an error, Update returns it as is. A reader
-// that needs a consistent set of values should take PR on the directory.
+// Update changes several values in a directory atomically. It takes EX on the directory and calls
+// change once. If change returns nil and ctx is not done, Update commits all values passed to
+// [Tx.Set]; it never stores only some of them. If change returns an error, Update returns it as is.
+// A reader that needs a consistent set of values should take PR on the directory.
 //
-// The lock does not prevent writes through the posix view, or writes under locks that the callback
-// itself takes below the directory. If such a write has modified a value that was read, nothing is
-// stored and the error matches ErrChanged. After ErrLost, the values may or may not have been
-// stored. See ioc.Update for the limits and other errors; files that were only read count towards
-// those limits too.
+// Update uses [LockReentrant], so ctx may already carry the directory's lock. That lock does not
+// prevent writes through the posix view, or writes under locks that the callback itself takes below
+// the directory. If such a write modifies a value that was read through the Tx, nothing is stored
+// and the error matches ErrChanged.
+//
+// After ErrLost, the values may or may not have been stored. See ioc.Update for the limits and
+// other errors; files that were only read count towards those limits too.
 //
 // In another user's sticky directory, EX is granted only for a limited time, so the lock is lost
 // after ioc.UpdateTTL.
@@ -75,8 +76,8 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	return pathError("update", dir, err, updateErrors)
 }
 
-// Get returns a file's value, including any earlier Set in this transaction. A missing file has an
-// empty value.
+// Get returns a file's value. If Set has been called for the file in this transaction, Get returns
+// the new value. A missing file has an empty value.
 func (tx *Tx) Get(name string) ([]byte, error) {
 	if !tx.files[name].SetsValue {
 		if err := tx.load(name); err != nil {
@@ -94,8 +95,8 @@ func (tx *Tx) Generation(name string) (uint64, error) {
 	return tx.files[name].Generation, err
 }
 
-// Set sets a file's value to a copy of value, creating the file if necessary. If the name is not a
-// valid file name, Update returns an error.
+// Set sets a file's value to a copy of value, creating the file if necessary. Set itself cannot
+// fail; an invalid file name makes the enclosing call to [Update] fail instead.
 func (tx *Tx) Set(name string, value []byte) {
 	f := tx.files[name]
 	f.SetsValue, f.Value = true, bytes.Clone(value)

@@ -122,8 +122,8 @@ func eventsFile(path string) (name string, only *subtree, err error) {
 	return tree.ControlPath("events"), only, err
 }
 
-// isEventsFile reports whether name is an events alias. In the posix view, it could be an ordinary
-// file.
+// isEventsFile reports whether name, which ends in @events, opens a stream of events. The result is
+// false in the posix view, which treats such a name as an ordinary file name.
 func isEventsFile(name string) bool {
 	fd, err := lockfile.OpenExisting(name, unix.O_NONBLOCK)
 	if err != nil {

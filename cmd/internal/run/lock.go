@@ -102,10 +102,9 @@ func (o *options) openAndLock(path string) (int, ioc.Request, error) {
 
 // openAndLockOnce opens the file without locking it, and then requests the lock.
 //
-// It normally opens the file read-only, but a user who has only write permission cannot do that.
-// For CW, PW and EX, it then falls back to the alias path@MODE. A mount view without aliases, such
-// as posix, needs a different fallback: the file is opened for writing. In such a view, opening for
-// writing does not lock the file.
+// The file is normally opened read-only. A user who has only write permission can still lock it in
+// CW, PW or EX, through the alias path@MODE. In a mount view without aliases, such as posix, that
+// user opens the file for writing instead, which takes no lock there.
 func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 	open := lockfile.Open
 	if o.isAdoption() {
@@ -156,8 +155,8 @@ func (o *options) requestLock(fd int, info ioc.Info) (ioc.Request, error) {
 
 func hasLock(info ioc.Info) bool { return info.State == ioc.Held || info.State == ioc.Converting }
 
-// openAlias locks the file at path by opening the given alias, which has the form PATH@MODE. An
-// alias cannot express a TTL, a hold's owner or most request flags.
+// openAlias locks the file at path by opening name, an alias of the form PATH@MODE. It fails if the
+// options include a TTL, a hold's owner or a request flag that an alias cannot express.
 func (o *options) openAlias(path, name string) (int, ioc.Request, error) {
 	if o.isAdoption() && o.owner.name != "" {
 		return 0, ioc.Request{}, holdError(path, unix.EACCES)

@@ -73,9 +73,9 @@ func (o *options) makeKeyedLock(h acquiredLock) error {
 	return nil
 }
 
-// underLock calls a function that modifies the file through the lock's descriptor. For a keyed
-// lock, it first waits for any outage to end, and makes up to three attempts in case another outage
-// starts.
+// underLock calls change, which writes to the locked file. If the lock is a keyed lock and the
+// cluster is unavailable, underLock first waits until the lock has been reclaimed. The cluster may
+// fail again, so with a keyed lock it makes up to three attempts.
 func (t *outageTolerance) underLock(change func() error) error {
 	for attempt := 1; ; attempt++ {
 		hasLock := t.reclaimer != nil && t.reclaimer.AwaitLock()
@@ -86,8 +86,8 @@ func (t *outageTolerance) underLock(change func() error) error {
 }
 
 // markInterrupted arranges for the file's value to be marked invalid when the keyed lock is
-// released. The ioc.IvClose flag is not enough for this: it is set on a descriptor, and that
-// descriptor is replaced when the lock is reclaimed after an outage.
+// released. Setting ioc.IvClose on the lock's descriptor would not be enough, because the lock gets
+// a new descriptor after each outage.
 func (t *outageTolerance) markInterrupted() {
 	if t.reclaimer != nil {
 		t.reclaimer.MarkInterrupted()

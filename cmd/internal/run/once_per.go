@@ -52,7 +52,8 @@ var (
 )
 
 const (
-	// rereadInterval is how often the file and the clock are rechecked while waiting for the lock.
+	// rereadInterval is how often `lockfs run --once-per` checks whether its job still needs to
+	// run, while it waits for the job's lock.
 	rereadInterval = 200 * time.Millisecond
 	// outageRetryTimeout is how long `lockfs run` keeps trying during an outage if neither -n nor
 	// -w is set.
@@ -127,8 +128,9 @@ func (j *periodicJob) attemptStart() (h acquiredLock, binary string, err error) 
 	return h, binary, err
 }
 
-// startUnderLock checks again whether the job may start, and records the start. Unlike the check
-// before the lock was requested, this one is authoritative. It returns the program to execute.
+// startUnderLock makes the final decision to start the job, and records the start in the job's lock
+// file. The caller holds the lock, so no other process can start the job concurrently. The result
+// is the path of the job's executable.
 func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) {
 	fd := h.fd
 	file, err := j.read(fd)
@@ -218,13 +220,12 @@ func (j *periodicJob) read(fd int) (job.File, error) {
 	return file, nil
 }
 
-// checkUnlocked reads the job's lock file without locking it, and returns an error if there is no
-// point in requesting the lock. It may see stale data, so a nil result must be confirmed under the
-// lock.
+// checkUnlocked reads the job's lock file without locking it, and returns an error if the job
+// should not be started. It may see stale data, so a nil result must be confirmed under the lock.
 //
-// It returns errRunning if this invocation only needs the outcome of a run that is in progress. The
-// invocation then polls instead of queuing for the lock. A queued request would count as a long
-// wait in the metrics, and would trigger the other run's --on-blocking signal.
+// With --retry-failed, it returns errRunning if another process is running the job for this period.
+// The caller should then poll for the outcome instead of queuing for the lock. A queued request
+// would count as a long wait in the metrics, and would trigger the holder's --on-blocking signal.
 func (j *periodicJob) checkUnlocked(fd int) error {
 	file, err := j.read(fd)
 	if err != nil {
@@ -241,8 +242,9 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	return err
 }
 
-// checkMayStart returns an error if the command must not start. It decides by comparing the last
-// start, as recorded in the job's lock file, with this invocation's period and the current time.
+// checkMayStart returns an error if the job must not start. The usual reasons are that it has
+// already run in the current --once-per period, or that the period ended while this process was
+// waiting.
 func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	start, err := job.ParseValue(file.Value)
 	if err != nil {
@@ -270,9 +272,9 @@ func (j *periodicJob) checkMayStart(file job.File, now time.Time) error {
 	return nil
 }
 
-// hasMissedPeriod reports whether the job missed the period that this invocation is for. It is
-// called when a run has already started in a later period. A period is missed if it passed without
-// a run. With --retry-failed, it is also missed if its run failed.
+// hasMissedPeriod reports whether the job was skipped in the period in which this process started.
+// With --retry-failed, a failed run counts as skipped too. The caller has found that the job has
+// already started in a later period.
 func (j *periodicJob) hasMissedPeriod(file job.File, now time.Time) bool {
 	runs, _ := file.Runs() // without a history, the last success decides
 	for _, r := range runs {
@@ -319,8 +321,9 @@ func (j *periodicJob) shouldRetry(err error) bool {
 	return true
 }
 
-// mayBeLosingRace reports whether err may mean that another process has just won the race to start
-// the job. Such a process already holds the lock, but may not have recorded the start yet.
+// mayBeLosingRace reports whether err could be caused by another process that is just starting the
+// job. Such a process holds the lock before it records the start, so the caller should retry
+// briefly to learn whether the job can be skipped.
 func (j *periodicJob) mayBeLosingRace(err error) bool {
 	isRunning := j.lastRun.Outcome == job.Running && !j.options.noFork // -F never records a result
 	if errors.Is(err, errRunning) {

@@ -16,16 +16,15 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// retryThroughOutage calls a function that locks path, and retries it while the cluster has no
-// quorum or the daemon is restarting. The function must leave no descriptor open when it fails.
-// Retrying is necessary because only a lock request that is already queued survives a loss of
-// quorum. The operations that precede the request, such as creating the file, fail instead.
+// retryThroughOutage calls attempt to lock path, and retries while the cluster has no quorum or the
+// daemon is restarting. A queued lock request survives a loss of quorum, but earlier steps, such as
+// creating the file, do not. A failed attempt must leave no descriptor open.
 //
 // The -n and -w flags limit the retries. Without them, retryThroughOutage waits indefinitely for a
 // quorum, and up to outageRetryTimeout for the daemon.
 //
-// It does not wait for a daemon that is already down or shutting down at the first attempt. If it
-// did, a service whose stop command takes a lock could delay a system shutdown.
+// It does not wait for a daemon that was already down or shutting down at the first attempt. During
+// a system shutdown, that wait would stall any service whose stop command takes a lock.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outageRetryTimeout, ""

@@ -106,10 +106,10 @@ func (w *holdOwner) adopt(fd int, r ioc.Request) (ioc.Request, error) {
 	return r, err
 }
 
-// restoreHold undoes an adoption after the command has failed to start, for example because its
-// name was mistyped. It makes the lock persistent again. If the lock was a hold, it also restores
-// the owner, note and expiry time, which the adoption cleared. Without them, the lock would become
-// an orphan that never expires.
+// restoreHold undoes the adoption of an orphan lock, for use when the command fails to start.
+// Adoption turns an orphan into an ordinary lock, so restoreHold makes the lock persistent again.
+// For a hold, it also restores the owner, note and expiry time. Otherwise the hold would never
+// expire.
 func (w *holdOwner) restoreHold(h acquiredLock) error {
 	_, remaining := listHolds(h.path)
 	i := slices.IndexFunc(w.adoptable, func(l control.Lock) bool {

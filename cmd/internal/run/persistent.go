@@ -60,9 +60,9 @@ func (o *options) requestError(path string, err error) error {
 	return e
 }
 
-// undoPersistence restores the previous state after the command could not be started. An adopted
-// lock becomes an orphan again, and a new persistent lock is released when its descriptor is
-// closed.
+// undoPersistence reverts the effect of --adopt or --persistent when the command fails to start.
+// Once the descriptor is closed, an adopted lock becomes an orphan again, and a new lock is
+// released.
 func (o *options) undoPersistence(h acquiredLock) {
 	isAdopted := o.isAdoption() || h.events.IsAdopted()
 	if isAdopted == o.isPersistent() {

@@ -41,9 +41,9 @@ func JoinOrLock(op, path string, waiting WaitFlags) (fd int, err error) {
 	return h.fd, err
 }
 
-// joinOrAcquireLock implements --reentrant. It is like acquireLock, but first looks for an existing
-// lock that it can share. It searches the descriptors of this process and of the enclosing
-// `lockfs run` processes.
+// joinOrAcquireLock implements --reentrant. If this process has inherited a suitable lock on path,
+// or runs under a `lockfs run` that holds one, joinOrAcquireLock shares that lock. Otherwise it
+// calls acquireLock.
 func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	file, err := lockFileOf(path)
 	if err != nil {
@@ -82,10 +82,11 @@ func (o *options) joinOrAcquireLock(path string) (acquiredLock, error) {
 	return acquiredLock{fd: fd, path: file, mode: queue.Mode(l.Mode()), token: l.Token(), isJoined: true, events: l}, nil
 }
 
-// findCoveringLock returns a descriptor whose lock on path is at least as strong as the requested
-// mode, or -1 if there is none. In the latter case, it also returns an error if one of the
-// descriptors has lost its lock on path, or holds a lock that would block a new request. A weaker
-// but compatible lock, such as NL, is not an error; `lockfs run` then takes a lock of its own.
+// findCoveringLock searches the given descriptors for a lock on path that is at least as strong as
+// the requested mode. It returns that lock's descriptor, or -1 if there is none.
+//
+// With -1, a nil error means that the caller may take a lock of its own. The error is non-nil if
+// one of the descriptors has lost its lock on path, or holds a lock that would block the caller.
 func (o *options) findCoveringLock(path string, descriptors []int) (int, error) {
 	m, rel, err := control.Locate("run", path)
 	if err != nil {

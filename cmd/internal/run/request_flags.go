@@ -94,9 +94,9 @@ func (w *WaitFlags) Register(fs *pflag.FlagSet) {
 	fs.Lookup("timeout").Hidden = true
 }
 
-// Error turns a failed lock request into an error with the right message and exit code. op is the
-// name of the lockfs subcommand. If the request gave up on a conflicting lock, the exit code is
-// w.ConflictCode, which the -E flag sets.
+// Error turns a failed lock request into an error with the right message and exit code for the
+// subcommand op. If the request failed because the lock was busy, the exit code is w.ConflictCode,
+// which the -E flag sets.
 func (w WaitFlags) Error(op, path string, err error) error {
 	if isBusy(err) {
 		gotNoResponse := errors.Is(err, errNoResponse)

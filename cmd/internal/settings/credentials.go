@@ -46,9 +46,10 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	return o.DeriveCredentials(secrets, c)
 }
 
-// DeriveCredentials derives a host's credentials from the secrets. The second argument holds the
-// operator's own certificates and gossip keys, which are used only if the secrets include the
-// placeholder cert.OwnCertificates.
+// DeriveCredentials derives a host's credentials from the cluster's shared secrets. While a cluster
+// migrates from certificate files to a shared secret, the list of secrets contains
+// cert.OwnCertificates. Only then are the certificates and gossip keys in the own parameter used as
+// well.
 func (o *Options) DeriveCredentials(secrets cert.Secrets, own Credentials) (Credentials, error) {
 	host, err := o.dialedHost()
 	if err != nil {

@@ -62,8 +62,9 @@ func (o *Options) CheckPorts(pid int) error {
 	return o.checkAdvertisedPort(addresses[0], pid)
 }
 
-// checkAdvertisedPort returns an error if the running daemon listens on the --advertise address but
-// the new daemon would not, which suggests that only --bind was updated.
+// checkAdvertisedPort catches an operator who has changed --bind but forgotten --advertise. It
+// returns an error if the running daemon listens on the advertised address and the new daemon would
+// not.
 func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
 	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(probePort("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {

@@ -27,8 +27,8 @@ func StoredSettingsFile(config string) string {
 type Setup struct {
 	ConfigFile string // absolute path, or empty if there is none
 	DataDir    string
-	// Own holds the settings that the operator has made through flags, environment variables or the
-	// configuration file. It is keyed by flag name.
+	// Own maps flag names to the settings that the operator chose explicitly, with flags,
+	// environment variables or the configuration file.
 	Own    map[string]Setting
 	Stored map[string]string // see StoredSettingsFile
 

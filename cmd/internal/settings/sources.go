@@ -258,7 +258,8 @@ func (s settingsFile) ambiguousNumber(key string) string {
 	return ""
 }
 
-// keyError returns a usage error that points to the line of key.
+// keyError returns a usage error for a key in the settings file, including its line number. The
+// what and do strings describe the problem and how to fix it.
 func (s settingsFile) keyError(key, what, do string) error {
 	return &exit.Error{Op: "mount", Path: fmt.Sprintf("%s:%d", s.name, s.lineOf(key)), What: fmt.Sprintf("%s: %s", key, what),
 		Do: do, Code: exit.Usage}

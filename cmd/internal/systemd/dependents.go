@@ -20,7 +20,8 @@ import (
 // for a daemon whose first start failed. lockfs.service therefore does both steps itself, and
 // records the units' names in between.
 
-// stoppedFile lists the units to start again. Each line has a unit's name and its UnitFileState.
+// stoppedFile is the file in which `lockfs dependents stop` lists the units that `lockfs dependents
+// start` should start later. Each line has a unit's name and its UnitFileState.
 const stoppedFile = "/run/lockfs-dependents"
 
 // DependentsCommand returns `lockfs dependents`, a hidden command that only lockfs.service uses.
@@ -45,11 +46,12 @@ var dependencyKinds = []string{"RequiredBy", "RequisiteOf", "BoundBy", "Consists
 
 func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveState"] != "failed" }
 
-// shouldRun reports whether the unit should be started again with the next daemon. In general, that
-// is so if the unit is running or about to run. isWaiting says whether it has a pending start job.
+// shouldRun reports whether a unit that depends on the mount should be started again once the
+// daemon has restarted. In general, it should if it is running or has a pending start job
+// (isWaiting).
 //
-// Restarting a oneshot unit would repeat its work. A oneshot unit that has already started
-// therefore qualifies only if it has an ExecStop that undoes the work.
+// A oneshot unit that has already started is an exception, because it would do its work twice. It
+// is restarted only if it has an ExecStop, which undoes that work when the unit is stopped.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
 	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // it failed on a dead daemon's mount
@@ -140,10 +142,9 @@ func parseUnits(text string) (units []unit) {
 	return units
 }
 
-// extendTimeout keeps systemd from timing out `lockfs dependents stop`, until the returned function
-// is called. That command stops the units that depend on a mount. Each of those units has its own
-// stop timeout, and should keep its locks for that long. The daemon's stop timeout must not cut
-// that time short.
+// extendTimeout keeps extending the stop timeout of lockfs.service until the returned function is
+// called. The service first stops the units that depend on its mounts. If it timed out meanwhile,
+// those units would lose their locks before their own stop timeouts had expired.
 func extendTimeout() (stop func()) {
 	const step = 10 * time.Second
 	stopped := make(chan struct{})

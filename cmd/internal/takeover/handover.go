@@ -192,10 +192,9 @@ func awaitReport(c *socket.Conn) error {
 	return nil
 }
 
-// sendHandover exports the suspended host and mounts, and sends them to the new daemon. The new
-// daemon has already received the given view of the state, so the handover includes only the log
-// entries applied after that view. The int64 is the time at which the mounts were suspended, in
-// CLOCK_BOOTTIME nanoseconds.
+// sendHandover exports the suspended host and mounts, and sends them to the new daemon. That daemon
+// already has the state as of the given view, so only later log entries are included. The since
+// parameter is the time at which the mounts were suspended, in CLOCK_BOOTTIME nanoseconds.
 func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *state.View, since int64) error {
 	now := a.Host.View()
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}

@@ -9,8 +9,8 @@ const firstFormatWithLists = 2
 
 // A longList is a slice field of a Handover that is sent separately, element by element.
 type longList interface {
-	// detach removes the list from its Handover, so that the Handover is encoded without it. It
-	// returns a function that queues the list's elements for sending.
+	// detach clears this field of the Handover, so that the Handover is encoded without it. The
+	// returned function queues the removed elements on a connection to the new daemon.
 	detach() func(*socket.Conn) error
 	receive(*socket.Conn) error
 }

@@ -71,7 +71,8 @@ var (
 	ErrSuperseded = errors.New("a later container serves the mounts")
 )
 
-// Reason returns the sentinel error that matches a refusal, or nil if there is none.
+// Reason returns ErrSuperseded or ErrTryAgain if the response refuses the reload for one of those
+// reasons. Otherwise it returns nil.
 func (a *Response) Reason() error {
 	switch {
 	case a.Superseded:
@@ -82,13 +83,13 @@ func (a *Response) Reason() error {
 	return nil
 }
 
-// Report tells the old daemon whether the new one was able to use the state or handover that it has
-// just received. Failed is empty on success.
+// Report is the new daemon's reply after receiving the state or the handover. Failed says why the
+// data could not be used, and is empty on success.
 type Report struct{ Failed string }
 
-// Handover is the message that the old daemon sends once it has suspended its mounts. By then the
-// new daemon has received a snapshot of the state, and Handover holds everything else that it
-// needs.
+// Handover is the message that the old daemon sends once it has suspended its mounts. Together with
+// a snapshot of the state that was sent earlier, it gives the new daemon everything needed to take
+// over.
 //
 // The descriptors of the mounts' FUSE devices accompany the message, in the order of Mounts. Slice
 // fields that can be long are sent afterwards, as separate messages (see long_lists.go).
@@ -123,9 +124,9 @@ func (h *Handover) ClockReading() cluster.ClockReading {
 	return cluster.ClockReading{Value: h.Clock, SeenAt: time.Now().Add(-age)}
 }
 
-// ApplyEntries applies the handover's log entries to s, and returns the up-to-date state. s must be
-// the state that the old daemon sent at the start of the reload. If the handover contains a
-// complete snapshot instead of entries, ApplyEntries ignores s and returns that snapshot's state.
+// ApplyEntries brings the state that was sent at the start of the reload up to date. It applies the
+// handover's log entries to s and returns s. If the handover contains a complete snapshot instead,
+// ApplyEntries returns the state from that snapshot.
 func (h *Handover) ApplyEntries(s *state.State) (*state.State, error) {
 	if h.State != nil {
 		return state.ReadSnapshot(bytes.NewReader(h.State))

@@ -45,9 +45,9 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 	return answer
 }
 
-// sessionPerOpenFile is how much of the session TTL a reload budgets for each open file. The host
-// cannot renew its session while it exports its open files, and the export cannot be interrupted.
-// Exporting one file takes about a quarter of this time.
+// sessionPerOpenFile is the time that a reload allows for exporting one open file, about four times
+// the actual cost. The total must fit in the session TTL, because the export cannot be interrupted
+// to renew the session.
 const sessionPerOpenFile = 20 * time.Microsecond
 
 // checkOpenFiles refuses a reload if so many files are open that the session could expire before

@@ -82,22 +82,23 @@ func (g *Source) Done() <-chan struct{} { return g.done }
 // Successor returns the PID of the daemon that has taken over. It must be called only after Close.
 func (g *Source) Successor() int { return g.successor }
 
-// SetPreviousInstances records the --instance IDs of this daemon's predecessors. Each ID names the
-// container in which a daemon ran before a reload replaced it. SetPreviousInstances must be called
+// SetPreviousInstances records the containers in which this daemon's predecessors ran. Each
+// container is identified by the value of its --instance flag. SetPreviousInstances must be called
 // before the daemon accepts requests on its socket.
 func (g *Source) SetPreviousInstances(instances []string) { g.previousInstances = instances }
 
-// IsPreviousInstance reports whether an --instance ID names a container whose daemon was replaced
-// by an earlier reload.
+// IsPreviousInstance reports whether one of this daemon's predecessors was started with the given
+// value of the --instance flag.
 func (g *Source) IsPreviousInstance(instance string) bool {
 	return slices.Contains(g.previousInstances, instance)
 }
 
-// AllowHandBack lets this daemon hand the mounts back to an older container, whose own daemon was
-// replaced earlier. Such a reload is normally refused, based on the container's --instance ID.
+// AllowHandBack permits a reload from a container that has already handed the mounts over once.
+// Such a container is normally not allowed to take them back.
 func (g *Source) AllowHandBack() { g.allowsHandBack.Store(true) }
 
-// maxPreviousInstances is how many of its predecessors' --instance IDs a daemon remembers.
+// maxPreviousInstances limits the number of --instance IDs that a daemon remembers from its
+// predecessors.
 const maxPreviousInstances = 16
 
 // previousInstancesWith returns the list of previous instances to pass to the next daemon. It

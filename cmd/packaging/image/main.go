@@ -32,8 +32,8 @@ func main() {
 	}
 }
 
-// writeFile builds an image from a binary and saves it. The last two arguments are the paths of the
-// binary and of the image file.
+// writeFile builds an image around the binary at the path program, and writes the image to the path
+// out.
 func writeFile(i Image, program, out string) error {
 	var err error
 	i.Program, err = os.ReadFile(program)

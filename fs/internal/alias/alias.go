@@ -164,8 +164,8 @@ func (a Alias) NeededPermissions() permission.Set {
 }
 
 // KernelCheckedPermissions returns the permissions that the kernel has already checked by the time
-// it sends a request for the alias. If the alias has the create option, the result is empty,
-// because the kernel's check may have applied to an earlier file with the same name.
+// it sends a request for the alias. With the create option, the result is empty. Such an alias
+// refers to a name, and the file with that name may have been replaced since the kernel's check.
 func (a Alias) KernelCheckedPermissions() permission.Set {
 	if a.Create {
 		return 0

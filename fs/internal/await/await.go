@@ -17,10 +17,12 @@ func Done(c *lockd.Call, done <-chan struct{}) bool {
 	}
 }
 
-// DoneWhileIdle waits until the given channel is closed, and returns false if the caller is
-// interrupted. Use it instead of Done when the wait depends on another program and could last
-// indefinitely. The request is marked idle while it waits, so a reload replays it instead of
-// waiting for it. The caller must therefore not have had any side effects yet.
+// DoneWhileIdle waits until the done channel is closed, and returns false if the request is
+// interrupted first. Use it instead of Done when the wait depends on another program and could last
+// indefinitely.
+//
+// A reload during the wait replays the request from the start, so call DoneWhileIdle before
+// changing anything.
 func DoneWhileIdle(c *lockd.Call, done <-chan struct{}) bool {
 	if c.Idle != nil {
 		c.Idle(true)

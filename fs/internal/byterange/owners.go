@@ -10,8 +10,9 @@ import (
 	"sync/atomic"
 )
 
-// Owners tracks the owners of the fcntl(2) byte-range locks taken through a mount. An owner's locks
-// are released by a FLUSH that names the owner, or when the session ends.
+// Owners tracks who holds fcntl(2) byte-range locks through a mount. The kernel identifies each
+// holder by a lock owner ID. An owner's locks are released by a FLUSH that carries its ID, or when
+// the session ends.
 type Owners struct {
 	count atomic.Int64
 
@@ -32,7 +33,7 @@ type Grant struct {
 	Handle  uint64 // file handle used for the first request; 0: unknown
 }
 
-// Process identifies a process together with the file on which it locks byte ranges.
+// Process is a map key for one process's byte-range locks on one file.
 type Process struct {
 	Ino uint64
 	PID uint32
@@ -63,9 +64,9 @@ func (o *Owners) NoteGrant(k Owner, g Grant) bool {
 	return previous == 0 || previous == g.Session
 }
 
-// NoteUnlock is called after an owner unlocks a range. If the hasUnlockedAll callback reports that
-// the owner has no ranges left, NoteUnlock forgets the owner's session. Otherwise the expiry of
-// that session would be reported to the owner as a loss of locks.
+// NoteUnlock is called after an owner unlocks a range. It forgets the owner's session if the
+// hasUnlockedAll callback reports that no ranges are left. An owner without locks must not be told
+// that it lost them when the session expires.
 //
 // The callback runs with the mutex held, which keeps out concurrent grants. It must not block.
 func (o *Owners) NoteUnlock(k Owner, hasUnlockedAll func(session uint64) bool) {
@@ -105,8 +106,9 @@ func (o *Owners) HasLost(checkSession func(uint64) error, processes ...Process) 
 	return false
 }
 
-// MarkLost marks all of an owner's byte-range locks as lost. It returns the file handle through
-// which the owner requested the first of them. For an unknown owner, it does nothing and returns 0.
+// MarkLost records that an owner has lost all its byte-range locks, as if its session had expired.
+// It returns the file handle through which the owner made its earliest lock request. For an unknown
+// owner, it does nothing and returns 0.
 func (o *Owners) MarkLost(k Owner) (handle uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -141,8 +143,8 @@ func (o *Owners) set(k Owner, g Grant) {
 	o.count.Store(int64(len(o.grants)))
 }
 
-// countProcess adjusts the number of lock owners recorded for the process that acquired k's locks.
-// It does nothing if k holds no locks. The caller holds mu.
+// countProcess adds a lock owner to its process's count in o.processes (by = 1), or removes it (by
+// = -1). Owners that hold no locks are not counted. The caller holds mu.
 func (o *Owners) countProcess(k Owner, by int) {
 	g := o.grants[k]
 	if g.Session == 0 {

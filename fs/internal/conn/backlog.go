@@ -13,9 +13,9 @@ type Request struct {
 	Bytes       []byte // as read from the device
 	Interrupted bool   // the kernel has sent an INTERRUPT for it, which it does only once
 
-	// Waited is set if the request was waiting in a lock queue, and keeps its position there across
-	// the reload. Only older versions of lockfs read this field. After replaying such a request,
-	// they do not start the next one until the first is waiting for its lock again.
+	// Waited is set if the request already has a place in a lock queue, which it keeps across the
+	// reload. Only older versions of lockfs read this field. They replay such requests one at a
+	// time, and let each resume waiting before they start the next.
 	Waited bool
 
 	// PaidBytes is the memory that the previous daemon charged to the user for this waiting
@@ -26,9 +26,8 @@ type Request struct {
 // mayWaitLong reports whether a request's handler is allowed to wait indefinitely, either for a
 // grant or for notifications to be written to the kernel.
 //
-// Waiting is unsafe if, during the request, the kernel keeps something locked that a notification
-// could need. For example, it keeps a page locked during a READ for a memory mapping. Such a READ
-// can be recognized because it has no lock owner.
+// Waiting is unsafe if the request holds a kernel lock that a notification could need. For example,
+// a READ for a memory mapping keeps a page locked. Unlike other READs, it carries no lock owner.
 func mayWaitLong(request []byte) bool {
 	switch header(request).Opcode {
 	case opOpen, opOpendir, opSetlk, opSetlkw, opIoctl:
@@ -57,23 +56,24 @@ func isAnyRequest([]byte) bool { return true }
 
 // maxBacklogBytes limits the total size of the requests that are deferred while a mount is
 // suspended. They need their own limit because they are not charged to any user. If the limit is
-// exceeded, Suspend returns an error. No request fails, because programs must not notice a reload.
+// exceeded, Suspend gives up and the deferred requests are served normally.
 const maxBacklogBytes = 64 << 20
 
 var errLargeBacklog = fmt.Errorf("programs have sent over %d MiB of requests during the pause", maxBacklogBytes>>20)
 
-// limitBacklog starts counting the size of deferred requests from zero. It is called whenever a
-// mount is about to be suspended. The giveUp callback is called if the total exceeds
-// maxBacklogBytes.
+// limitBacklog arranges for giveUp to be called if the requests deferred from this point on exceed
+// maxBacklogBytes. It is called whenever a mount is about to be suspended.
 func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.backlogBytes, s.abort = 0, giveUp
 }
 
-// addToBacklog defers a request if necessary, and reports whether it did. Suspend proceeds in
-// stages, each of which defers more kinds of requests. After Resume, a request is deferred if older
-// ones are still waiting to be served. isOwn is set for requests made by the daemon's own threads.
+// addToBacklog defers a request if necessary, and reports whether it did. The isOwn parameter says
+// whether the request comes from one of the daemon's own threads.
+//
+// While Suspend is running, its current stage determines which requests are deferred. After Resume,
+// new requests are deferred until the backlog is empty, so that they do not overtake older ones.
 func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	request := r.Bytes
 	s.mu.Lock()

@@ -54,8 +54,9 @@ func (p *busyPoll) noteRequest(thread uint32) {
 	}
 }
 
-// notePark records that the last request is going to block (see Loop.Park). The thread that sent it
-// cannot send another until it gets the reply, so there is no point in polling.
+// notePark turns off busy-polling for the next request, because the current one is going to block
+// (see Loop.Park). Busy-polling pays off only if the same thread sends another request soon, which
+// a blocked thread cannot do.
 func (p *busyPoll) notePark() { p.thread = 0 }
 
 // read reads the next request, polling first if that is likely to pay off. It returns the results

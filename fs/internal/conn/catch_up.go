@@ -14,20 +14,20 @@ type catchUpMarks struct {
 	pending sync.Map // marks that have not arrived yet: unique → chan struct{}
 }
 
-// firstMark is the base for the IDs of the dummy requests that CatchUp triggers. It is larger than
-// any ID that the kernel assigns itself, since those count up from 1.
+// firstMark is the start of the range of request IDs that CatchUp uses. CatchUp chooses an ID for
+// each NOTIFY_RETRIEVE, and the kernel echoes it in a request. The kernel's own IDs count up from
+// 1, so the two never collide.
 const firstMark = 1 << 63
 
 // CatchUp waits until every request that the kernel sent before the call has completed or parked.
 // That includes RELEASE requests, which close(2) does not wait for. A request handler must call
-// Park first.
+// Park before it calls CatchUp.
 //
-// It works by sending a NOTIFY_RETRIEVE for 0 bytes of a file's cached data. The kernel responds
-// with a request, which it queues behind all earlier ones. The first argument is the inode to use
-// for this, and must be that of a regular file.
+// It works by sending a NOTIFY_RETRIEVE for 0 bytes of the given file, which must be a regular
+// file. The kernel responds with a request, which it queues behind all earlier ones.
 //
 // CatchUp returns false on timeout, if the cancel channel is closed, if the connection has ended,
-// or if the kernel has not cached the inode.
+// or if the kernel has not cached the file's inode.
 func (l *Loop) CatchUp(file uint64, cancel <-chan struct{}, timeout time.Duration) bool {
 	mark, arrived := firstMark+l.marks.last.Add(1), make(chan struct{})
 	l.marks.pending.Store(mark, arrived)

@@ -31,8 +31,9 @@ func (l *Loop) disconnectReason() error {
 // operations on open files fail with ENOTCONN. A suspended loop is resumed first. Request handlers
 // must not call Close.
 //
-// Close fails if another process has already unmounted the file system, files are still open, and
-// the daemon is not permitted to abort the connection. Serve then returns at the next request.
+// If another process has unmounted the file system while files were open, Close has to abort the
+// connection. It fails if the daemon lacks permission to do so. In that case, Serve keeps running
+// until the next request arrives.
 func (l *Loop) Close() error {
 	l.Resume()
 	root, reachable := l.mount.OpenRoot()

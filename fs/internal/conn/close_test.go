@@ -142,8 +142,8 @@ func abort(t *testing.T) {
 	}
 }
 
-// TestForcedUnmount checks that Serve treats umount -f as an unmount, even though it aborts the
-// connection first.
+// TestForcedUnmount checks that Serve treats umount -f as a normal unmount, although the -f flag
+// makes the kernel abort the connection first.
 func TestForcedUnmount(t *testing.T) {
 	m := serveTest(t, nil)
 	if err := unix.Unmount(m.dir, unix.MNT_FORCE); err != nil {

@@ -14,12 +14,13 @@ import (
 // uses a dedicated thread and a separate device descriptor, so that the daemon can be killed while
 // such a notification is blocked.
 //
-// The blocked thread does not keep the main descriptor open, from which requests are read. Killing
-// the daemon therefore closes that descriptor, which makes the pending requests fail
-// (fuse_dev_release). The kernel then unlocks the directory and the notification returns.
+// The thread has no copy of the descriptor from which requests are read. Killing the daemon
+// therefore closes that descriptor, which makes the pending requests fail (fuse_dev_release). The
+// kernel then unlocks the directory and the notification returns.
 //
-// The daemon can exit this way if its clients are killed too, as in a container. If clients survive
-// and queue up for the directory, the aborter in package fusemount is needed as well.
+// This is enough if the mount's clients are killed too, as in a container. A surviving client could
+// take the directory lock first and block again, so that case also needs the aborter in package
+// fusemount.
 type directoryNotifier struct {
 	mu     sync.Mutex
 	thread *thread.Thread // nil once closed

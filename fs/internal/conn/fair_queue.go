@@ -31,9 +31,9 @@ type queuedRequest struct {
 	isCharged bool // counted against its user's memory limit
 }
 
-// maxUnchargedBytes is the space reserved for queuing requests of users who have reached their
-// memory limit. Without it, such users would jump the queue, because a request that has been read
-// but cannot be stored must be started immediately.
+// maxUnchargedBytes is extra capacity in the queue for requests from users who have reached their
+// memory limit. A request that cannot be queued has to be started immediately. Without this
+// capacity, such users would therefore jump the queue.
 const maxUnchargedBytes = 16 << 20
 
 // maxReadAhead limits how many requests the loop reads into the fair queue before it stops to

@@ -68,8 +68,9 @@ func (p *framePool) take(request []byte) *frame {
 	return f
 }
 
-// keepBuffers lets a request that is parking keep any large buffers that it has borrowed from the
-// pool. The pool gets new buffers, so that the next request cannot overwrite the data.
+// keepBuffers is called when a request parks. It transfers any large buffers that the request has
+// borrowed from the pool to f. The pool gets new buffers, so that the next request cannot overwrite
+// the data.
 func (p *framePool) keepBuffers(f *frame) {
 	if f.largeIn {
 		f.keptIn, p.in = p.in, p.largeBuffer()

@@ -38,9 +38,8 @@ func (l *Loop) Export() Handover {
 	}
 }
 
-// maxLateMarks is the gap that a reload leaves in the IDs of the dummy requests (marks) that
-// [Loop.CatchUp] triggers. The old daemon may still trigger such requests after Export, and their
-// IDs must not collide with the new daemon's.
+// maxLateMarks is the number of request IDs that [Loop.CatchUp] skips after a reload. The old
+// daemon may still call CatchUp after Export, and the two daemons must not choose the same ID.
 const maxLateMarks = 1 << 32
 
 // ImportLoop returns a Loop that takes over a mount from a previous Loop. It writes nothing to the

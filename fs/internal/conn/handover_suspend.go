@@ -12,16 +12,19 @@ import (
 )
 
 // Suspend stops the loops of several mounts so that they can be resumed later, in this process or
-// another. Programs notice only a pause. Once it succeeds, the loops write no replies until
-// [Loop.Resume], regardless of what their handlers do. If it fails, all loops are resumed, and the
-// error names the request that did not complete before ctx expired.
+// another. Programs notice only a pause. After Suspend succeeds, the loops write no replies until
+// [Loop.Resume], regardless of what their handlers do. If Suspend fails, all loops are resumed, and
+// the error names the request that did not complete before ctx expired.
 //
-// Suspend calls the endNotifications callback once no request can be waiting for a notification to
-// the kernel. The callback must stop the rest of this process from using the mounts until the loops
-// resume. Suspend then stops sending cache invalidations to the kernel.
+// Requests and notifications to the kernel can wait for each other, so they are stopped in this
+// order:
 //
-// Name operations such as MKNOD are served until all notifications have stopped. The kernel locks a
-// directory during such an operation, so deferring it could block a notification forever.
+//  1. Requests that may wait for a notification, such as OPEN, are deferred.
+//  2. The endNotifications callback runs. It must keep the rest of this process from using the
+//     mounts until the loops resume.
+//  3. Cache invalidations are paused.
+//  4. The remaining requests, such as MKNOD, are deferred. These come last because they can hold a
+//     directory lock in the kernel that a notification needs.
 func Suspend(ctx context.Context, loops []*Loop, endNotifications func(context.Context) error) (err error) {
 	each := func(step func(*Loop) error) {
 		for i := 0; err == nil && i < len(loops); i++ {
@@ -91,9 +94,8 @@ type suspension struct {
 	abort        context.CancelCauseFunc // makes Suspend fail; nil before the first suspension
 }
 
-// startStage moves a suspension to the given stage, in which more kinds of requests are deferred.
-// It then waits until every request that the kernel sent before the call has been deferred, has
-// completed or has parked.
+// startStage advances Suspend to its next stage, which defers more kinds of requests than the
+// previous one. It then waits until all earlier requests have completed, parked or been deferred.
 func (l *Loop) startStage(ctx context.Context, next stage) error {
 	s := &l.suspension
 	s.mu.Lock()
@@ -128,16 +130,17 @@ func (l *Loop) stopReader(ctx context.Context) error {
 }
 
 // AwaitEarlierRequests waits until every request that the kernel sent before the call has completed
-// or parked. It works by calling statfs(2) on the mount, so it fails if the mount is unreachable at
-// its mount point. [Loop.CatchUp] works in that case too, but needs a file that the kernel has
-// cached.
+// or parked. It calls statfs(2) on the mount, so it fails if the mount is unreachable at its mount
+// point. For such a mount, use [Loop.CatchUp] instead.
 func (l *Loop) AwaitEarlierRequests(ctx context.Context) error {
 	return l.sendMarker(ctx, func(uint32) {})
 }
 
-// sendMarker makes the kernel send a STATFS and waits for the reply. By then, all earlier requests
-// have completed or parked. It first passes the ID of the thread that calls statfs(2) to the
-// announce callback, so that the loop can tell this STATFS from those of other programs.
+// sendMarker calls statfs(2) on the mount and waits for the reply. By then, all earlier requests
+// have completed or parked.
+//
+// Before the system call, announce receives the ID of the thread that will make it. The loop uses
+// that ID to tell this STATFS from those of other programs.
 func (l *Loop) sendMarker(ctx context.Context, announce func(thread uint32)) error {
 	root, ok := l.mount.OpenRoot()
 	if !ok {
@@ -190,9 +193,9 @@ func (l *Loop) Abandon() {
 	l.parked.cancelAll()
 }
 
-// finishSuspension undoes Suspend, and returns false if the loop is not suspended. Handlers whose
-// wait finished during the suspension have been held back. They are allowed to continue or, if the
-// argument is true, their goroutines exit.
+// finishSuspension undoes Suspend, and returns false if the loop is not suspended. It wakes the
+// request handlers that the suspension has held back. If abandon is true, their goroutines exit
+// instead of continuing.
 func (l *Loop) finishSuspension(abandon bool) bool {
 	s := &l.suspension
 	s.mu.Lock()

@@ -45,8 +45,8 @@ func newScene(m *mounted) *scene {
 	return s
 }
 
-// duringSuspension is the endNotifications callback for Suspend. At the point where it runs, the
-// loop defers lock requests but still serves operations on names, such as MKNOD.
+// duringSuspension runs in the middle of Suspend, as its callback. It checks that an OPEN is
+// deferred while a MKNOD is still served, and then interrupts a waiting request.
 func (s *scene) duringSuspension(context.Context) error {
 	s.late = s.start("open", s.dir+"/file-late")
 	until(s.T, "its OPEN is put aside", func() bool {
@@ -312,9 +312,9 @@ func (t *testFS) copy() *testFS {
 	return next
 }
 
-// TestHandoverUnderLoad checks that repeated suspensions cause no failed calls or leaked handles
-// while many threads open, lock, interrupt each other and create files. Every other suspension ends
-// in a handover to a new loop.
+// TestHandoverUnderLoad checks that repeated suspensions cause no failed calls or leaked handles.
+// Meanwhile, many threads open, lock and create files, and interrupt each other. Half of the
+// suspensions end in a handover to a new loop.
 func TestHandoverUnderLoad(t *testing.T) {
 	s := &scene{mounted: serveTest(t, nil)}
 	clients := []*child{

@@ -13,11 +13,10 @@ import (
 //   - ATOMIC_O_TRUNC: OPEN carries O_TRUNC. Otherwise the OPEN is followed by a SETATTR that has no
 //     file handle.
 //   - DIRECT_IO_ALLOW_MMAP: permits mmap(MAP_SHARED) of files opened with FOPEN_DIRECT_IO.
-//   - ASYNC_DIO: io_uring(7) reads stop at the end of the value. Otherwise the kernel returns a
-//     short read without advancing the file position, and io_uring fills the rest of the buffer by
-//     reading the start of the value again.
-//   - READDIRPLUS_AUTO: the kernel uses READDIRPLUS, which go-fuse requests, only if the program
-//     goes on to stat the listed files.
+//   - ASYNC_DIO: io_uring(7) reads stop at the end of the value. Otherwise a short read does not
+//     advance the file position, so io_uring fills the buffer with repeats of the value.
+//   - READDIRPLUS_AUTO: the kernel uses READDIRPLUS only if the program goes on to stat the listed
+//     files.
 //   - REQUEST_TIMEOUT: see requestTimeouts.
 //
 // Two capabilities that go-fuse requests by default also matter:

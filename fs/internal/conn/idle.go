@@ -15,9 +15,8 @@ import (
 type idleRequests struct {
 	lastSeq uint64              // sequence number of the newest idleWait
 	idle    map[uint64]idleWait // keyed by request ID
-	// gate holds back the handlers of idle requests if their wait finishes while the mount is
-	// suspended. They receive from the channel, so closing it lets them continue. It is nil when
-	// they need not be held back.
+	// gate blocks request handlers that wake up while the mount is suspended (see awaitGate).
+	// Closing the channel lets them continue. The field is nil when no handler needs to be blocked.
 	gate      chan struct{}
 	abandoned bool // handlers exit when they reach the gate
 	// changed is closed when a request completes or becomes idle. It is nil if nobody is waiting.
@@ -78,10 +77,9 @@ func (l *Loop) awaitResume(unique uint64) {
 	}
 }
 
-// awaitGate keeps a handler from continuing while the mount is suspended. This applies only to
-// requests that were marked as safe to replay (see Loop.SetIdle). The handlers of all other
-// requests pass, because Suspend waits for them to finish. If the new daemon has taken over the
-// mount, the calling goroutine exits.
+// awaitGate blocks a request's handler while the mount is suspended, if the new daemon may replay
+// that request (see Loop.SetIdle). Other handlers must not be blocked, because Suspend waits for
+// them to finish. If the new daemon has taken over the mount, the calling goroutine exits.
 func (p *parkedRequests) awaitGate(unique uint64) {
 	p.mu.Lock()
 	gate, abandoned := p.gate, p.abandoned
@@ -109,8 +107,8 @@ func (p *parkedRequests) noteChange() {
 	}
 }
 
-// nextChange returns a channel that is closed the next time a request completes or is marked as
-// only waiting (see Loop.SetIdle). The caller holds mu.
+// nextChange returns a channel that is closed the next time a request completes or starts an
+// indefinite wait (see Loop.SetIdle). The caller holds mu.
 func (p *parkedRequests) nextChange() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
@@ -145,9 +143,9 @@ func (l *Loop) awaitHandlers(ctx context.Context, isKind func(request []byte) bo
 	}
 }
 
-// findBusy returns a parked request that the isKind callback selects and that is not idle (see
-// Loop.SetIdle), or nil if there is none. If the kernel may be holding a directory lock for a
-// request, that request counts as busy until it completes. The caller holds mu.
+// findBusy returns a parked request that Suspend still has to wait for, or nil. It considers only
+// requests for which isKind returns true. A request in an indefinite wait (see Loop.SetIdle) is
+// skipped, unless the kernel may be holding a directory lock for it. The caller holds mu.
 func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	for unique, f := range p.byUnique {
 		if _, isIdle := p.idle[unique]; isKind(f.in[0]) && (!isIdle || !mayWaitLong(f.in[0])) {
@@ -157,9 +155,8 @@ func (p *parkedRequests) findBusy(isKind func(request []byte) bool) *frame {
 	return nil
 }
 
-// release is called when a suspension is over. Handlers whose wait finished in the meantime have
-// been held back in awaitGate. They are allowed to continue or, if the argument is true, their
-// goroutines exit.
+// release wakes the request handlers that were blocked while the mount was suspended. If abandon is
+// true, their goroutines exit instead of continuing.
 func (p *parkedRequests) release(abandon bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -171,7 +168,8 @@ func (p *parkedRequests) release(abandon bool) {
 	maps.DeleteFunc(p.idle, func(_ uint64, wait idleWait) bool { return wait.isWoken })
 }
 
-// listIdle returns the requests whose handlers are idle, in the order in which they became idle.
+// listIdle returns the requests that are in an indefinite wait, such as for a lock (see
+// Loop.SetIdle). They are ordered by when they started waiting.
 func (p *parkedRequests) listIdle() []Request {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// interruptRetryDelay is how long the loop waits before it replies to an INTERRUPT with EAGAIN. The
-// kernel resends the INTERRUPT as soon as it gets that reply, so without a delay the two would
-// repeat the exchange about 190 times in 4 ms.
+// interruptRetryDelay is how long the loop delays its EAGAIN reply to an INTERRUPT whose target it
+// cannot find. That reply makes the kernel resend the INTERRUPT immediately. Without the delay, the
+// loop would get about 190 copies in 4 ms.
 const interruptRetryDelay = 200 * time.Microsecond
 
 // Interrupt cancels a parked request, as if its caller had received a signal. The handler must not
@@ -17,12 +17,12 @@ func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 
 // handleInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
-// The goroutine that reads requests also runs their handlers, so it reads the INTERRUPT only after
-// the target's handler has parked or returned. The target is therefore usually parked, or still
-// queued. Otherwise its reply is being written, and the kernel gets EAGAIN after a delay, which
-// makes it resend the INTERRUPT.
+// The target is usually parked or waiting in the fairQueue. While the mount is suspended, it may
+// also have been deferred. It cannot be running without having parked, because this goroutine would
+// be the one running it.
 //
-// While the mount is suspended, there is no delay, and the target may also be a deferred request.
+// If the target is not found, it is about to complete. The loop then replies EAGAIN, and the kernel
+// resends the INTERRUPT if necessary. That reply is delayed unless the mount is suspended.
 func (l *Loop) handleInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {

@@ -34,18 +34,20 @@ type Options struct {
 
 	// IsOwnThread, if not nil, reports whether a thread is one that the file system uses to make
 	// system calls on its own mount. The file system must handle requests from these threads
-	// without waiting. [Suspend] keeps serving them until its callback has stopped the threads.
+	// without waiting. [Suspend] does not defer such requests until its endNotifications callback
+	// has returned.
 	IsOwnThread func(thread uint32) bool
 
 	// IsCPUNeeded, if not nil, reports whether other work urgently needs the CPU, in which case the
-	// loop does not busy-poll the device. It must be fast, because it is called for every request
-	// while the mount has a single client.
+	// loop does not busy-poll the device. It must be fast, because it may be called for every
+	// request.
 	IsCPUNeeded func() bool
 
-	// Memory charges waiting requests to their users. If it is nil, there is no limit. Once a user
-	// is over the limit, their requests fail with ENOMEM instead of waiting indefinitely (see
-	// [Loop.SetIdle]). If that user sends many large requests concurrently, all but a few fail
-	// immediately.
+	// Memory charges waiting requests to their users. If it is nil, there is no limit.
+	//
+	// A user who is over the limit gets ENOMEM for any request that would wait indefinitely (see
+	// [Loop.SetIdle]). That user is also allowed only a few large requests at a time; additional
+	// ones fail immediately.
 	Memory *memory.Ledger
 
 	// ServesAllWrites, if true, makes the loop pass every WRITE to the file system, even if the

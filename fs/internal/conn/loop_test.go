@@ -241,10 +241,12 @@ func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	}
 }
 
-// TestTryLockAfterConcurrentClosesSucceeds has many threads each close a locked file and then try
-// to lock it again. Every try-lock must succeed. By default, the kernel allows only 12 background
-// requests in flight, and RELEASE is such a request, so later lock requests could overtake it. The
-// file system stalls in FLUSH, as on a busy machine, to make the RELEASEs pile up.
+// TestTryLockAfterConcurrentClosesSucceeds checks that a lock request never overtakes an earlier
+// RELEASE. By default, the kernel holds back a RELEASE if 12 background requests are in flight, so
+// the loop must raise that limit.
+//
+// Many threads each close a locked file and then try to lock it again. The file system stalls in
+// FLUSH, as on a busy machine, to make the RELEASEs pile up.
 func TestTryLockAfterConcurrentClosesSucceeds(t *testing.T) {
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.stallFlush = 100 })
 	if got := m.start("crowd", m.dir, "100", "40").must(); got != "spurious 0\n" {

@@ -17,8 +17,8 @@ type notificationWriter struct {
 	logger        *slog.Logger
 }
 
-// ValueObserver is implemented by a file system that tracks the files for which the kernel may have
-// cached a stale size.
+// ValueObserver is an optional interface that tells a file system when a changed value needed no
+// invalidation. The file system then knows that the kernel cannot have a stale size for that file.
 type ValueObserver interface {
 	// OnValueNotCached is called when a file's value has changed but the kernel has not cached the
 	// file. The kernel will fetch the current attributes when it next needs them.
@@ -35,9 +35,11 @@ func (w *notificationWriter) NotifyPoll(kh uint64) {
 }
 
 // InvalInode drops an inode's attributes from the kernel's cache, along with length bytes of cached
-// pages starting at offset. A length of 0 means to the end of the file, and an offset of -1 keeps
-// all pages. Dropping pages blocks while a cached READ of the inode is pending, so prefer
-// Loop.Invalidations. InvalInode does nothing if the kernel has not cached the inode.
+// pages starting at offset. If length is 0, the range extends to the end of the file. If offset is
+// -1, no pages are dropped. InvalInode does nothing if the kernel has not cached the inode.
+//
+// Dropping pages blocks while a cached READ of the inode is pending. To avoid blocking, queue the
+// invalidation with Loop.Invalidations instead.
 func (w *notificationWriter) InvalInode(ino uint64, offset, length int64) error {
 	var b [outHeaderSize + 24]byte
 	return w.notify(codeInvalInode, putInvalInode(b[:], ino, offset, length))
@@ -72,10 +74,13 @@ func (w *notificationWriter) dropAttributes(ino uint64) error {
 	return w.device.notify(message)
 }
 
-// InvalEntry drops a directory entry, positive or negative, from the kernel's cache. flags is 0 or
-// ExpireOnly. It blocks while the kernel has the directory locked for a pending request (LOOKUP of
-// a new name, MKNOD, UNLINK, …), so prefer Loop.Invalidations. InvalEntry does nothing if the
-// kernel has not cached the name or the directory.
+// InvalEntry drops a directory entry, positive or negative, from the kernel's cache. It does
+// nothing if the kernel has not cached the name or the directory. The flags must be 0 or
+// ExpireOnly.
+//
+// InvalEntry blocks while the kernel has the directory locked for a pending request, such as MKNOD,
+// UNLINK or the LOOKUP of a new name. To avoid blocking, queue the invalidation with
+// Loop.Invalidations instead.
 func (w *notificationWriter) InvalEntry(parent uint64, name string, flags uint32) error {
 	b := make([]byte, outHeaderSize+16+len(name)+1)
 	body := b[outHeaderSize:]
@@ -134,11 +139,10 @@ func (w *notificationWriter) invalidate(v *invalidation.Invalidation) {
 // invalidateInode drops an inode's cached attributes and a range of its pages, after the file has
 // changed.
 //
-// If the kernel has not cached the inode, the reply to an earlier LOOKUP may still be in flight,
-// with stale attributes. The kernel holds the directory lock until it has processed that reply. To
-// wait for the lock, we invalidate the directory's "." entry, which is never cached, so waiting is
-// the only effect. We then try again. By that time, either the inode is cached and can be
-// invalidated, or a later LOOKUP will fetch fresh attributes.
+// Even if the kernel has not cached the inode, it may be about to cache stale attributes from a
+// LOOKUP reply that is still in flight. So we wait for any such LOOKUP and try again. To wait, we
+// invalidate "." in the parent directory, which blocks on the directory lock that the LOOKUP holds.
+// That entry is never cached, so there is no other effect.
 func (w *notificationWriter) invalidateInode(v *invalidation.Invalidation) error {
 	var b [outHeaderSize + 24]byte
 	message := putInvalInode(b[:], v.Ino, v.Offset, v.Length)

@@ -23,17 +23,17 @@ type parkedRequests struct {
 	idleRequests
 }
 
-// Park makes another goroutine take over reading requests, so that the calling request handler may
-// block. The argument is the ID of the handler's request. A handler must call Park before it
-// blocks, and must not hold any lock that another handler might need. From then on it must honor
-// its cancel channel, which is closed on INTERRUPT and when the connection ends.
+// Park makes another goroutine take over reading requests, so that the handler of the given request
+// may block. A handler must call Park before it blocks, and must not hold any lock that another
+// handler might need. From then on it must honor its cancel channel, which is closed on INTERRUPT
+// and when the connection ends.
 //
-// After a wait that was announced with [Loop.SetIdle], the handler must immediately call Park
-// again, with no locks held. The second call normally does nothing. If the mount is suspended, it
-// blocks until [Loop.Resume], because the new daemon may replay the request. After [Loop.Abandon],
-// the calling goroutine exits.
+// A handler that has used [Loop.SetIdle] must call Park again as soon as it wakes up, with no locks
+// held. This keeps the handler from running during a reload, when the new daemon may replay its
+// request. If the mount is suspended, the second call blocks until [Loop.Resume], or exits the
+// goroutine after [Loop.Abandon].
 //
-// Park panics for a RELEASE, because requests sent after the close would overtake it.
+// Park panics if it is called for a RELEASE, which must complete before any later request starts.
 func (l *Loop) Park(unique uint64) {
 	if unique == 0 || l.role.current.Load() != unique {
 		l.awaitResume(unique)
@@ -105,7 +105,8 @@ func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 }
 
 // replaceInterruption changes EINTR to ENOMEM in the reply to a request that was canceled for lack
-// of memory. An IOCTL reply may carry its error in the body instead of the header.
+// of memory. It edits the error in the reply's header, or in the body if the reply is to an IOCTL
+// and has one.
 func replaceInterruption(f *frame, reply []byte) {
 	at := 4
 	if f.opcode == opIoctl && len(reply) > outHeaderSize {

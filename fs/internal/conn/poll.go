@@ -10,14 +10,14 @@ import (
 // Poller handles POLL requests, so that programs can wait on files with poll(2), select(2) and
 // epoll(7).
 //
-// Poll returns an open file's current events as a poll(2) bit mask. It returns all of them, since
-// the kernel filters out those that were not requested. It runs on the reading goroutine and must
-// not block.
+// Poll returns the current events of the open file fh, as a poll(2) bit mask. It returns all of
+// them, since the kernel filters out those that were not requested. It runs on the reading
+// goroutine and must not block.
 //
-// kh identifies the open file to NotifyPoll, and is the same in every POLL for a given fh. Once a
-// POLL has had PollScheduleNotify set, NotifyPoll must be called for every later change in the
-// events, not just the first, because edge-triggered epoll sends only one POLL. Poll must store kh
-// before it reads the file's state, or a change in between is missed. PollWaiters implements this.
+// If flags includes PollScheduleNotify, the file system must call NotifyPoll(kh) whenever the
+// file's readiness changes from then on. One call is not enough, because edge-triggered epoll sends
+// only one POLL. The kernel's handle kh never changes for an open file. Poll must store it before
+// reading the file's state, or a change in between is missed. PollWaiters implements these rules.
 type Poller interface {
 	Poll(fh, kh uint64, flags, events uint32) (revents uint32)
 }
@@ -40,8 +40,8 @@ func (w *PollWaiters) NotePoll(kh uint64, flags uint32) {
 // reload, pass it to NotePoll with PollScheduleNotify.
 func (w *PollWaiters) Key() uint64 { return w.kh.Load() }
 
-// Wake wakes any programs that are polling the file. Call it after every change in the file's
-// events, with no mutex held. It makes at most one write(2), which never blocks.
+// Wake wakes any programs that are polling the file. Call it whenever the file's readiness changes,
+// with no mutex held. It makes at most one write(2), which never blocks.
 func (w *PollWaiters) Wake(l PollNotifier) {
 	if kh := w.kh.Load(); kh != 0 {
 		l.NotifyPoll(kh)

@@ -8,8 +8,8 @@ type readingRole struct {
 	spareReaders atomic.Int32  // readers that wait for the role
 	done         chan struct{} // closed when the reading has ended
 
-	// current is the ID of the request that the reading goroutine is handling, or 0 while it is
-	// reading or replying. Only that goroutine clears it, in Park or after the handler returns.
+	// current is the ID of the request whose handler is running on the reading goroutine, or 0 if
+	// there is none. Only that goroutine clears the field, in Park or after the handler returns.
 	current     atomic.Uint64
 	lastCurrent atomic.Uint64 // value of current at the last call to IsAlive
 

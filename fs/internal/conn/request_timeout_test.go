@@ -10,8 +10,9 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
-// writeSettings writes fake kernel settings to a temporary directory. A value of "" omits that
-// file.
+// writeSettings creates a temporary directory with fake versions of the kernel's
+// default_request_timeout and max_request_timeout files. If a value is empty, the corresponding
+// file is not created.
 func writeSettings(t *testing.T, standard, longest string) (dir string) {
 	t.Helper()
 	dir = t.TempDir()

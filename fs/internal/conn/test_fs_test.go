@@ -351,7 +351,8 @@ func (t *testFS) Poll(fh, kh uint64, flags, events uint32) uint32 {
 	return 0
 }
 
-// arm sets whether the handles of a file are ready, and wakes the programs that poll them.
+// arm sets whether poll(2) reports the named file as ready, and wakes the programs that are polling
+// it.
 func (t *testFS) arm(name string, ready bool) {
 	t.mu.Lock()
 	var wake []*testHandle
@@ -367,7 +368,8 @@ func (t *testFS) arm(name string, ready bool) {
 	}
 }
 
-// open unblocks all current and future opens of a gate file.
+// open lets all current and future OPEN requests for the named file proceed. Until then, opening a
+// file whose name starts with "gate" for writing blocks.
 func (t *testFS) open(name string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -119,9 +119,9 @@ type commandCounts struct {
 	historyQueries quota.Counter
 }
 
-// add counts one more running command, or returns false if too many are running already. For a
-// query written to .lockfs/history, the argument is the querying user, because those queries also
-// have a per-user limit. For a command written to .lockfs/control, it is nil.
+// add counts one more running command, or returns false if too many are running already. The reader
+// parameter is nil for a command written to .lockfs/control. For a query written to
+// .lockfs/history, reader is the querying user, because queries also have a per-user limit.
 func (c *commandCounts) add(reader *permission.User) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

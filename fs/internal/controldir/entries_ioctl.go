@@ -11,14 +11,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// maxEntriesScanned limits how many names and locks a single ioc.CmdEntries call examines.
+// maxEntriesScanned limits the combined number of directory entries and locks that one
+// ioc.CmdEntries call examines.
 const maxEntriesScanned = 1024
 
 // typicalEntrySize is a generous estimate of the size of one lock's description, in bytes.
 const typicalEntrySize = 1 << 10
 
-// DescribeEntries handles the ioc.CmdEntries ioctl, which describes many locks in one call. The
-// entries argument is the listing that List produced for the open directory.
+// DescribeEntries handles the ioc.CmdEntries ioctl on a directory under .lockfs/held or
+// .lockfs/waiting. The ioctl describes the locks listed in that directory in bulk, so that a
+// program need not read one file per lock. The entries parameter is the directory's listing, as
+// returned by List.
 func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, payload, reply []byte) syscall.Errno {
 	node, _ := f.nodes.Get(id)
 	dir, isLockDir := node.(locksDir)
@@ -57,10 +60,13 @@ func (f *FS) DescribeEntries(c *lockd.Call, id uint64, entries []fuse.DirEntry, 
 	return 0
 }
 
-// locksOfName returns the locks that one entry of d stands for. An entry describes either a single
-// lock, or a file in the tree. For a file, the result is all of its locks, and prefix is the
-// subdirectory "NAME/" in which they are listed. The kernel has not checked that the user may
-// search that subdirectory, so locksOfName checks the permission itself.
+// locksOfName returns the locks listed under one name in d, a directory under .lockfs/held or
+// .lockfs/waiting.
+//
+// If d mirrors a directory of the tree, each file in that directory appears as a subdirectory with
+// one entry per lock. locksOfName then returns all of the file's locks, with the prefix "NAME/". It
+// checks the user's permission itself, because the kernel has not checked access to the
+// subdirectory. For any other d, the name denotes a single lock.
 func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibility, lister *lockd.Lister, name string) (prefix string, locks []namedLock) {
 	v := f.host.View()
 	n := v.Node(d.ino)

@@ -211,8 +211,9 @@ func TestCommands(t *testing.T) {
 	}
 }
 
-// TestListedLocksKeepTheirNames lists enough waiting requests for the listing to be cached. Each
-// request must then be found under its listed name, even if its queue position has changed.
+// The file name of a request in .lockfs/waiting depends on its queue position.
+// TestListedLocksKeepTheirNames checks that the names in a long listing stay valid when the queue
+// advances.
 func TestListedLocksKeepTheirNames(t *testing.T) {
 	r := newRig(t)
 	ino := r.makeFile("a")

@@ -89,9 +89,9 @@ func New(o Options) *FS {
 
 // Lookup handles a LOOKUP of .lockfs itself or of a name below it.
 //
-// The lock files under .lockfs/tree are regular tree nodes rather than control nodes. For those,
-// Lookup does not fill in the reply, and instead returns the inode number of the directory that the
-// lock file belongs to.
+// This package does not serve .lockfs/tree/DIR/.lock, the file through which a program locks DIR.
+// For that name, Lookup returns DIR's inode number, and the caller must fill in the reply. For all
+// other names, it returns 0.
 func (f *FS) Lookup(c *lockd.Call, h *fuse.InHeader, name string, out *fuse.EntryOut) (lockFileDir uint64, err error) {
 	var node controlNode = rootDir{}
 	if nodeid.IsControl(h.NodeId) {
@@ -140,7 +140,7 @@ func (f *FS) GetAttr(c *lockd.Call, id uint64, out *fuse.AttrOut) fuse.Status {
 	return fuse.OK
 }
 
-// Open checks the caller's permissions and opens a control file. flags are those of open(2).
+// Open opens a control file with the given open(2) flags, after checking the caller's permissions.
 func (f *FS) Open(c *lockd.Call, id uint64, flags uint32) (virtualfile.File, syscall.Errno) {
 	node, ok := f.nodes.Get(id)
 	if !ok {

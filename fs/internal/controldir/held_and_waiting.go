@@ -31,9 +31,9 @@ type locksDir struct {
 	isDirLock    bool   // this is a directory's `.lock` entry
 }
 
-// hiddenDir returns the real directory DIR/.lock, if the tree has one and d is the special entry of
-// the same name. Otherwise it returns nil. In .lockfs/held and .lockfs/waiting, that entry lists
-// the locks on DIR itself, and so hides the real directory.
+// hiddenDir returns the real directory that d hides, or nil. In .lockfs/held and .lockfs/waiting, a
+// directory's own locks are listed under the name .lock. That entry hides any real subdirectory
+// with the same name.
 func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	if entry := v.Lookup(d.ino, state.LockName); d.isDirLock && entry != nil && entry.Dir {
 		return entry
@@ -41,10 +41,9 @@ func (d locksDir) hiddenDir(v *state.View) *state.Node {
 	return nil
 }
 
-// hiddenFile returns the real file DIR/.lock, if the tree has one and d is the special entry of the
-// same name. Otherwise it returns nil. In .lockfs/held and .lockfs/waiting, that entry lists the
-// locks on DIR itself. The real file cannot have an entry of its own, so its locks are listed there
-// too.
+// hiddenFile returns the real file that d hides, or nil. In .lockfs/held and .lockfs/waiting, a
+// directory's own locks are listed under the name .lock. A real file with the same name cannot have
+// a separate entry, so its locks are listed together with the directory's.
 func (d locksDir) hiddenFile(v *state.View) *state.Node {
 	if !d.isDirLock {
 		return nil

@@ -25,13 +25,16 @@ import (
 )
 
 // historyFile is .lockfs/history, which serves queries about past lock events. A query consists of
-// an absolute or relative start time, followed by a path. The path is escaped as in notices:
+// an absolute or relative start time, followed by a path:
 //
 //	exec 9<>/locks/.lockfs/history; echo "2h /db/orders" >&9; cat <&9
 //
+// Special characters in the path are escaped as in notices.
+//
 // The response is `ok` followed by the notices of all hosts, merged in timestamp order. Each
-// timestamp comes from the clock of the host that recorded the notice. Lines starting with #
-// explain gaps. Users see only resources that they could currently stat(2).
+// timestamp comes from the clock of the host that recorded the notice. If part of the history is
+// missing, a line starting with # says why. Users see only resources that they could currently
+// stat(2).
 type historyFile struct{}
 
 func (historyFile) attr(_ *FS, _ *lockd.Call, a *fuse.Attr) bool {
@@ -51,8 +54,8 @@ func (f *FS) newHistoryStream(block bool, reader permission.User) *CommandStream
 	}}
 }
 
-// queryHistory runs a query against the history of all hosts, and returns the notices that the
-// querying user may see.
+// queryHistory runs a query against the lock history of all hosts. It returns the matching events
+// that the querying user is allowed to see, one per line.
 func (f *FS) queryHistory(line string, reader permission.Visibility) (string, error) {
 	since, resource, _ := strings.Cut(line, " ")
 	q := history.Query{Path: strings.TrimSuffix(resource, "/")}

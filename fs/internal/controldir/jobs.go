@@ -11,13 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job whose file the caller may
-// read. The lines for the job files of any one user are limited to maxJobsText bytes, and a single
-// `omitted` line replaces the rest.
+// jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job, provided that the caller
+// has permission to read the job's file. Each file owner gets at most maxJobsText bytes of these
+// lines. If an owner has more jobs than fit, an `omitted` line says so.
 type jobsFile struct{ publicFile }
 
-// maxJobsText limits the bytes of output per job owner, so that one user's jobs cannot crowd out
-// another's. It is enough for about 20,000 jobs.
+// maxJobsText limits how many bytes of .lockfs/jobs can describe one user's scheduled jobs, so that
+// no user can crowd out the others. It is enough for about 20,000 jobs.
 const maxJobsText = 4 << 20
 
 func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.Errno) {

@@ -49,8 +49,9 @@ func modeName(m queue.Mode) string {
 	return m.String()
 }
 
-// addProcessName splits a process name into its command and job, and adds them under the keys
-// prefix+"comm" and prefix+"job".
+// addProcessName adds a name from state.JoinProcessName as two fields. The key prefix+"comm" gets
+// the name of the process itself. The key prefix+"job" gets the name of the job that the process
+// runs under its lock, as with `lockfs run`.
 func addProcessName(add func(key, value string), prefix, name string) {
 	comm, job := state.SplitProcessName(name)
 	add(prefix+"comm", comm)

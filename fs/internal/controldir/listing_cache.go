@@ -16,8 +16,8 @@ import (
 // these directories makes several requests per lock, so it would take quadratic time if each
 // request scanned all locks.
 type listingCache struct {
-	// lastListing is the most recent directory listing that was long or had names with a suffix
-	// such as "#2" (see newLockListing). It may be nil.
+	// lastListing is the most recent directory listing that was worth caching, or nil. See
+	// newLockListing for which listings qualify.
 	lastListing    atomic.Pointer[lockListing]
 	lookupListings recent.Results[locksDir, lockListing] // listings computed for lookups
 	lockedTrees    recent.Results[bool, lockedTree]      // keyed by locksDir.showsWaiters
@@ -73,9 +73,9 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether the cached listing has the given lock under a different file name,
-// one with a suffix such as "#2". It returns false if the lock has changed since it was listed. The
-// receiver may be nil.
+// hasOtherName reports whether l lists the lock under a name other than lock.fileName. This happens
+// when a lock that was listed as NAME#2 has since been renumbered. The result is false if the lock
+// has changed since it was listed, or if l is nil.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false
@@ -96,10 +96,10 @@ func (l *lockListing) find(file lockInfoFile) (namedLock, bool) {
 	return lock, ok && lock.IsCurrent()
 }
 
-// find returns the lock that the file describes. A lock's file name can depend on its queue
-// position, or on a suffix such as "#2", and both change as other locks are released. A lock in the
-// cached listing nevertheless keeps its listed name for as long as it exists. For example, NAME#2
-// does not become NAME when the lock listed as NAME is released.
+// find returns the lock that l describes. It prefers the names in the cached directory listing, so
+// that a name that a program has just listed keeps referring to the same lock. A fresh listing
+// could use different names, because queue positions and suffixes such as "#2" shift as other locks
+// are released.
 func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	l.name = strings.TrimSuffix(l.name, ForceSuffix)
 	listed := f.listings.lastListing.Load()
@@ -110,8 +110,8 @@ func (l lockInfoFile) find(f *FS, c *lockd.Call) (namedLock, bool) {
 	return lock, ok && !listed.hasOtherName(l.dir, &lock)
 }
 
-// findByCurrentName returns the lock that the file describes, going by the names that the locks
-// would get if the directory were listed again.
+// findByCurrentName returns the lock that would be named l.name in a fresh listing of l.dir. Unlike
+// find, it ignores the names in the last listing that a program has read.
 func (l lockInfoFile) findByCurrentName(f *FS, c *lockd.Call) (namedLock, bool) {
 	looked := f.listings.lookupListings.Get(l.dir)
 	isCrowded := looked == nil && l.dir.isCrowded(f)
@@ -157,9 +157,11 @@ type lockedTree struct {
 }
 
 // lockedNodesFor returns the set of locked nodes from which a directory's listing is built.
-// Computing the set can require a scan of all locks, so a large set is cached and reused for the
-// other directories of a recursive walk. A walk lists each directory only once. A second listing of
-// the same directory therefore starts a new walk, and always gets fresh data.
+// Computing the set can require a scan of all locks, so a large set is cached for the rest of a
+// recursive walk.
+//
+// A walk lists each directory only once. If a directory is listed again, we assume that a new walk
+// has started, and recompute the set.
 func (f *FS) lockedNodesFor(d locksDir) lockedNodes {
 	if nodes, ok := f.findLockedBelow(d); ok {
 		return nodes
@@ -212,9 +214,9 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	return nodes, true
 }
 
-// findLockedNodes scans the whole tree for nodes with locks or, if the argument is true, with
-// waiting requests. The second result measures the cost of the scan, as the number of lock records
-// visited.
+// findLockedNodes scans the whole tree for nodes with held locks. If the waiting parameter is true,
+// it looks for nodes with waiting requests instead. The second result is the cost of the scan, as
+// the number of lock records visited.
 func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
 	v, nodes := f.host.View(), make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {

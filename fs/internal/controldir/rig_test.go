@@ -83,7 +83,7 @@ func (r *rig) makeNode(parent uint64, name string, perm uint32, dir bool) uint64
 // makeFile creates a file in the root of the tree.
 func (r *rig) makeFile(name string) uint64 { return r.makeNode(state.Root, name, 0o644, false) }
 
-// lookupIn looks up a name in a directory, and fails the test unless the status is want.
+// lookupIn looks up a name in a directory, and fails the test unless it gets the expected status.
 func (r *rig) lookupIn(f *FS, dir uint64, name string, want fuse.Status) uint64 {
 	r.t.Helper()
 	var out fuse.EntryOut
@@ -110,7 +110,7 @@ func (r *rig) open(f *FS, path string, flags, uid uint32, want fuse.Status) virt
 	return file
 }
 
-// readPart reads up to n bytes at an offset, and fails the test unless the status is want.
+// readPart reads up to n bytes at an offset, and fails the test unless it gets the expected status.
 func (r *rig) readPart(file virtualfile.File, off uint64, n int, want fuse.Status) string {
 	r.t.Helper()
 	buf := make([]byte, n)

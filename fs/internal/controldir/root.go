@@ -22,9 +22,9 @@ const (
 	waitingName = "waiting"
 )
 
-// HiddenDirName is the name under which the locks of a real directory called DIR/.lock are listed.
-// The name `.lock` is already taken by the entry for the locks on DIR, so the real directory
-// appears inside that entry, as held/DIR/.lock/dir and waiting/DIR/.lock/dir.
+// HiddenDirName resolves a name clash in .lockfs/held and .lockfs/waiting. There, the entry .lock
+// lists the locks on its parent directory. If the tree has a real subdirectory named .lock, that
+// subdirectory appears as .lock/dir instead.
 const HiddenDirName = "dir"
 
 // rootEntry is an entry of .lockfs.

@@ -15,8 +15,8 @@ import (
 // directory's lock file, because DIR/.lock is an ordinary name there.
 type treeDir struct{ ino uint64 }
 
-// attr copies the permissions of the real directory that d represents. A program can therefore
-// reach DIR/.lock through .lockfs/tree exactly if it has permission to reach that file directly.
+// attr copies the permissions of the real directory that d represents. Reaching a directory's .lock
+// file through .lockfs/tree therefore takes the same permissions as reaching it directly.
 func (d treeDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	n := f.host.View().Node(d.ino)
 	if n == nil {
@@ -52,6 +52,6 @@ func (d treeDir) list(f *FS) []fuse.DirEntry {
 // itself.
 type dirLockFile struct{ ino uint64 }
 
-// attr exists only to satisfy the controlNode interface. For a directory's `.lock` file, the caller
-// of [FS.Lookup] fills in the attributes.
+// attr exists only to satisfy the controlNode interface. The attributes of a dirLockFile are filled
+// in by the caller of [FS.Lookup].
 func (dirLockFile) attr(*FS, *lockd.Call, *fuse.Attr) bool { return false }

@@ -37,10 +37,11 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// Names is the set of file names that a host has claimed through its `dlmfs` mounts. The host
-// claims a name with an NL lock, which keeps other hosts from deleting the node. Those mounts list
-// only claimed names. Each name belongs to either a domain (a top-level directory) or a lock file
-// inside a domain.
+// Names is the set of files and directories that a host lists in its `dlmfs` mounts. Adding a node
+// to the set is called claiming its name. The host holds an NL lock on each claimed node, so that
+// other hosts cannot delete it.
+//
+// Only domains (top-level directories) and the files directly inside them can be claimed.
 type Names struct {
 	host *lockd.Host
 
@@ -50,9 +51,8 @@ type Names struct {
 	names map[uint64]*nameEntry // by inode
 }
 
-// nameEntry is this host's state for one name in the `dlmfs` view. The name is either claimed, so
-// that it is listed on this host, or removed. A removed name is hidden on this host, but stays in
-// the tree while other hosts use it.
+// nameEntry is this host's state for one name in the `dlmfs` view. The name is listed on this host
+// unless it is marked as removed. A removed name stays in the tree while other hosts use it.
 type nameEntry struct {
 	turn     await.Turnstile // serializes requests for lock
 	lock     lockd.Lock      // the NL lock that claims the name
@@ -61,8 +61,8 @@ type nameEntry struct {
 }
 
 // acquireNameTimeout limits how long Acquire waits for its NL lock, because the kernel keeps the
-// directory locked in the meantime. The lock's sole purpose is to keep other hosts from removing
-// the name. If the wait times out for lack of a quorum, no host can remove the name anyway.
+// directory locked in the meantime. A timeout for lack of a quorum is harmless. The NL lock only
+// protects the file from deletion, and no host can delete a file without a quorum.
 const acquireNameTimeout = time.Second
 
 // NewNames returns an empty set of names. It must be called before the host is started.
@@ -84,10 +84,9 @@ func IsInDomain(view *state.View, n *state.Node) bool {
 	return parent != nil && parent.Parent == state.Root && !n.Symlink
 }
 
-// applyChanges updates the set of names after changes to the tree. It releases the names of
-// resources that were moved out of a dlmfs domain (a top-level directory). It also deletes the
-// entries of deleted resources. Inode numbers are never reused, so those entries will not be needed
-// again.
+// applyChanges updates d after changes to the tree. It forgets nodes that were deleted, which is
+// safe because inode numbers are never reused. It also releases nodes that were moved to a place
+// where the `dlmfs` view cannot create them (see [IsInDomain]).
 func (d *Names) applyChanges(changes []state.Change) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -106,8 +105,9 @@ func (d *Names) applyChanges(changes []state.Change) {
 	}
 }
 
-// releaseMoved calls releaseIfOutside for a node that has been moved to another directory. For a
-// former dlmfs domain (a top-level directory), it also does so for each file inside.
+// releaseMoved calls Release for a node that has been moved, if the `dlmfs` view does not support
+// its new location. If the node used to be a top-level directory (wasDomain), the files inside it
+// are treated likewise.
 func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	d.releaseIfOutside(ino)
 	if wasDomain {
@@ -117,8 +117,8 @@ func (d *Names) releaseMoved(ino uint64, wasDomain bool) {
 	}
 }
 
-// releaseIfOutside drops a node from the set of names and releases its NL lock, unless [IsInDomain]
-// is true for the node.
+// releaseIfOutside calls Release for a node that the `dlmfs` view does not support. That view
+// supports only top-level directories and the files directly inside them.
 func (d *Names) releaseIfOutside(ino uint64) {
 	view := d.host.View()
 	if n := view.Node(ino); n != nil && !IsInDomain(view, n) {
@@ -158,8 +158,8 @@ func (d *Names) IsRemoved(ino uint64) bool {
 	return n != nil && n.removed
 }
 
-// IsInUse reports whether a local program has locked a node, through any mount view. It ignores the
-// NL lock that Acquire took to keep the node from being deleted.
+// IsInUse reports whether a local program has locked a node, through any mount view. The daemon's
+// own NL lock on the node (see Acquire) does not count.
 func (d *Names) IsInUse(ino uint64) bool {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -182,9 +182,9 @@ func (d *Names) Generation(ino uint64) uint64 {
 	return 1
 }
 
-// ensureEntry returns the nameEntry for an inode, creating it if necessary. The last argument is
-// true if a program is creating the name, which undoes any earlier removal on this host. Otherwise,
-// ensureEntry returns nil for a removed name.
+// ensureEntry returns the nameEntry for a node, creating it if necessary. It returns nil if the
+// node was removed on this host, unless a program is creating it again (made is true). In that
+// case, it clears the removal.
 func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -201,12 +201,11 @@ func (d *Names) ensureEntry(ino uint64, made bool) *nameEntry {
 	return n
 }
 
-// Acquire claims a node's name, so that this host's `dlmfs` mounts list it. It takes an NL lock on
-// the node, which keeps other hosts from deleting it. The last argument is true if a program is
-// creating the name, which undoes any earlier removal on this host.
+// Acquire makes a node appear in the listings of this host's `dlmfs` mounts. It also takes an NL
+// lock, so that other hosts cannot delete the node. Failing to get that lock is not an error.
 //
-// Acquire returns false if the node has been deleted, or if the name remains removed on this host.
-// If the NL lock cannot be taken for any other reason, the claim still succeeds.
+// Acquire returns false if the node has been deleted from the tree, or if Remove has hidden it on
+// this host. If a program is creating the name, pass true for the made parameter to undo Remove.
 func (d *Names) Acquire(c *lockd.Call, ino uint64, made bool) bool {
 	n := d.ensureEntry(ino, made)
 	if n == nil {
@@ -255,10 +254,12 @@ func (d *Names) isCurrent(ino uint64, n *nameEntry) bool {
 	return d.names[ino] == n
 }
 
-// RetryUnlocked retries a removal or rename that failed in another mount view, possibly because of
-// the NL locks that Acquire took. It first releases the NL lock of each given inode that no local
-// program is using. If the operation fails again, it reacquires those locks. If there is no lock to
-// release, it does not retry.
+// RetryUnlocked retries a removal or rename that the NL locks from Acquire may have blocked. It is
+// meant for mount views other than `dlmfs`.
+//
+// It releases the NL locks on the given inodes, skipping any inode that a local program is using.
+// If at least one lock was released, it calls operation. The locks are reacquired if operation
+// fails.
 func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok bool)) {
 	users := map[uint64]uint32{}
 	for _, ino := range inos {
@@ -283,8 +284,8 @@ func (d *Names) RetryUnlocked(c *lockd.Call, inos []uint64, operation func() (ok
 	}
 }
 
-// Release undoes Acquire: it drops a node from the set of names and releases the node's NL lock.
-// Unlike Remove, it does not hide the name, so a later lookup can acquire it again.
+// Release undoes Acquire. This host's `dlmfs` mounts stop listing the node, and its NL lock is
+// released. Unlike after Remove, a later lookup still finds the node and lists it again.
 func (d *Names) Release(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -295,8 +296,8 @@ func (d *Names) Release(ino uint64) {
 	}
 }
 
-// Remove hides a node's name in this host's `dlmfs` mounts. It also releases the NL lock that
-// Acquire took, so that this host stops keeping the node from being deleted.
+// Remove hides a node's name in this host's `dlmfs` mounts. It also releases the NL lock from
+// Acquire, so that the node can be deleted once no other host uses it.
 func (d *Names) Remove(ino uint64) {
 	d.mu.Lock()
 	n := d.names[ino]
@@ -319,8 +320,8 @@ type NameHandover struct {
 	Lock     lockd.LockHandover
 }
 
-// Export returns the state of every name that this host has claimed or removed. A reload passes the
-// result to the new daemon.
+// Export returns the state of every name that this host lists or hides in its `dlmfs` mounts. A
+// reload passes the result to the new daemon.
 func (d *Names) Export() (list []NameHandover) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

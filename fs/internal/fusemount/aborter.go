@@ -22,10 +22,10 @@ import (
 // thread, which keeps the device open. Neither the clients nor the daemon can then be killed, and
 // only an abort from another process breaks the deadlock.
 //
-// The aborter runs the daemon's own executable (see aborter_process.go) and waits for the write end
-// of a pipe to close. That end is owned by an otherwise idle thread of the daemon, so it closes as
-// soon as the daemon is killed, whatever the other threads are blocked on. If that happens before
-// arm is called, the aborter exits without aborting the connection.
+// The aborter runs the daemon's own executable (see aborter_process.go) and waits for EOF on a
+// pipe. An idle thread of the daemon keeps the write end in a private descriptor table. Killing the
+// daemon therefore closes the pipe, even if other threads are stuck. The aborter takes no action
+// unless arm has been called.
 type aborter struct {
 	process  *exec.Cmd
 	lifeline *thread.Thread // owns the write end of the pipe
