@@ -86,7 +86,8 @@ type Emitter struct {
 	// lookups from the earlier ones that open the source and target directories.
 	isRenaming bool
 	// movesActual is set while the Emitter's rename(2) moves a real directory, so that the
-	// directory gets IN_MOVE_SELF. Its other renames move a throwaway inode. See movesActualDir.
+	// directory gets IN_MOVE_SELF. Otherwise, a Move step renames a placeholder inode. See
+	// movesActualDir.
 	movesActual bool
 	started     bool
 	closed      bool
