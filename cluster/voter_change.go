@@ -75,9 +75,10 @@ func (m *membership) promote(ctx context.Context, id raft.ServerID) error {
 	return nil
 }
 
-// minLeadership is how long a new leader waits before it voluntarily passes leadership on. The
-// previous leader may have stepped down in order to leave the cluster. It needs time to ask for its
-// removal, or leadership could pass straight back to it.
+// minLeadership is how long a new leader waits before it passes leadership on because it should not
+// be a voter, or because it is a witness. The previous leader may have stepped down in order to
+// leave the cluster. It needs time to ask for its removal, or leadership could pass straight back
+// to it.
 const minLeadership = 2 * time.Second
 
 // demote turns a voter into a nonvoter, provided that the remaining live voters form a quorum. If
