@@ -16,8 +16,9 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 )
 
-// A cancellation lets `lockfs run` give up cleanly while it waits for a persistent lock. It
-// interrupts the wait when a termination signal arrives or a timeout expires.
+// A cancellation lets `lockfs run` give up cleanly while it waits for a lock. It interrupts the
+// wait when a timeout expires. If the lock is persistent, it also does so when a termination signal
+// arrives.
 //
 // Such a signal must not simply kill the process, because the lock may just have been granted. A
 // new lock would then be left as an orphan, and an adopted lock would be released, although the

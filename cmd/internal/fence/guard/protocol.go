@@ -61,7 +61,8 @@ type Holder struct {
 	File   process.File
 	Opened time.Duration
 
-	// The remaining fields are only for describing the holder in log messages and in the history.
+	// The remaining fields describe the holder in log messages, in the history and in the record of
+	// a reset. Path, PID and Token are also passed to Commands as environment variables.
 	Host, Comm, Path string
 	PID              uint32
 	Mode             queue.Mode

@@ -64,8 +64,8 @@ func (j *Job) grace(r lease.Reading) time.Duration {
 }
 
 // isGraceInTime reports whether the grace period between the --on-loss signal and SIGKILL can
-// finish by the lease's deadline. With --max-outage this is always true, because the deadline is
-// extended by at least the grace period.
+// finish by the lease's deadline. With --max-outage this is always true, because the grace period
+// then counts as part of the outage.
 func (j *Job) isGraceInTime(r lease.Reading) bool {
 	return j.Reclaimer != nil || r.AllowsGrace(j.grace(r))
 }

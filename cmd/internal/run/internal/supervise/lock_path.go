@@ -64,9 +64,10 @@ func findRenamed(path string, inode uint64) (string, error) {
 		return found, err
 	}
 
-	// If the file system was unmounted during the search, findInode saw only the underlying
-	// directory. So before declaring the lock gone, check that the same file system is still
-	// mounted. checkDaemon cannot tell, because fd keeps working after an unmount.
+	// If the file system was mounted or unmounted during the search, findInode may have seen only
+	// the underlying directory. So before declaring the lock gone, look for the file again, and
+	// check that the same file system is still mounted. checkDaemon cannot tell, because fd keeps
+	// working after an unmount.
 	var file, before, after unix.Stat_t
 	if unix.Stat(path, &file) == nil && file.Ino == inode {
 		return path, nil
