@@ -130,9 +130,10 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 // entries. Comparing that entry's contents can reveal diverged logs, which raft would miss because
 // it compares only terms.
 //
-// The result is the message to pass to raft. It is r itself if r overwrites nothing. Otherwise it
-// is a substitute that raft will reject, which makes the leader step back by one entry. The leader
-// cannot step back if it has compacted that entry, so r is let through if it arrives again.
+// The result is the message to pass to raft, normally r itself. If the first entry of r would
+// overwrite one of this host's, r has no earlier entry to compare. The result is then a substitute
+// that raft will reject, which makes the leader step back by one entry. The leader cannot step back
+// if it has compacted that entry, so r is let through if it arrives again.
 func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	demand := entryID{r.PrevLogEntry, r.Term}
 	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {

@@ -124,9 +124,9 @@ func (t *Transport) withIdleRaft(f func() error) error {
 	return f()
 }
 
-// emptyRequest returns an AppendEntries request with a term but no sender or entries. A Raft node
-// that receives a later term steps down, so the request serves to make this host a follower with no
-// known leader.
+// emptyRequest returns an AppendEntries request with a term but no sender or entries. It serves to
+// make this host a follower in that term, with no known leader. A leader steps down even if the
+// term is its own.
 func emptyRequest(term uint64) *raft.AppendEntriesRequest {
 	return &raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term}
 }
