@@ -20,12 +20,12 @@ import (
 const copiedHostText = "a host with the same host id is already running, at %s: one of the two data directories " +
 	"is a copy of the other; run lockfs join --reset on the copy to add it as a new host"
 
-// checkMove returns an error if a member must not be admitted at a new address. A member is refused
-// until its previous session has ended.
+// checkMove returns an error if a member must not be admitted at a new address. A member that has
+// restarted is refused until its previous session has ended, unless it is the cluster's only host.
 //
-// It is also refused if the original host is still running at the old address, which means that the
-// data directory was copied. A single daemon that listens on both addresses passes this check,
-// because it reports the new address on both.
+// A member is also refused if the original host is still running at the old address, which means
+// that the data directory was copied. A single daemon that listens on both addresses passes this
+// check, because it reports the new address on both.
 func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
 	was, isListed := m.replica.view().Host(req.Host)
 	if !isListed || was.Address == req.Address {

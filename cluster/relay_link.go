@@ -128,8 +128,8 @@ type relayLink struct {
 	feed      clusterpb.Cluster_FollowClient
 	idleTimer *time.Timer // cancels the link; runs only while waiting for the relay
 
-	// wasAccepted says whether the relay accepted this host. If not, the referral field lists other
-	// relays to try. The run method sets both fields.
+	// wasAccepted says whether the relay accepted this host. If the relay refused, the referral
+	// field may list other relays to try. The run method sets both fields.
 	wasAccepted bool
 	referral    *clusterpb.Referral
 }

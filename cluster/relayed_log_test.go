@@ -123,10 +123,10 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
 }
 
-// A host must reject a message that would overwrite its log, the first time that the message
-// arrives. This makes the leader resend one earlier entry, which the host compares with its own to
-// detect diverged logs. If the same message arrives again, the host must accept it, because the
-// leader may have compacted the earlier entry.
+// A host must reject a message whose first entry would overwrite one of its own. This makes the
+// leader resend one earlier entry, which the host compares with its own to detect diverged logs. If
+// the same message arrives again, the host must accept it, because the leader may have compacted
+// the earlier entry.
 func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
 	n := startWithUncommittedEntries(t)
 	for attempt, want := range []bool{false, true} {

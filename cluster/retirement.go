@@ -9,9 +9,9 @@ import (
 // retireIfReplaced permanently stops this host if its cluster has been replaced by one that was
 // restored from a snapshot. If this host kept running, both clusters would grant the same locks.
 //
-// It is called only when this host dials a member and finds another cluster at that address.
-// Incoming connections and gossip never trigger it. Otherwise anyone who restored a snapshot
-// elsewhere could stop the original cluster.
+// It is called when this host dials an address and finds another cluster there. It acts only if the
+// address is a member's. Incoming connections and gossip never trigger it. Otherwise anyone who
+// restored a snapshot elsewhere could stop the original cluster.
 func (n *Node) retireIfReplaced(address, cluster string) {
 	if !storage.Replaces(cluster, n.Identity().Cluster) || n.Err() != nil {
 		return

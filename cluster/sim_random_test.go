@@ -261,9 +261,10 @@ func (r *randomRun) commitWithoutMinority(limit time.Duration) {
 	}
 }
 
-// supervise clears the faults on all hosts except the given ones, and restarts their daemons. It
-// repeats this every second until the returned function is called. Doing it once would not be
-// enough, because a daemon may still be stopping, or may yet exit as a delayed result of a fault.
+// supervise clears the faults on all hosts except the given ones, and starts their daemons if they
+// are down. It repeats this every second until the returned function is called. Doing it once would
+// not be enough, because a daemon may still be stopping, or may yet exit as a delayed result of a
+// fault.
 func (r *randomRun) supervise(except []*simHost) (stop func()) {
 	r.repair(except...)
 	ctx, stop := context.WithCancel(context.Background())
