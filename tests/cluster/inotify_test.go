@@ -404,9 +404,9 @@ func testFollowReplacedFile(t *testing.T, c *harness.Cluster) {
 	}
 }
 
-// testWatchOfReplacedFile has another host replace a file in the middle of inotify_add_watch(2),
-// just after the kernel has resolved the path. The call must succeed, and the watch must report
-// that the file was deleted.
+// testWatchOfReplacedFile adds a watch to a file that another host has replaced since the path
+// lookup. This simulates a replacement in the middle of inotify_add_watch(2). The call must
+// succeed, and the watch must report that the file was deleted.
 func testWatchOfReplacedFile(t *testing.T, c *harness.Cluster) {
 	makeDirOnAllHosts(t, c, "late")
 	for _, mount := range []string{c.Hosts[1].LockMount, c.Hosts[2].PosixMount} {
