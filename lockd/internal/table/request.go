@@ -248,8 +248,7 @@ func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 	return false
 }
 
-// completeRequest grants a request after the queues of its resource and of all the ancestors have
-// accepted it.
+// completeRequest grants a request after every queue in its requestPath has accepted it.
 func (t *Table) completeRequest(l *Lock) {
 	mode, oldMode, wasConversion := l.Wanted, l.Mode, l.isConversion()
 	if l.waitResource() != nil {

@@ -205,8 +205,8 @@ func (t *Table) processChanges() {
 }
 
 // advancePassedLocks advances each request that a queue has just granted. A request goes through
-// the queue of every directory from the root down, and finally through the queue of its own
-// resource. Each request advances until it has its lock or must wait again.
+// the queue of each directory where it needs an intent, from the root down. It then goes through
+// the queue of its own resource. Each request advances until it has its lock or must wait again.
 func (t *Table) advancePassedLocks() {
 	if len(t.passedLocks) == 0 {
 		return

@@ -8,7 +8,7 @@ const fewHolders = 64
 
 // tokenIndex finds locks by token on resources with many holders. A lock is indexed only if it is
 // granted while its resource has more than fewHolders holders, so ordinary locks cost nothing here.
-// To find the other locks, HasLock scans a resource's first fewHolders holders.
+// Every other lock stays among its resource's first fewHolders holders, which HasLock scans.
 type tokenIndex map[tokenKey]map[*Lock]struct{}
 
 type tokenKey struct {

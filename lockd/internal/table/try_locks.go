@@ -36,7 +36,7 @@ func (l *Lock) isTryLockBehindRaise() bool {
 }
 
 // askInUse asks the cluster whether another host is using the resource that the try-lock l wants.
-// It asks at most once per try-lock.
+// It asks at most once each time that l starts waiting in a queue.
 //
 // Most try-locks need no such query, because they find out by trying to raise the host lock. A
 // try-lock cannot do that while an earlier request is waiting for a raise.
