@@ -138,7 +138,7 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 // deadlock cannot be confirmed, because the host cannot identify processes in other PID namespaces.
 //
 // Normally l's request fails with ErrDeadlock. But if the blocking lock is local and is waiting to
-// be converted, the newer of the two requests fails.
+// be converted, the newer of the two requests fails. A conversion with NoDlckWt is never chosen.
 func (d *deadlockDetector) failOtherNamespaceWait(l *Lock, by blockingGrant) {
 	if by.lock != nil {
 		d.failYoungerWait(l, by.lock)

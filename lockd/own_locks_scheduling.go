@@ -101,8 +101,9 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 }
 
 // searchAsDetachedHeir searches again for the locks that a waiting request's process has inherited.
-// It is called when the process turns out to be a detached heir. The first, cheaper search can miss
-// such a process's descriptors if they were moved to other numbers.
+// It is called when the request's report shows that the process has inherited locks in a crowd.
+// Such a process may be a detached heir. The first, cheaper search can miss a detached heir's
+// descriptors if they were moved to other numbers.
 //
 // Only the first call for each request has any effect.
 func (h *Host) searchAsDetachedHeir(l *Lock) {

@@ -165,7 +165,7 @@ const maxFullScanLookups = 1 << 15
 // CompareWithAll makes Has slower but more thorough. Normally Has takes a shortcut once it has
 // examined the open files of a few other processes (see fewOpeners). The shortcut misses a detached
 // heir that has moved its inherited descriptor to another number. CompareWithAll turns the shortcut
-// off.
+// off until another maxFullScanLookups descriptors have been read.
 func (o *Owner) CompareWithAll() { o.fullScanLimit = o.cache.lookups.Load() + maxFullScanLookups }
 
 // isLikelyHeir guesses, in a few microseconds, whether o's process has inherited d. It returns true

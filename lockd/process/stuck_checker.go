@@ -28,8 +28,8 @@ type StuckRule uint8
 const (
 	// Certain is the strictest rule. Every thread that could release the lock must be waiting
 	// indefinitely for the daemon, a child or a pipe; see the top of this file. In addition, the
-	// lock's opener must not handle SIGUSR1 or SIGUSR2, because another program could use those
-	// signals to request a release.
+	// lock's opener must not be expecting SIGUSR1 or SIGUSR2 (see expectsUserSignal), because
+	// another program could use those signals to request a release.
 	Certain StuckRule = iota
 	// Likely is a weaker rule than Certain. It assumes that no SIGUSR1 or SIGUSR2 will arrive to
 	// wake the holder. It also treats a thread that waits for a signal as waiting for its children,

@@ -55,8 +55,8 @@ func BenchmarkTryRefused(b *testing.B) {
 	}
 }
 
-// BenchmarkIntent measures taking and releasing one intent. Every lock pays this cost once for each
-// directory above it.
+// BenchmarkIntent measures taking and releasing one intent. Every lock stronger than NL pays this
+// cost once for each directory above it.
 func BenchmarkIntent(b *testing.B) {
 	q, _ := crowd(0)
 	l := new(lock)
