@@ -47,7 +47,8 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 //
 // If op.Posix is set, locks on this host move with their files and do not prevent the rename.
 // Rename still returns ErrBusy if the source is itself a directory and is locked. It also does so
-// if a moved lock would conflict with a lock on one of its new ancestors.
+// if a moved lock would conflict with a lock on one of its new ancestors. The target is treated as
+// in Remove. op.Posix is ignored if [state.View.ForbidsPosixRename] is true.
 //
 // A fenced node cannot be moved below a directory that is locked in PR, PW or EX.
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {

@@ -93,8 +93,9 @@ const (
 	SessionRenewed // Session, Stamp
 	SessionEnded   // Session, Host, Reason; precedes the changes that it causes
 	// BatchRenewed reports that a batch of renewals was applied. Each daemon numbers the batches
-	// that it proposes as leader; Nonce identifies that daemon, and ID is the batch number. A
-	// session was in the batch if its Renewed field equals Index.
+	// that it proposes as leader; Nonce identifies that daemon, and ID is the batch number. If a
+	// session's Renewed field equals Index, the entry renewed it, either in the batch or
+	// individually.
 	BatchRenewed
 
 	RangeGranted     // Session, Ino, Owner, ID: a waiting byte-range lock was granted
