@@ -13,7 +13,8 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 const (
 	FirstLevel = 1 // up to commit 2620714
 	// NewestLevel is the highest format level that this binary supports. To learn what each level
-	// adds, see xattrRules and the View methods in this file.
+	// adds, see xattrRules and the View methods that check the level. Most of them are in this
+	// file.
 	NewestLevel = 5
 )
 
