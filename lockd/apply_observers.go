@@ -40,8 +40,8 @@ func (h *Host) AwaitObservers(wait func()) {
 }
 
 // originsOf returns a slice that says who made each of an entry's changes. For a change that a
-// local caller made to the tree, the slice holds that caller's Call.Origin. For any other change,
-// it holds nil. The slice is reused for the next entry.
+// local caller made to the tree, the slice holds that caller's Call.Origin. Its other elements are
+// nil. The slice may be shorter than changes, and is reused for the next entry.
 //
 // A command's changes are always followed by its CommandDone. The next CommandDone for this host's
 // session therefore identifies the command, and with it the caller.

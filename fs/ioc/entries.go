@@ -5,10 +5,11 @@ package ioc
 // an open directory below .lockfs/held or .lockfs/waiting. The ioctl fails with ENOTTY on any other
 // descriptor, and on daemons before version 0.4.
 //
-// Successive calls iterate over the directory's entries as they were when it was opened. An entry
-// is either a lock description or a subdirectory that represents a file in the tree. For a
-// subdirectory, the result describes all the locks below it. The daemon may skip any entry, such as
-// one with very many locks; the caller must then read that entry in the ordinary way.
+// Successive calls iterate over the directory's entries as they were when it was opened. If an
+// entry is a lock description, the result includes it. If an entry is a subdirectory that
+// represents a file in the tree, the result describes all the locks below it. The daemon may skip
+// any entry, such as one that represents a directory or has very many locks. The caller must then
+// read that entry in the ordinary way.
 type Entries struct {
 	Next uint32 // in: 0, then the previous result's Next; out: 0 after the last entry
 	// Text (out) describes each lock with a line `entry=PATH`, followed by the contents of the file

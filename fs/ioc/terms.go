@@ -46,7 +46,8 @@ const (
 // format level 5 (EOPNOTSUPP otherwise), and daemons before version 0.6 return ENOTTY.
 //
 // A persistent lock with these options expires once it has been an orphan for Time. Without a key,
-// it is a hold. With a key, it can be adopted or revoked only by presenting that key, or by force.
+// it is a hold. With a key, it can be adopted only by presenting that key. Revoking a keyed lock
+// only asks its holder to release it, unless the revocation is forced.
 //
 // Work under a keyed lock may continue for Time beyond the end of the lease. To get that deadline,
 // read CLOCK_BOOTTIME and then call CheckKey, which sets Left to the time left on the lease. The

@@ -83,8 +83,8 @@ func newCountdown(first Reading, lead func(Reading) time.Duration) *countdown {
 	return &countdown{lead: lead, last: first, nextPollAt: first.PolledAt + first.SessionTTL/pollDivisor}
 }
 
-// update records a reading if it extends the deadline. Other readings can be ignored, because a
-// deadline only appears to move backward when the daemon is slow to reply.
+// update records a reading if it extends the deadline. A reading can underestimate the deadline,
+// for example if the daemon is slow to reply, so the later of two deadlines wins.
 func (c *countdown) update(r Reading) {
 	if r.Deadline > c.last.Deadline || c.last.Deadline == boottime.Never {
 		c.last, c.extensions = r, 0
