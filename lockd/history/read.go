@@ -77,7 +77,7 @@ type reader struct {
 	isTruncated  bool
 }
 
-// pathWord returns the text that a matching line must contain: " path=" followed by the path. It
+// pathWord returns the text to search for in history lines: " path=" followed by the path. It
 // returns nil if the query covers the whole tree.
 func pathWord(path string) []byte {
 	if path == "" || path == "/" {
