@@ -99,7 +99,7 @@ type Event struct {
 	Converted bool      // for Granted: it was a conversion
 }
 
-// Requester identifies the remote thread that made a request.
+// Requester identifies the process or thread that made a request on another host.
 type Requester struct {
 	Session uint64
 	PID     uint32 // of the thread; 0: unknown

@@ -129,9 +129,9 @@ func (t *Table) ceilingOf(r *resource) queue.Mode {
 // Conversions go ahead of a recall to avoid a deadlock: the recalling host waits for the lock,
 // which stays held until the conversion is granted.
 //
-// An NL lock blocks no other host, so its conversion goes ahead only if it is holding up the
-// conversion of a stronger lock. Otherwise two processes that take turns converting from NL would
-// keep the host lock forever.
+// An NL lock blocks no other host. Its conversion therefore goes ahead only if some converting
+// process may be blocking others at r, for example with a stronger lock. Otherwise two processes
+// that take turns converting from NL would keep the host lock forever.
 func (r *resource) canConvertHead(has queue.Mode) bool {
 	head, waiting := r.q.Head()
 	if !waiting || !head.Convert || !has.Covers(head.Wanted) {

@@ -86,8 +86,8 @@ func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
 }
 
-// proposeCancel asks the cluster to cancel this host's waiting request for r. It is called when no
-// local request needs a stronger host lock.
+// proposeCancel asks the cluster to cancel this host's waiting request for r. It is called when
+// that request is stale (see dropStaleRaise) and no new one replaces it.
 func (t *Table) proposeCancel(r *resource) {
 	t.propose(pendingCommand{command: &statepb.Command{Op: &statepb.Command_Cancel{Cancel: &statepb.Cancel{Ino: r.ino}}}})
 }
