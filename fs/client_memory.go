@@ -56,8 +56,8 @@ func (f *FS) hasReservedMemory(in *fuse.OpenIn, ino uint64) bool {
 // checkWriteMayWait must be called before a buffered write blocks, because a blocked write ties up
 // a large request buffer. It returns ENOMEM if the user is too far over their memory limit.
 //
-// The request loop makes this check for other large requests. It skips buffered writes, since most
-// of them never block (see conn.Options.ServesAllWrites).
+// The request loop makes this check for other large requests. It skips buffered writes, because the
+// file system must know if one has failed (see conn.Options.ServesAllWrites).
 func (f *FS) checkWriteMayWait(uid uint32) syscall.Errno {
 	const maxRequestBytes = 1 << 20
 	return errno(f.host.Memory().CheckCredit(uid, maxRequestBytes, memory.MaxCredit), treeCall)

@@ -40,7 +40,8 @@ type Host struct {
 	Address string `json:"address"`
 	Version string `json:"version"`
 	Session uint64 `json:"session,omitempty"` // 0 if it has no session
-	// Lease is the number of seconds for which the host can keep its locks without another renewal.
+	// Lease is the number of seconds left on the host's lease, unless it is renewed. For other
+	// hosts, it is only an estimate, and may be too high.
 	Lease    float64 `json:"lease-seconds,omitempty"`
 	TTL      float64 `json:"ttl-seconds,omitempty"` // the lease right after a renewal
 	Zone     string  `json:"zone,omitempty"`

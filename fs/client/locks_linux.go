@@ -26,8 +26,8 @@ type keyDirectory struct {
 }
 
 // OpenLocks returns a Locks that keeps its lock files in dir, creating the directory if necessary.
-// It fails unless dir is in a mount with the lock view, and fails with ErrDisconnected if the
-// cluster has no quorum. The result does not need to be closed.
+// If dir is not in a mount with the lock view, OpenLocks fails and creates nothing. It fails with
+// ErrDisconnected if the cluster has no quorum. The result does not need to be closed.
 //
 // By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
 // if a non-ephemeral directory contains files or is set up to keep them. With KeepValues, the

@@ -51,7 +51,8 @@ func (u unit) isUp() bool { return u["ActiveState"] != "inactive" && u["ActiveSt
 // (isWaiting).
 //
 // A oneshot unit that has already started is an exception, because it would do its work twice. It
-// is restarted only if it has an ExecStop, which undoes that work when the unit is stopped.
+// is still restarted if it has finished and has an ExecStop, which undoes that work when the unit
+// is stopped. It is also restarted if systemd was about to retry it.
 func (u unit) shouldRun(isWaiting bool) bool {
 	switch state := u["ActiveState"]; {
 	case state == "failed" && strings.HasSuffix(u["Id"], ".path"): // it failed on a dead daemon's mount
