@@ -168,8 +168,9 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 }
 
 // emitSnapshotMoves queues a removal event for the old name of each node that turns out to have
-// moved when the host loads a snapshot. The order of those moves is unknown, and two files may even
-// have swapped names. All old names are therefore removed before any new name is added.
+// moved when the host loads a snapshot. A snapshot does not say who made a move, so these changes
+// have a Session of 0. The order of the moves is unknown too, and two files may even have swapped
+// names. All old names are therefore removed before any new name is added.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
 		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {

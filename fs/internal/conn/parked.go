@@ -31,7 +31,7 @@ type parkedRequests struct {
 // A handler that has used [Loop.SetIdle] must call Park again as soon as it wakes up, with no locks
 // held. This keeps the handler from running during a reload, when the new daemon may replay its
 // request. If the mount is suspended, the second call blocks until [Loop.Resume], or exits the
-// goroutine after [Loop.Abandon].
+// goroutine after [Loop.Abandon]. Otherwise, repeated calls do nothing.
 //
 // Park panics if it is called for a RELEASE, which must complete before any later request starts.
 func (l *Loop) Park(unique uint64) {
