@@ -113,6 +113,13 @@ func (h *Host) awaitKeyChecks() {
 	}
 	for p := range h.View().AllPersistentLocks() {
 		if p.Key() != 0 && p.Host == h.cfg.Name {
+			// A holder that is blocked in Reclaim cannot poll, and may stay blocked if there is no
+			// quorum. Giving up the session makes that call fail.
+			h.mu.Lock()
+			h.session.isClosing = true
+			h.loseSession("the host shuts down")
+			h.unlock()
+
 			time.Sleep(KeyCheckTime)
 			return
 		}

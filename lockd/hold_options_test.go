@@ -1,6 +1,7 @@
 package lockd_test
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -86,6 +87,37 @@ func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 			t.Errorf("CheckKey = %v left, %v; want 0 and nil", left, err)
 		}
 		r.m.SetDeliveryPaused(false)
+	})
+}
+
+// Without a quorum, Reclaim blocks until the lease expires, and its caller cannot poll CheckKey.
+// The caller would therefore miss the denial, and mistake the daemon's exit for an outage.
+func TestDenyingKeyedLocksInterruptsReclaim(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.h.Release(r.lockWithKey(ino))
+		r.mustHaveRecords(true)
+		p, _, err := r.h.CheckKey(call(1), ino, testKey)
+		r.must(err)
+
+		r.m.SetPartitioned(true)
+		defer r.m.SetPartitioned(false)
+		holderErr := make(chan error, 1)
+		go func() {
+			_ = r.h.Reclaim(call(1), new(lockd.Lock), p, 0) // like `lockfs run`, poll after any failure
+			_, _, err := r.h.CheckKey(call(1), ino, testKey)
+			holderErr <- err
+		}()
+		synctest.Wait()
+
+		r.h.DenyKeyedLocks()
+		ctx, cancel := context.WithCancel(context.Background())
+		cancel()
+		r.h.Drain(ctx)
+		if len(holderErr) == 0 {
+			t.Fatal("Drain returned before the holder could poll its key")
+		}
+		r.mustFail(<-holderErr, lockd.ErrNoKey)
 	})
 }
 

@@ -44,7 +44,7 @@ type session struct {
 	lease       lease
 	openAttempt openAttempt
 	opened      chan struct{} // closed when a session is open; replaced when it is lost
-	isClosing   bool          // Close is closing the session
+	isClosing   bool          // the host is shutting down, and opens no new session
 	losses      uint64        // sessions lost
 	lossReason  string        // why locks were most recently lost
 
