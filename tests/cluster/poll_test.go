@@ -43,6 +43,7 @@ func TestPoll(t *testing.T) {
 		waitForResult(t, startActor(host, "lock"), "0", "size "+files[len(files)-1])
 	}
 
+	observer := c.Hosts[1].Shell(t)
 	for _, test := range []struct{ name, wait, woken, check string }{
 		{"poll", "poll f pri 60000", "[pri]", "poll f pri 0"},
 		{"select", "select f pri 60000", "[pri]", "select f pri 0"},
@@ -52,6 +53,9 @@ func TestPoll(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			holder := startActor(0, "lock")
 			holder.MustReturn("ok", "open f rdwr "+test.name, "watch level f pri", "watch edge f pri,et")
+			// When a host reports a lock, it notifies the holder of all reported requests, even
+			// one that has just been canceled. Avoid that extra notice by waiting for the report.
+			observer.WaitUntil("ls $M/.lockfs/held/" + test.name + " | grep -q EX")
 			for turn := range 2 {
 				holder.MustReturn("[]", test.check)
 				holder.StartCall(test.wait)
