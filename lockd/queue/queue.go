@@ -60,9 +60,10 @@ type Request[H comparable] struct {
 // Grant reports that a waiting request was granted.
 type Grant[H comparable] struct {
 	Holder H
-	// Mode is the holder's mode after the grant. A conversion replaces the old mode, whereas any
-	// other request yields the weakest mode that covers both the old and the new one. The new mode
-	// may be PR or CW instead of the requested one, if the flag AltPR or AltCW was set.
+	// Mode is the holder's mode after the grant. After a conversion, it is the granted mode. After
+	// any other request, it is the weakest mode that covers both the granted mode and the holder's
+	// previous one. With the flag AltPR or AltCW, the granted mode may be PR or CW instead of the
+	// requested mode.
 	Mode      Mode
 	Intent    bool // the grant is for an intent
 	Converted bool // the holder already had a lock here

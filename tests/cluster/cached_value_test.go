@@ -82,8 +82,10 @@ func readNumberAt(fd int) (int, error) {
 	return strconv.Atoi(strings.TrimSpace(string(b[:n])))
 }
 
-// cachedValueProgram DIR repeatedly compares a cached copy of DIR/number with the file, and fails
-// if the cache returns a stale number. It prints the number after every thousand comparisons.
+// cachedValueProgram repeatedly compares a cached copy of DIR/number with the file, and fails if
+// the cache returns a stale number. It prints the number after every thousand comparisons.
+//
+// Arguments: DIR
 func cachedValueProgram(args []string) int {
 	fd, err := clientproc.Open(filepath.Join(args[0], "number"), unix.O_RDONLY)
 	if err != nil {

@@ -150,8 +150,10 @@ func waitPollpriProgram(args []string) int {
 	return 0
 }
 
-// closeThenTryProgram PATH OTHER N repeats the following N times: it opens PATH with an EX lock,
-// closes it, and immediately try-locks OTHER, which is another path to the same file.
+// closeThenTryProgram repeats the following N times: it opens PATH with an EX lock, closes it, and
+// immediately try-locks OTHER, which is another path to the same file.
+//
+// Arguments: PATH OTHER N
 func closeThenTryProgram(args []string) int {
 	n, err := strconv.Atoi(args[2])
 	exitOnError(err)
@@ -320,8 +322,10 @@ func fsyncProgram(args []string) int {
 	return 0
 }
 
-// asyncProgram PATH MARK opens an alias with the async option, and checks that a read fails with
-// EAGAIN. It then creates the file MARK, polls until the lock is granted, and writes.
+// asyncProgram opens an alias with the async option, and checks that a read fails with EAGAIN. It
+// then creates the file MARK, polls until the lock is granted, and writes.
+//
+// Arguments: PATH MARK
 func asyncProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)

@@ -139,7 +139,9 @@ func readMappingProgram(args []string) int {
 	return 1
 }
 
-// changeMappingProgram PATH changes the first byte of a value through a shared mapping.
+// changeMappingProgram changes the first byte of a value through a shared mapping.
+//
+// Arguments: PATH
 func changeMappingProgram(args []string) int {
 	fd, err := open(args[0], unix.O_RDWR)
 	exitOnError(err)

@@ -53,7 +53,9 @@ func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 	}
 }
 
-// uringRenameProgram FROM TO renames a file through io_uring(7).
+// uringRenameProgram renames a file through io_uring(7).
+//
+// Arguments: FROM TO
 func uringRenameProgram(args []string) int {
 	r, err := newRing()
 	if err == nil {

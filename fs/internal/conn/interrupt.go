@@ -18,11 +18,12 @@ func (l *Loop) Interrupt(unique uint64) { l.parked.cancel(unique) }
 // handleInterrupt cancels the request that an INTERRUPT names, and returns the reply.
 //
 // The target is usually parked or waiting in the fairQueue. While the mount is suspended, it may
-// also have been deferred. It cannot be running without having parked, because this goroutine would
-// be the one running it.
+// also have been deferred. There is nowhere else to search, because a handler that has not parked
+// would be running on this very goroutine.
 //
 // If the target is not found, it is about to complete. The loop then replies EAGAIN, and the kernel
-// resends the INTERRUPT if necessary. That reply is delayed unless the mount is suspended.
+// resends the INTERRUPT if necessary. A suspended mount sends that reply immediately. Otherwise
+// handleInterrupt returns nil, and the reply follows after interruptRetryDelay.
 func (l *Loop) handleInterrupt(request, out []byte) []byte {
 	unique := header(request).Unique
 	if len(request) < interruptSize {

@@ -73,9 +73,12 @@ func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
 }
 
-// hasOtherName reports whether l lists the lock under a name other than lock.fileName. This happens
-// when a lock that was listed as NAME#2 has since been renumbered. The result is false if the lock
-// has changed since it was listed, or if l is nil.
+// hasOtherName reports whether the cached listing l shows the lock under a name other than
+// lock.fileName. Locks with the same name get a number, as in NAME#2, and the numbers can shift
+// between listings.
+//
+// It returns false if l is nil, or if the lock itself has changed so that the cached entry is
+// stale.
 func (l *lockListing) hasOtherName(d locksDir, lock *namedLock) bool {
 	if l == nil || l.dir != d {
 		return false

@@ -217,11 +217,13 @@ func (t *Table) recheckWaiting(l *Lock) {
 	t.assignPlace(l, r)
 }
 
-// ownerHoldsAt reports whether l's process already holds an intent or a lock at r.
+// ownerHoldsAt reports whether l's process already holds an intent at r, or a lock on r that is CR
+// or stronger. There are two exceptions:
 //
-// A lock on r must be CR or stronger to count. It does not count if l also requests r, because
-// locks on the same resource conflict even within a process. Nor do the intents of waiting requests
-// count, because those yield to conversions (see retreat.go).
+//   - A lock on r is ignored if l is also a request for r, because locks on the same resource
+//     conflict even within a process.
+//   - The intents of waiting requests are ignored, because they yield to conversions (see
+//     retreat.go).
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
 		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)

@@ -80,13 +80,14 @@ type signalFilter struct {
 	awaitsProbeReply [byListener + 1]bool
 }
 
-// probe checks whether the helper processes of `lockfs run` also received the signal in r. It sends
-// each helper probeSignal, and requeues r on f.due once they have reported that signal or
-// probeTimeout has passed. By then they should have reported any earlier signal too.
+// probe finds out whether the helper processes of `lockfs run` also received the signal that r
+// records. It sends probeSignal to each helper as a marker: a helper that reports the marker should
+// have reported all earlier signals too. When all have done so, or after probeTimeout, r is
+// requeued on f.due.
 //
-// probe returns true if the caller must wait for r to be requeued. This happens at most once, and
-// only for a signal that the main process received. A PID of 0 means that the helper is not
-// running.
+// probe returns true if the caller must wait for r to be requeued. That happens at most once per
+// receipt, and only if the main process received the signal. Pass 0 as reaper or listener if that
+// helper is not running.
 func (f *signalFilter) probe(r *receipt, reaper, listener int) bool {
 	if i := slices.Index(f.probed, r); i >= 0 {
 		f.probed = slices.Delete(f.probed, i, i+1)
