@@ -97,31 +97,19 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 
 // DenyKeyedLocks makes all later CheckKey calls fail with ErrNoKey. The holders of keyed locks poll
 // CheckKey, so they conclude that their locks are gone and stop working. Use DenyKeyedLocks on a
-// host whose state has diverged from the cluster's, and call Drain afterward.
-func (h *Host) DenyKeyedLocks() { h.deniesKeyedLocks.Store(true) }
+// host whose state has diverged from the cluster's, and allow KeyCheckTime before unmounting.
+//
+// A holder cannot poll while it is blocked waiting for a quorum, for example in Reclaim. The host
+// therefore also gives up its session for good, and fails all pending and future commands.
+func (h *Host) DenyKeyedLocks() {
+	h.deniesKeyedLocks.Store(true)
+	h.mu.Lock()
+	defer h.unlock()
+	h.session.isClosing = true
+	h.loseSession("the host shuts down")
+	h.proposer.failAll(ErrClosed)
+}
 
 // KeyCheckTime is long enough for every holder of a keyed lock to notice a revocation. Holders find
 // out by polling CheckKey.
 const KeyCheckTime = 2 * time.Second
-
-// awaitKeyChecks delays shutdown if DenyKeyedLocks has been called. This gives the holders of keyed
-// locks time to learn from CheckKey that their locks are gone. Otherwise they would mistake the
-// daemon's exit for an outage and keep running.
-func (h *Host) awaitKeyChecks() {
-	if !h.deniesKeyedLocks.Load() {
-		return
-	}
-	for p := range h.View().AllPersistentLocks() {
-		if p.Key() != 0 && p.Host == h.cfg.Name {
-			// A holder that is blocked in Reclaim cannot poll, and may stay blocked if there is no
-			// quorum. Giving up the session makes that call fail.
-			h.mu.Lock()
-			h.session.isClosing = true
-			h.loseSession("the host shuts down")
-			h.unlock()
-
-			time.Sleep(KeyCheckTime)
-			return
-		}
-	}
-}

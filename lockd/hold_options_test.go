@@ -1,7 +1,6 @@
 package lockd_test
 
 import (
-	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -90,9 +89,9 @@ func TestKeyHasNoLeaseWithoutRenewals(t *testing.T) {
 	})
 }
 
-// Without a quorum, Reclaim blocks until the lease expires, and its caller cannot poll CheckKey.
-// The caller would therefore miss the denial, and mistake the daemon's exit for an outage.
-func TestDenyingKeyedLocksInterruptsReclaim(t *testing.T) {
+// Without a quorum, these calls block for a long time, and keep a holder from polling CheckKey. The
+// holder would therefore miss the denial, and mistake the daemon's exit for an outage.
+func TestDenyingKeyedLocksInterruptsBlockedCalls(t *testing.T) {
 	bubble(t, func(r *rig) {
 		ino := r.make("/a")
 		r.h.Release(r.lockWithKey(ino))
@@ -102,22 +101,33 @@ func TestDenyingKeyedLocksInterruptsReclaim(t *testing.T) {
 
 		r.m.SetPartitioned(true)
 		defer r.m.SetPartitioned(false)
-		holderErr := make(chan error, 1)
-		go func() {
-			_ = r.h.Reclaim(call(1), new(lockd.Lock), p, 0) // like `lockfs run`, poll after any failure
-			_, _, err := r.h.CheckKey(call(1), ino, testKey)
-			holderErr <- err
-		}()
+		calls := map[string]func() error{
+			"Reclaim":           func() error { return r.h.Reclaim(call(1), new(lockd.Lock), p, 0) },
+			"Barrier":           func() error { _, err := r.h.Barrier(call(1)); return err },
+			"AwaitLinearizable": func() error { return r.h.AwaitLinearizable(call(1)) },
+		}
+		results := make(map[string]chan error)
+		for name, f := range calls {
+			result := make(chan error, 2)
+			results[name] = result
+			go func() {
+				result <- f()
+				result <- f() // a retry must not block either
+			}()
+		}
 		synctest.Wait()
 
 		r.h.DenyKeyedLocks()
-		ctx, cancel := context.WithCancel(context.Background())
-		cancel()
-		r.h.Drain(ctx)
-		if len(holderErr) == 0 {
-			t.Fatal("Drain returned before the holder could poll its key")
+		time.Sleep(lockd.KeyCheckTime / 2)
+		synctest.Wait()
+		for name, result := range results {
+			if len(result) != 2 || <-result == nil || <-result == nil {
+				t.Errorf("%s is still blocked or has succeeded, want two failures", name)
+			}
 		}
-		r.mustFail(<-holderErr, lockd.ErrNoKey)
+		_, _, err = r.h.CheckKey(call(1), ino, testKey)
+		r.mustFail(err, lockd.ErrNoKey)
+		r.mustFail(r.h.AwaitLinearizable(call(1)), lockd.ErrNoKey)
 	})
 }
 

@@ -30,6 +30,11 @@ func (h *Host) AwaitLinearizable(c *Call) error {
 	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
 		return nil
 	}
+	if h.deniesKeyedLocks.Load() {
+		// The holder of a keyed lock may have to look up its file before it can call CheckKey. It
+		// would mistake any other error for an outage.
+		return ErrNoKey
+	}
 	limit = max(limit-time.Since(began), limit/2)
 	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, abortsIfCallerDies: true})
 	return err

@@ -114,6 +114,47 @@ func TestRestoredClusterRetiresTheOldOne(t *testing.T) {
 	old[1].Start("--reset")
 }
 
+// TestRetirementStopsCommandsThatSurviveOutages retires a host at awkward moments. Its
+// --max-outage command must always be terminated, because the restored cluster knows nothing about
+// the command's lock.
+func TestRetirementStopsCommandsThatSurviveOutages(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name        string
+		args        []string
+		isRestarted bool // otherwise the host is retired while it drains
+	}{
+		{"during a drain", []string{"--drain", "1h"}, false},
+		{"at the start of a linearizable host", []string{"--linearizable"}, true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := harness.StartCluster(t, harness.ClusterOptions{Args: func(int, string) []string { return test.args }})
+			restored, old := c.Hosts[0], c.Hosts[1]
+			restored.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
+			job := old.Shell(t)
+			job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
+
+			if test.isRestarted {
+				old.Kill()
+			} else {
+				old.Terminate()
+				waitForLog(t, old, "shutting down")
+			}
+			c.Hosts[2].Kill()
+			restored.Kill()
+			restored.MustRunScript(t, "rm -r $T/data && $BIN snapshot restore --replaces --data-dir $T/data $T/backup")
+			restored.Start()
+			if test.isRestarted {
+				old.Launch()
+			}
+
+			old.WaitExit(limit)
+			job.MustExit(74, "wait $!")
+		})
+	}
+}
+
 // TestHostStopsWhenTheClusterHasLostItsChanges restores one of three voters from an old disk image,
 // so that it loses recent changes. A second voter never received those changes. These two form a
 // quorum while the old leader, which has the changes, is partitioned or down. The old leader must

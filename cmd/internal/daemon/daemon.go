@@ -231,7 +231,7 @@ func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 		return shutdownReason{leaveRequest: leaver, shouldDrain: true}
 	case <-d.node.Failed():
 		if d.host != nil && d.mustDenyKeyedLocks() {
-			d.host.DenyKeyedLocks()
+			d.host.DenyKeyedLocks() // before the drain, which may wait for other holders to terminate
 		}
 		return shutdownReason{err: clusterError(d.node.Err(), exit.Software)}
 	case <-d.handoverSource.Done():

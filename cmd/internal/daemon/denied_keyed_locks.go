@@ -3,12 +3,10 @@ package daemon
 import (
 	"context"
 	"errors"
-	"time"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs"
-	"github.com/lockfs/lockfs/lockd"
 )
 
 // A command under `lockfs run --max-outage` treats the exit of its daemon as an outage, and keeps
@@ -19,7 +17,7 @@ import (
 // gone. That is necessary if the cluster has lost log entries or was restored from a snapshot,
 // because it may then grant the same locks to other hosts.
 func (d *daemon) mustDenyKeyedLocks() bool {
-	return errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced)
+	return d.node != nil && (errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced))
 }
 
 // openSession waits until this host has joined its cluster and opened a session. It returns early
@@ -48,17 +46,15 @@ func (d *daemon) openSession(ctx context.Context) error {
 // denyKeyedLocksAtStart tells the holders of keyed locks that their locks are gone. It is called
 // when the daemon cannot start because its cluster has lost log entries or was replaced.
 //
-// Holders check their locks by polling a mount. The daemon therefore mounts the file system, and
-// waits long enough for every holder to poll once. It grants no locks in that time.
+// Holders check their locks by polling a mount, so the daemon mounts the file system, but grants no
+// locks. The shutdown that follows waits long enough for every holder to poll once.
 func (d *daemon) denyKeyedLocksAtStart(shared *fs.HostMounts) {
 	// Drain first, because a replaced cluster may still have a quorum and open a session for this
 	// host.
 	d.drain(closedChannel)
-	d.host.DenyKeyedLocks()
 	for _, m := range d.o.Mounts {
 		if err := d.mount(shared, m); err != nil {
 			d.log.Error("cannot stop the commands under lockfs run --max-outage; stop them by hand", "err", err)
 		}
 	}
-	time.Sleep(lockd.KeyCheckTime)
 }

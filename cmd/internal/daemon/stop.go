@@ -74,16 +74,29 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 }
 
 // drain refuses new requests, and waits until all locks are released, the --drain timeout passes,
-// or the hurry channel is closed.
+// the cluster node fails, or the hurry channel is closed.
 func (d *daemon) drain(hurry <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.o.Drain)
 	defer cancel()
+	var failed <-chan struct{}
+	if d.node != nil {
+		failed = d.node.Failed()
+	}
 	go func() {
 		select {
 		case <-hurry:
-			cancel()
+		case <-failed:
 		case <-ctx.Done():
 		}
+		cancel()
 	}()
 	d.host.Drain(ctx)
+
+	// Every shutdown passes through here, and the node may have failed at any point before.
+	if d.mustDenyKeyedLocks() {
+		d.host.DenyKeyedLocks()
+		if len(d.mounts) > 0 {
+			time.Sleep(lockd.KeyCheckTime)
+		}
+	}
 }
