@@ -100,12 +100,13 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 // host whose state has diverged from the cluster's, and allow KeyCheckTime before unmounting.
 //
 // A holder cannot poll while it is blocked waiting for a quorum, for example in Reclaim. The host
-// therefore also gives up its session for good, and fails all pending and future commands.
+// therefore also gives up its locks and its session, and fails all pending and future commands.
 func (h *Host) DenyKeyedLocks() {
 	h.deniesKeyedLocks.Store(true)
 	h.mu.Lock()
 	defer h.unlock()
 	h.session.isClosing = true
+	h.revokeAllLocks("the host shuts down") // first, because a lost session allows no grace period
 	h.loseSession("the host shuts down")
 	h.proposer.failAll(ErrClosed)
 }

@@ -131,6 +131,19 @@ func TestDenyingKeyedLocksInterruptsBlockedCalls(t *testing.T) {
 	})
 }
 
+func TestDenyingKeyedLocksKeepsTheGracePeriodOfFencedHolders(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		l := r.lock(r.file, queue.EX, 1)
+		r.must(r.h.SetGrace(l, 2*time.Second))
+		r.h.DenyKeyedLocks()
+		time.Sleep(time.Second)
+		r.guardSaw("hold 1 /vms/a kill")
+		time.Sleep(2 * time.Second)
+		r.guardSaw("kill 1 /vms/a kill")
+		close(r.g.dead)
+	})
+}
+
 func TestHoldIsUpdatedOnItsHostAndReleasedOnAny(t *testing.T) {
 	bubble(t, func(r *rig) {
 		hosts, _ := r.hosts(2)

@@ -133,6 +133,8 @@ func TestRetirementStopsCommandsThatSurviveOutages(t *testing.T) {
 			restored, old := c.Hosts[0], c.Hosts[1]
 			restored.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
 			job := old.Shell(t)
+			// Without a quorum, this ordinary holder keeps a drain going until the lease expires.
+			job.MustRun("$BIN run $M/other -c 'touch $T/other; sleep 1000' & until [ -e $T/other ]; do sleep 0.02; done")
 			job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
 
 			if test.isRestarted {
@@ -151,6 +153,9 @@ func TestRetirementStopsCommandsThatSurviveOutages(t *testing.T) {
 
 			old.WaitExit(limit)
 			job.MustExit(74, "wait $!")
+			if strings.Contains(old.Log(), "the session was not renewed in time") {
+				t.Errorf("the host waited for its lease to expire before it stopped the command:\n%s", old.Log())
+			}
 		})
 	}
 }

@@ -230,9 +230,6 @@ func (d *daemon) awaitShutdown(signals chan os.Signal) shutdownReason {
 		d.log.Info("leaving the cluster: waiting for processes to release their locks; a signal skips the wait", "drain", d.o.Drain)
 		return shutdownReason{leaveRequest: leaver, shouldDrain: true}
 	case <-d.node.Failed():
-		if d.host != nil && d.mustDenyKeyedLocks() {
-			d.host.DenyKeyedLocks() // before the drain, which may wait for other holders to terminate
-		}
 		return shutdownReason{err: clusterError(d.node.Err(), exit.Software)}
 	case <-d.handoverSource.Done():
 		return shutdownReason{handedOver: true}

@@ -3,10 +3,12 @@ package daemon
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/fs"
+	"github.com/lockfs/lockfs/lockd"
 )
 
 // A command under `lockfs run --max-outage` treats the exit of its daemon as an outage, and keeps
@@ -17,7 +19,26 @@ import (
 // gone. That is necessary if the cluster has lost log entries or was restored from a snapshot,
 // because it may then grant the same locks to other hosts.
 func (d *daemon) mustDenyKeyedLocks() bool {
-	return d.node != nil && (errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced))
+	return errors.Is(d.node.Err(), cluster.ErrDiverged) || errors.Is(d.node.Err(), cluster.ErrReplaced)
+}
+
+// denyKeyedLocksOnFailure waits until the cluster node fails or the drained channel is closed. If
+// the keyed locks must be denied, it denies them and gives their holders time to notice. It does
+// not wait for the drain first, because that can take a whole session TTL without a quorum.
+func (d *daemon) denyKeyedLocksOnFailure(drained <-chan struct{}) {
+	if d.node == nil {
+		return
+	}
+	select {
+	case <-d.node.Failed():
+	case <-drained:
+	}
+	if d.mustDenyKeyedLocks() {
+		d.host.DenyKeyedLocks()
+		if len(d.mounts) > 0 {
+			time.Sleep(lockd.KeyCheckTime)
+		}
+	}
 }
 
 // openSession waits until this host has joined its cluster and opened a session. It returns early

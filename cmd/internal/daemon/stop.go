@@ -74,29 +74,24 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 }
 
 // drain refuses new requests, and waits until all locks are released, the --drain timeout passes,
-// the cluster node fails, or the hurry channel is closed.
+// or the hurry channel is closed. Every shutdown calls it, so it also denies the keyed locks if
+// that is necessary.
 func (d *daemon) drain(hurry <-chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.o.Drain)
 	defer cancel()
-	var failed <-chan struct{}
-	if d.node != nil {
-		failed = d.node.Failed()
-	}
 	go func() {
 		select {
 		case <-hurry:
-		case <-failed:
+			cancel()
 		case <-ctx.Done():
 		}
-		cancel()
 	}()
-	d.host.Drain(ctx)
 
-	// Every shutdown passes through here, and the node may have failed at any point before.
-	if d.mustDenyKeyedLocks() {
-		d.host.DenyKeyedLocks()
-		if len(d.mounts) > 0 {
-			time.Sleep(lockd.KeyCheckTime)
-		}
-	}
+	drained := make(chan struct{})
+	go func() {
+		defer close(drained)
+		d.host.Drain(ctx)
+	}()
+	d.denyKeyedLocksOnFailure(drained)
+	<-drained
 }
