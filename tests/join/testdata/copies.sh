@@ -27,13 +27,20 @@ ssh host4 touch /run/locks/mine
 refuses 65 'has its own tree' host4 'lockfs join invitation'
 ssh host4 systemctl stop lockfs
 
+# is_known_as_copy succeeds once host4 has found out that it is a copy. It normally waits then. If
+# it reaches the original's leader before its own check has finished, it is refused and exits.
+is_known_as_copy() {
+	prints 'copies of one data directory' status host4 waits-for ||
+		grep -q '^lockfs: mount: the cluster refuses this host: .* is a copy of the other' host4.log
+}
+
 # waits_as_copy ADDRESS starts host4 as configuration management would, with one address to join.
 waits_as_copy() {
 	cp host1/etc/lockfs/lockfs.secret host4/etc/lockfs
 	printf '%s\n' "bind = '10.0.0.4'" "join = '$1'" "secret-file = '/etc/lockfs/lockfs.secret'" \
 		"cluster-id = '$(status host2 cluster)'" >host4/etc/lockfs/lockfs.cluster.toml
 	ssh host4 systemctl start --no-block lockfs
-	await prints 'copies of one data directory' status host4 waits-for
+	await is_known_as_copy
 	fails ssh host4 mountpoint -q /run/locks
 	ssh host4 systemctl stop lockfs
 }
