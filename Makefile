@@ -39,11 +39,11 @@ demo: ## run a self-checking tour; mounts in this directory and cleans up afterw
 
 .PHONY: quick
 quick: ## build, run gofmt and vet, run the tests of the pure packages, and smoke-test real mounts; takes about a minute
-	@tests/quick.sh
+	@tests/scripts/quick.sh
 
 .PHONY: test
 test: ## run all checks and tests as CI does; installs dependencies (as root) and allows no skips
-	@tests/all.sh
+	@tests/scripts/all.sh
 
 .PHONY: help
 help: ## show this list
@@ -53,7 +53,7 @@ help: ## show this list
 
 .PHONY: lint
 lint: ## run the linters (golangci-lint, ruff, eslint), including on tests, and the type checkers (mypy, tsc)
-	@tests/lint.sh
+	@tests/scripts/lint.sh
 
 .PHONY: golden
 golden: ## regenerate the golden help texts
@@ -61,7 +61,7 @@ golden: ## regenerate the golden help texts
 
 .PHONY: proto
 proto: ## regenerate the .pb.go files; installs the generators (protoc as root)
-	@tests/proto.sh
+	@tests/scripts/proto.sh
 
 .PHONY: race
 race: ## run the race detector with all rounds, including the simulations
@@ -81,12 +81,12 @@ clean: ## remove build output
 
 .PHONY: chaos
 chaos: ## run every workload under every fault, with 1,000 reloads, then the leader-kill, tree and inotify stress tests; CHAOS (10) scales the rounds
-	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/chaos
-	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/cluster ./tests/posix ./tests/recovery
+	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/e2e/chaos
+	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/e2e/cluster ./tests/e2e/posix ./tests/e2e/recovery
 
 .PHONY: histories
 histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements
-	@tests/histories.sh $(HISTORIES) $(OLDER)
+	@tests/scripts/histories.sh $(HISTORIES) $(OLDER)
 
 .PHONY: sim-long
 sim-long: sim-cluster ## run the cluster simulation, and the lock simulation with SEEDS (20000) seeds
@@ -117,57 +117,57 @@ fuzz: ## run every fuzz target for FUZZTIME (1m)
 
 .PHONY: kernels
 kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kernel; RUN selects tests, LIMIT caps the time per kernel
-	@tests/kernels/run.sh
+	@tests/system/kernels/run.sh
 
 .PHONY: test-releases
 test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last; needs root
-	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/released
-	$(GO) test -tags oldreleases -count=1 -timeout 0 -p 1 -run TestReleased ./lockd/state ./tests/cli
-	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/upgrade
+	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/support/released
+	$(GO) test -tags oldreleases -count=1 -timeout 0 -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
+	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/e2e/upgrade
 
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed
-	@tests/fence/watchdog.sh
+	@tests/e2e/fence/watchdog.sh
 
 .PHONY: test-failover
 test-failover: ## check that writes never overlap during failover in the PostgreSQL, virtlockd and service recipes, on two Debian machines; needs root
-	@tests/failover/run.sh
+	@tests/system/failover/run.sh
 
 .PHONY: test-ansible
 test-ansible: ## run the Ansible playbook on four Debian machines, then the restore procedure with timers running; needs root
-	@tests/ansible/run.sh
+	@tests/system/ansible/run.sh
 
 .PHONY: test-workers
 test-workers: ## cycle 200 transient hosts through 20 names; each must get a lock within 5 s and be removed later; needs root and 12 minutes
-	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/cluster
+	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/e2e/cluster
 
 .PHONY: test-lvm
 test-lvm: ## test the shared LVM recipe with Debian's lvmlockd on three hosts and a loop device; needs root
-	@tests/lvm/run.sh
+	@tests/system/lvm/run.sh
 
 .PHONY: test-systemd
 test-systemd: ## run the manual's commands on Debian with systemd: upgrade, reload, crash, stop and reboot while holding a lock; needs root
-	@tests/systemd/run.sh
+	@tests/system/systemd/run.sh
 
 .PHONY: test-dist
 test-dist: ## check the contents and reproducibility of make dist for this architecture
-	@tests/packages/run.sh quick
+	@tests/system/packages/run.sh quick
 
 .PHONY: test-packages
 test-packages: ## do the same for both architectures, then install, upgrade and remove the packages on a fresh Debian system; needs root
-	@tests/packages/run.sh
+	@tests/system/packages/run.sh
 
 .PHONY: test-containers
 test-containers: ## run the examples/kubernetes daemons in containers, and hand over while locks are held; needs root and podman
-	@tests/kubernetes/run.sh
+	@tests/system/kubernetes/run.sh
 
 .PHONY: test-manifests
 test-manifests: ## validate the examples/kubernetes manifests against the Kubernetes API types
-	$(GO) test -C tests/kubernetes -count=1 ./...
+	$(GO) test -C tests/system/kubernetes -count=1 ./...
 
 .PHONY: test-kubernetes
 test-kubernetes: test-manifests ## follow examples/kubernetes on a real node: update, rollback, crash and reboot; needs root and micromamba; FAMILY=6 selects IPv6
-	@tests/kubernetes/cluster.sh
+	@tests/system/kubernetes/cluster.sh
 
 ## Benchmarks
 
@@ -181,11 +181,11 @@ bench-peers: ## compare lockfs with etcd, ZooKeeper, Redis and flock(2) in one r
 
 .PHONY: bench-failover
 bench-failover: ## measure the time from a host's death until its lock has a new holder, for several session TTLs; needs root
-	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/run
+	$(GO) test -timeout 0 -run '^$$' -bench FailOver -benchtime 5x ./tests/e2e/run
 
 .PHONY: bench-start
 bench-start: ## compare the CPU time of lockfs run with flock(1) and empty Go programs; needs root
-	$(GO) test -run '^$$' -bench Start -benchtime 300x ./tests/run
+	$(GO) test -run '^$$' -bench Start -benchtime 300x ./tests/e2e/run
 
 .PHONY: scale
 scale: build ## measure the cost of HOSTS (60) hosts, FILES (1000000) files and WAITERS (10000) waiters on one lock, and estimate it for 10,000 hosts
@@ -198,11 +198,11 @@ limits: build ## measure each limit at 10% and 100%, and fail if CPU time grows 
 
 .PHONY: memory
 memory: ## fill the default limits and compare the daemon's memory use with the manual; needs 8 GiB
-	LOCKFS_LIMITS_DIVISOR=$${LOCKFS_LIMITS_DIVISOR:-1} $(GO) test -count=1 -timeout 0 -v -run TestFullLimits ./tests/limits
+	LOCKFS_LIMITS_DIVISOR=$${LOCKFS_LIMITS_DIVISOR:-1} $(GO) test -count=1 -timeout 0 -v -run TestFullLimits ./tests/e2e/limits
 
 .PHONY: flood
 flood: ## measure how much one user flooding a mount slows down another user's locks
-	$(GO) test -timeout 0 -run '^$$' -bench Flood -benchtime 1x ./tests/limits
+	$(GO) test -timeout 0 -run '^$$' -bench Flood -benchtime 1x ./tests/e2e/limits
 
 ## Packaging
 
@@ -225,4 +225,4 @@ man: build ## generate the man pages in build/man
 
 .PHONY: picture
 picture: build ## take the README's status page screenshot from real daemons; needs root and chromium
-	cmd/web/picture.sh build/lockfs examples/status-page.png
+	cmd/web/picture.sh build/lockfs cmd/manual/images/status-page.png

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestBacklogOverBreakingLink checks that a lagging follower catches up even if its connections are

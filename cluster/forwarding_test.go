@@ -6,7 +6,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestProposeAnywhere checks that entries proposed on any of three nodes are applied on all of

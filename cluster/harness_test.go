@@ -15,8 +15,8 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
 // testCluster is a cluster of nodes in this process. Each has its own loopback address, and runs

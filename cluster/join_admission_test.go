@@ -19,7 +19,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // client returns an RPC client that connects to the given host and presents h's identity.

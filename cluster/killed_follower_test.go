@@ -20,7 +20,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
 // Environment variables that configure a follower subprocess.

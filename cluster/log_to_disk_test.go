@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // tinyLog is a set of limits under which the log is compacted so often that a host needs a snapshot

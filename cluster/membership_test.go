@@ -24,8 +24,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/fixture"
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
 // gossipers is a test cluster of in-process hosts that find each other by gossip. Each host has its

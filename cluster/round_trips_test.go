@@ -16,8 +16,8 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
-	"github.com/lockfs/lockfs/tests/faketime"
-	"github.com/lockfs/lockfs/tests/simnet"
+	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
 // roundTrip is the simulated network's round trip time. It is short so that no lock gets old enough

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // costs is the work that a cluster of three voters and one relayed host does for one operation. The

@@ -18,7 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/simnet"
+	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
 // simDaemon is a simulated host's daemon, from its start through any number of reloads until it

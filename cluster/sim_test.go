@@ -20,8 +20,8 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/tests/faketime"
-	"github.com/lockfs/lockfs/tests/simnet"
+	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
 // simulation runs this package unmodified, with raft, raft-wal, bbolt, gRPC and serf, in simulated

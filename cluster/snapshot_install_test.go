@@ -14,7 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestDeposedWithLongTail checks that a deposed leader recovers from a snapshot whose index lies in

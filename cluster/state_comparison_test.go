@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestHostThatDiffersIsNoticed first checks that identical states compare as equal, and then

@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/wire"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestClusterWithTLS checks that a cluster works over TLS, and that it refuses connections from a

@@ -9,17 +9,16 @@ lockfs_up 3 || exit 1
 export LOCKS LOCKS2=$lockfs_dir/b/locks LOCKS3=$lockfs_dir/c/locks
 
 passed=0 failed=0
-for script in "${@:-$here/*.sh}"; do
+for script in "${@:-$here/scripts/*.sh}"; do
 	for script in $script; do
 		name=$(basename "$script" .sh)
-		case $name in run | demo) continue ;; esac
 		timeout 60 "$script" >"$lockfs_dir/output" 2>&1 </dev/null & # has its own process group
 		if wait $! && left=$(ls -A "$LOCKS") && [ -z "$left" ]; then
 			passed=$((passed + 1))
 		else
 			failed=$((failed + 1))
 			kill -- -$! 2>/dev/null
-			printf -- '--- FAIL: examples/%s.sh\n%s\n' "$name" "$(cat "$lockfs_dir/output")"
+			printf -- '--- FAIL: examples/scripts/%s.sh\n%s\n' "$name" "$(cat "$lockfs_dir/output")"
 			[ -z "${left:-}" ] || printf 'left behind: %s\n' "$left"
 			rm -rf "${LOCKS:?}"/* 2>/dev/null
 		fi

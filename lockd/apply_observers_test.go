@@ -11,7 +11,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestOnChangeOrigins checks that OnChange callbacks get the origin of the local call that caused

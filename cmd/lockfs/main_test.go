@@ -14,7 +14,7 @@ func TestMain(m *testing.M) {
 }
 
 // TestScripts runs the command-line test scripts that need no mount. Those that need one are in
-// tests/cli.
+// tests/e2e/cli.
 func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata",

@@ -138,10 +138,10 @@ stage() {
 	build "$1" "$usr/bin/lockfs"
 	ln -s ../bin/lockfs "$usr/sbin/mount.lockfs"
 	install -m 644 fs/ioc/lockfs.h "$usr/include"
-	sed 's,/usr/local/bin/,/usr/bin/,' examples/lockfs.service >"$usr/lib/systemd/system/lockfs.service"
-	install -m 644 examples/{locks.mount,wait-for-lockfs.service} "$usr/lib/systemd/system"
-	install -D -m 644 examples/lockfs.preset "$usr/lib/systemd/system-preset/90-lockfs.preset"
-	install -m 755 examples/lockfs-path-generator "$usr/lib/systemd/system-generators"
+	sed 's,/usr/local/bin/,/usr/bin/,' examples/systemd/lockfs.service >"$usr/lib/systemd/system/lockfs.service"
+	install -m 644 examples/systemd/{locks.mount,wait-for-lockfs.service} "$usr/lib/systemd/system"
+	install -D -m 644 examples/systemd/lockfs.preset "$usr/lib/systemd/system-preset/90-lockfs.preset"
+	install -m 755 examples/systemd/lockfs-path-generator "$usr/lib/systemd/system-generators"
 
 	"$work/lockfs" man "$2/man"
 	for page in "$2"/man/*; do gzip -9n <"$page" >"$usr/share/man/man${page##*.}/${page##*/}.gz"; done
@@ -150,10 +150,10 @@ stage() {
 	"$work/lockfs" completion fish >"$usr/share/fish/vendor_completions.d/lockfs.fish"
 
 	# Keep the manual's directory structure, so that its relative links still work.
-	git ls-files -z '*.md' examples | tar --create --null --files-from=- | tar --extract --no-same-owner --no-same-permissions --directory="$usr/share/doc/lockfs"
+	git ls-files -z '*.md' cmd/manual/images examples | tar --create --null --files-from=- | tar --extract --no-same-owner --no-same-permissions --directory="$usr/share/doc/lockfs"
 	install -m 644 LICENSE "$usr/share/doc/lockfs/copyright"
 
-	install -m 644 examples/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides} "$2"
+	install -m 644 examples/systemd/lockfs.toml cmd/packaging/{nfpm.yaml,lintian-overrides} "$2"
 	changelog lockfs "$2"
 	cp -r cmd/packaging/scripts "$2"
 }

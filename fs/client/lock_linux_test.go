@@ -16,7 +16,7 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // onViews runs a test three times, each time in a fresh directory: in the lock view, in the posix

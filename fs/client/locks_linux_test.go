@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/fs/client"
-	"github.com/lockfs/lockfs/tests/fixture"
-	"github.com/lockfs/lockfs/tests/harness"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 func init() {

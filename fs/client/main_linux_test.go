@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/harness"
+	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 // The tests and examples find the mounts at these paths. They run in a child process of

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func receive(free <-chan struct{}) bool {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/released"
+	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // releasedState is a client for the state machine of a released version. That state machine runs in

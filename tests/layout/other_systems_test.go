@@ -15,7 +15,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestClientHasTheSameAPIEverywhere checks that fs/client compiles for macOS and Windows, and that

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // The number of steps in TestHostsSwapAddresses, and its timeouts.

@@ -8,7 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
 
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // startIdleCluster starts a cluster whose leader has an idle pipeline to each follower. The leader

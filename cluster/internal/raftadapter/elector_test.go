@@ -20,8 +20,8 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/wire"
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
 // must fails the test if err is not nil.

@@ -32,7 +32,7 @@ func TestLibrariesAreThoseThatWereRead(t *testing.T) {
 
 func TestEachCorrectionHasItsTest(t *testing.T) {
 	var tests strings.Builder
-	for _, dir := range []string{"../..", "../../../tests/cluster"} {
+	for _, dir := range []string{"../..", "../../../tests/e2e/cluster"} {
 		must(t, filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
 			if strings.HasSuffix(path, "_test.go") {
 				tests.WriteString(readFile(t, path))

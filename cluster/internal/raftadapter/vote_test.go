@@ -8,7 +8,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // The stable store keys under which raft records its last vote.

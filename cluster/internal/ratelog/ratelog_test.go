@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestRepeatedWarningsAreRateLimited(t *testing.T) {

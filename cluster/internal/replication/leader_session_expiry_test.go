@@ -13,7 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // expirerTest wraps a SessionExpirer for testing. It applies each proposal to a state immediately,

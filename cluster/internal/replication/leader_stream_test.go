@@ -18,7 +18,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/ratelog"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // fakeStream is a follower's Forward stream, with the test acting as the leader.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestUnknownSnapshotStopsTheNode checks that a snapshot written by a newer version is a fatal

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
 // TestStreamLayerWaitsForADaemon checks that dialing a daemon that is down succeeds as soon as the

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/fs"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestOnlyLongHostListIsCached(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
-	"github.com/lockfs/lockfs/tests/faketime"
-	"github.com/lockfs/lockfs/tests/fixture"
+	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // A grandchild that has the lock's descriptor must be found as an heir, even if its parent has

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 // TestChangedDirs repeatedly changes two directories. Each must be invalidated once in every

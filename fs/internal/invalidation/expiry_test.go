@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 const cacheTime = 10 * time.Second

@@ -10,7 +10,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/quota"
-	"github.com/lockfs/lockfs/tests/faketime"
+	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
 func TestNodeIDsAreForgotten(t *testing.T) {

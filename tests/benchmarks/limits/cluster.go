@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/lockfs/lockfs/tests/loopaddr"
+	"github.com/lockfs/lockfs/tests/support/loopaddr"
 	"golang.org/x/sys/unix"
 )
 

@@ -1,0 +1,212 @@
+// Tests of fs/node. tests/e2e/apps runs them with the mount point in $M. The tests in contract() run on
+// the mount and on FakeLocks, so that the two cannot drift apart.
+import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
+import { once } from "node:events";
+import fs from "node:fs";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { BusyError, FakeLocks, keyName, LockError, Locks, LockTimeoutError, LostError } from "../../../../fs/node/lockfs.js";
+
+process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
+
+async function eventually(condition) {
+	while (!condition()) await sleep(5); // The Go test has the time limit.
+}
+
+const aborted = (signal) => signal.aborted || once(signal, "abort");
+
+const isFree = (locks, key, options) => locks.using(key, { timeout: 0, ...options }, () => true).catch((error) => {
+	assert.ok(error instanceof BusyError, error);
+	return false;
+});
+
+test("keys match the vectors", () => {
+	const vectors = JSON.parse(fs.readFileSync(new URL("../../../../fs/client/testdata/keys.json", import.meta.url)));
+	assert.deepEqual(vectors.map((v) => keyName(v.key)), vectors.map((v) => v.name));
+	assert.deepEqual([keyName(-1234), keyName(1234n)], ["-1234", "1234"]);
+});
+
+test("bad keys are refused", () => {
+	for (const key of [undefined, null, {}, true, 1.5, 2 ** 53]) assert.throws(() => keyName(key), TypeError);
+	for (const key of ["", "\ud800"]) assert.throws(() => keyName(key), RangeError);
+});
+
+function contract(it) {
+	it("an exclusive lock excludes only its key", async ({ locks }) => {
+		const lock = await locks.acquire("a");
+		assert.deepEqual([await isFree(locks, "a"), await isFree(locks, "a", { shared: true }), await isFree(locks, "b")], [false, false, true]);
+		await Promise.all([lock.release(), lock.release()]);
+		assert.ok(await isFree(locks, "a"));
+	});
+
+	it("shared locks exclude only writers", ({ locks }) => locks.using("a", { shared: true }, async () => {
+		await locks.using("a", { shared: true }, async (lock) => {
+			assert.equal(await isFree(locks, "a"), false);
+			assert.equal(lock.token, 0n);
+			await assert.rejects(lock.setValue("x"), /shared/);
+		});
+	}));
+
+	it("a timeout also applies behind another waiter", async ({ locks }) => {
+		const lock = await locks.acquire("a");
+		await assert.rejects(locks.acquire("a", { timeout: 50 }), LockTimeoutError);
+		const patient = locks.using("a", () => "granted");
+		await assert.rejects(locks.acquire("a", { timeout: 50 }), LockTimeoutError);
+		await lock.release();
+		assert.equal(await patient, "granted");
+	});
+
+	it("bad arguments are refused", async ({ locks }) => {
+		for (const options of [{ timeout: -1 }, { timeout: NaN }, { timeout: "5" }, { timeout: 2 ** 31 }, { ttl: 0 }]) {
+			await assert.rejects(locks.acquire("a", options), RangeError);
+		}
+		await assert.rejects(locks.using("a", {}), TypeError);
+		for (const options of [300, { retryCount: 0 }]) {
+			await assert.rejects(locks.using("a", options, () => {}), /TypeError: the options can be/);
+		}
+	});
+
+	it("an error of the callback releases the lock", async ({ locks }) => {
+		await assert.rejects(locks.using("a", () => Promise.reject(new URIError())), URIError);
+		assert.ok(await isFree(locks, "a"));
+	});
+
+	it("a value is kept only on request", async ({ locks, keeper }) => {
+		for (const value of [Buffer.alloc(256000, "0123456"), Buffer.from("short"), Buffer.alloc(0)]) {
+			for (const each of [locks, keeper]) {
+				const lock = await each.acquire("a");
+				await lock.setValue(value);
+				assert.ok(lock.value.equals(value));
+				await lock.release();
+				await assert.rejects(lock.setValue("after the release"), LockError);
+				const next = await each.using("a", { shared: true }, (lock) => lock.value);
+				assert.ok(next.equals(each === keeper ? value : Buffer.alloc(0)));
+			}
+		}
+	});
+
+	it("a TTL loses the lock", async ({ locks, dir }) => {
+		const lock = await locks.acquire("a", { ttl: dir ? 2000 : 50 }); // time to notice the grant
+		assert.ok((await locks.using("a", ({ token }) => token)) > lock.token);
+		await aborted(lock.signal);
+		assert.ok(lock.signal.reason instanceof LostError);
+		await assert.rejects(lock.setValue("stale"), LostError);
+		await assert.rejects(lock.release(), LostError);
+	});
+
+	it("a loss has the callback's error as its cause", async ({ locks, revoke }) => {
+		const cause = new URIError();
+		await assert.rejects(locks.using("a", () => {
+			revoke("a");
+			throw cause;
+		}), { name: "LostError", cause });
+	});
+
+	it("200 requests wait for one key, and leave the thread pool free", async ({ locks }) => {
+		const { signal } = new AbortController();
+		const tokens = [];
+		const first = await locks.acquire("a");
+		const all = Array.from({ length: 200 }, () => locks.using("a", { signal }, async ({ token }) => {
+			const seen = tokens.length;
+			await fs.promises.stat("/");
+			tokens[seen] = token;
+		}));
+		await locks.using("b", (lock) => lock.setValue("x"));
+		assert.equal(tokens.length, 0);
+		await first.release();
+		await Promise.all(all);
+		assert.equal(tokens.length, 200);
+		assert.ok(tokens.every((token, i) => token > (tokens[i - 1] ?? first.token)));
+	});
+
+	it("200 requests wait for 200 keys", async ({ locks }) => {
+		const held = await Promise.all(Array.from({ length: 200 }, (_, key) => locks.acquire(key)));
+		const all = held.map((lock, key) => locks.using(key, ({ token }) => token > lock.token));
+		await locks.using("b", () => fs.promises.stat("/"));
+		await Promise.all(held.map((lock) => lock.release()));
+		assert.ok((await Promise.all(all)).every(Boolean));
+	});
+
+	it("cancellation at any moment leaves no lock", async ({ locks }) => {
+		await assert.rejects(locks.acquire("a", { signal: AbortSignal.abort() }), { name: "AbortError" });
+		for (let i = 0; i < 100; i++) {
+			const stop = new AbortController();
+			const work = locks.using("a", { signal: stop.signal }, async ({ signal }) => {
+				await aborted(signal);
+				throw signal.reason;
+			});
+			const rejected = assert.rejects(work, { name: "AbortError" });
+			for (let turn = 0; turn < i; turn++) await new Promise(setImmediate);
+			if (i % 4 === 0) await sleep(i / 10);
+			stop.abort();
+			await rejected;
+		}
+		await locks.using("a", () => {});
+	});
+
+	it("a leader campaigns again after a loss", async ({ locks, revoke }) => {
+		let terms = 0;
+		assert.equal(await locks.lead("a", async ({ signal }) => {
+			if (++terms > 1) return terms;
+			revoke("a");
+			await aborted(signal);
+		}), 2);
+	});
+
+	it("a leader passes on the loss of another lock", ({ locks, revoke }) => {
+		return assert.rejects(locks.lead("a", () => locks.using("b", () => revoke("b"))), /b: the lock was lost/);
+	});
+
+	it("a signal ends a campaign", ({ locks }) => locks.using("a", async () => {
+		await assert.rejects(locks.lead("a", { signal: AbortSignal.timeout(20) }, assert.fail), { name: "TimeoutError" });
+	}));
+}
+
+contract((name, body) => test(`fake: ${name}`, () => {
+	const locks = new FakeLocks();
+	return body({ locks, keeper: new FakeLocks({ keepValues: true }), revoke: (key) => locks.revoke(key) });
+}));
+
+function descriptorsBelow(dir) {
+	return fs.readdirSync("/proc/self/fd").filter((fd) => {
+		try {
+			return fs.readlinkSync(`/proc/self/fd/${fd}`).startsWith(dir);
+		} catch {
+			return false; // closed meanwhile
+		}
+	});
+}
+
+const mounted = (name, body) => test(`mounted: ${name}`, async () => {
+	const top = fs.mkdtempSync(`${process.env.M}/node`);
+	const dir = `${top}/new/orders`;
+	const revoke = (key) => execFileSync(process.env.BIN, ["revoke", `${dir}/${key}`]);
+	await body({ dir, locks: new Locks(dir), keeper: new Locks(`${top}/kept`, { keepValues: true }), revoke });
+	await eventually(() => descriptorsBelow(top).length === 0 && fs.readdirSync(dir).length === 0);
+});
+
+contract(mounted);
+
+mounted("cancellation withdraws the request", ({ locks, dir }) => locks.using("a", async () => {
+	const stop = new AbortController();
+	const rejected = assert.rejects(locks.acquire("a", { signal: stop.signal }), { name: "AbortError" });
+	await eventually(() => descriptorsBelow(dir).length === 2);
+	stop.abort();
+	await rejected;
+	await eventually(() => descriptorsBelow(dir).length === 1);
+}));
+
+mounted("a removed directory is created again", async ({ locks, dir }) => {
+	fs.rmdirSync(dir);
+	assert.ok(await isFree(locks, "a"));
+});
+
+mounted("a failed commit keeps the old value", async ({ keeper }) => {
+	await keeper.using("a", async (lock) => {
+		await lock.setValue("old value");
+		await assert.rejects(lock.setValue(Buffer.alloc(300000)), { code: "EFBIG" });
+	});
+	assert.equal(await keeper.using("a", ({ value }) => value.toString()), "old value");
+});

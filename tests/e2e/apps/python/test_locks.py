@@ -1,0 +1,323 @@
+"""Tests of fs/python. tests/e2e/apps runs them with the mount point in $M.
+
+The tests in Contract run on the mount and on FakeLocks, so that the two cannot drift apart.
+"""
+
+import asyncio
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from unittest import mock
+
+import lockfs
+
+VECTORS = Path(__file__).parents[4] / "fs/client/testdata/keys.json"
+
+
+def eventually(condition):
+    while not condition():  # The Go test has the time limit.
+        time.sleep(0.005)
+
+
+def is_free(locks, key, **options):
+    try:
+        with locks.lock(key, timeout=0, **options):
+            return True
+    except lockfs.BusyError:
+        return False
+
+
+class Keys(unittest.TestCase):
+    def test_vectors(self):
+        vectors = json.loads(VECTORS.read_text())
+        self.assertEqual([lockfs.key_name(v["key"]) for v in vectors], [v["name"] for v in vectors])
+
+    def test_integer_is_its_digits(self):
+        self.assertEqual(lockfs.key_name(-1234), "-1234")
+
+    def test_bad_keys_are_refused(self):
+        for key in (None, True, 1.5, b"a"):
+            self.assertRaises(TypeError, lockfs.key_name, key)
+        for key in ("", "\ud800"):
+            self.assertRaises(ValueError, lockfs.key_name, key)
+
+
+class Contract:
+    def setUp(self):
+        self.locks = self.make_locks()
+
+    def test_exclusive_lock_excludes_only_its_key(self):
+        with self.locks.lock("a"):
+            self.assertFalse(is_free(self.locks, "a"))
+            self.assertFalse(is_free(self.locks, "a", shared=True))
+            self.assertTrue(is_free(self.locks, "b"))
+        self.assertTrue(is_free(self.locks, "a"))
+
+    def test_shared_locks_exclude_only_writers(self):
+        with self.locks.lock("a", shared=True) as lock, self.locks.lock("a", shared=True):
+            self.assertFalse(is_free(self.locks, "a"))
+            self.assertEqual(lock.token, 0)
+            self.assertRaisesRegex(lockfs.LockError, "shared", lock.set_value, b"x")
+
+    def test_timeout(self):
+        with self.locks.lock("a"):
+            with self.assertRaises(TimeoutError) as caught, self.locks.lock("a", timeout=0.05):
+                pass
+        self.assertIsInstance(caught.exception, lockfs.LockTimeoutError)
+        self.assertTrue(is_free(self.locks, "a"))
+
+    def test_bad_arguments_are_refused(self):
+        for options in ({"timeout": -1}, {"timeout": float("nan")}, {"ttl": 0}):
+            self.assertRaises(ValueError, self.locks.lock, "a", **options)
+        request = self.locks.lock("a", timeout=float("inf"))
+        with request:
+            self.assertRaises(RuntimeError, request.__enter__)
+            self.assertFalse(is_free(self.locks, "a"))
+
+    def test_error_in_the_block_releases_the_lock(self):
+        with self.assertRaises(KeyError), self.locks.lock("a"):
+            raise KeyError
+        self.assertTrue(is_free(self.locks, "a"))
+
+    def test_value_is_kept_only_on_request(self):
+        large = bytes(range(256)) * 1000
+        for locks, keeps in ((self.locks, False), (self.make_locks(keep_values=True), True)):
+            for value in (large, b"short", b""):
+                with locks.lock("a") as lock:
+                    lock.set_value(value)
+                    self.assertEqual(lock.value, value)
+                with locks.lock("a", shared=True) as lock:
+                    self.assertEqual(lock.value, value if keeps else b"")
+        self.assertRaises(lockfs.LockError, lock.set_value, b"after the release")
+
+    def test_ttl_loses_the_lock(self):
+        with self.assertRaises(lockfs.LostError), self.locks.lock("a", ttl=self.ttl) as lock:
+            with self.locks.lock("a") as successor:
+                self.assertGreater(successor.token, lock.token)
+            lock.lost.wait()
+            self.assertRaises(lockfs.LostError, lock.set_value, b"stale")
+            reached_end = True
+        self.assertTrue(reached_end)
+
+    def test_loss_has_the_blocks_error_as_its_cause(self):
+        with self.assertRaises(lockfs.LostError) as caught, self.locks.lock("a"):
+            self.revoke("a")
+            raise KeyError
+        self.assertIsInstance(caught.exception.__cause__, KeyError)
+
+    def test_200_threads_wait_for_one_key(self):
+        tokens = []
+
+        def work(_):
+            with self.locks.lock("a") as lock:
+                seen = len(tokens)
+                time.sleep(0.001)
+                tokens[seen:] = [lock.token]
+
+        with ThreadPoolExecutor(200) as pool:
+            with self.locks.lock("a"):
+                results = pool.map(work, range(200))
+                eventually(lambda: self.waiters("a") == 200)
+            list(results)
+        self.assertEqual(len(tokens), 200)
+        self.assertEqual(tokens, sorted(set(tokens)))
+
+    def test_signal_cancels_a_wait(self):
+        def interrupt():
+            eventually(lambda: self.waiters("a") == 1)
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        with self.locks.lock("a"):
+            threading.Thread(target=interrupt).start()
+            with self.assertRaises(KeyboardInterrupt), self.locks.lock("a"):
+                pass
+            self.assertEqual(self.waiters("a"), 0)
+
+    def test_leader_campaigns_again_after_a_loss(self):
+        tokens = []
+
+        def work(lock):
+            tokens.append(lock.token)
+            if len(tokens) == 1:
+                self.revoke("a")
+                lock.lost.wait()
+            return len(tokens)
+
+        self.assertEqual(self.locks.lead("a", work), 2)
+        self.assertLess(*tokens)
+
+    def test_leader_passes_on_the_loss_of_another_lock(self):
+        def work(_):
+            with self.locks.lock("b"):
+                self.revoke("b")
+
+        self.assertRaisesRegex(lockfs.LostError, "b: ", self.locks.lead, "a", work)
+
+    async def test_200_tasks_wait_for_one_key(self):
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))
+        tokens = []
+
+        async def work():
+            async with self.locks.lock("a") as lock:
+                seen = len(tokens)
+                await asyncio.to_thread(time.sleep, 0.001)
+                tokens[seen:] = [lock.token]
+
+        async with self.locks.lock("a"):
+            tasks = [asyncio.create_task(work()) for _ in range(200)]
+            await asyncio.to_thread(eventually, lambda: self.waiters("a") == 200)
+            self.assertLess(threading.active_count(), 30)
+            async with self.locks.lock("b") as other:
+                await other.aset_value(b"x")
+                self.assertEqual(other.value, b"x")
+        await asyncio.gather(*tasks)
+        self.assertEqual(len(tokens), 200)
+        self.assertEqual(tokens, sorted(set(tokens)))
+
+    async def hold(self, key, **options):
+        async with self.locks.lock(key, **options):
+            await asyncio.Event().wait()
+
+    async def test_async_timeout_and_try_lock(self):
+        async with self.locks.lock("a"):
+            with self.assertRaises(lockfs.LockTimeoutError):
+                await self.hold("a", timeout=0.05)
+            with self.assertRaises(lockfs.BusyError):
+                await self.hold("a", timeout=0)
+
+    async def test_cancellation_withdraws_the_request(self):
+        async with self.locks.lock("a"):
+            task = asyncio.create_task(self.hold("a"))
+            await asyncio.to_thread(eventually, lambda: self.waiters("a") == 1)
+            task.cancel()
+            await asyncio.to_thread(eventually, lambda: self.waiters("a") == 0)
+        self.assertTrue(task.cancelled())
+
+    async def test_cancellation_at_any_moment_leaves_no_lock(self):
+        for i in range(100):
+            task = asyncio.create_task(self.hold("a"))
+            await asyncio.sleep(i / 20000)
+            task.cancel()
+            await asyncio.wait([task])
+            self.assertTrue(task.cancelled())
+        async with self.locks.lock("a"):
+            pass
+
+    async def test_loss_cancels_the_block_but_not_the_task(self):
+        with self.assertRaises(lockfs.LostError):
+            await self.hold("a", ttl=self.ttl)
+        await asyncio.sleep(0)
+        if sys.version_info >= (3, 11):
+            self.assertEqual(asyncio.current_task().cancelling(), 0)
+
+    async def test_async_leader_campaigns_again_after_a_loss(self):
+        tokens = []
+
+        async def work(lock):
+            tokens.append(lock.token)
+            if len(tokens) == 1:
+                self.revoke("a")
+                await asyncio.Event().wait()
+            return len(tokens)
+
+        self.assertEqual(await self.locks.alead("a", work), 2)
+
+
+class Fake(Contract, unittest.IsolatedAsyncioTestCase):
+    make_locks = lockfs.FakeLocks
+    ttl = 0.05
+
+    def revoke(self, key):
+        self.locks.revoke(key)
+
+    def waiters(self, key):
+        return sum(not file.token for file in list(self.locks._queues.get(key, [])))
+
+    def test_needs_nothing_of_linux(self):
+        program = """if True:
+            import asyncio, os, select, sys
+            sys.platform, sys.modules["fcntl"] = "win32", None
+            del os.register_at_fork, os.pread, select.epoll, select.poll, select.POLLIN
+            import lockfs
+            with lockfs.FakeLocks().lock("a") as lock:
+                print(lock.token)
+            lockfs.Locks("/locks/orders")
+        """
+        result = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
+        self.assertEqual(result.stdout, "1\n")
+        self.assertIn("NotMountedError: lockfs needs Linux", result.stderr)
+
+
+class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
+    ttl = 2  # even a busy machine notices the grant before then
+
+    def setUp(self):
+        self.top = Path(tempfile.mkdtemp(dir=os.environ["M"]))
+        self.dir = self.top / "new/False"
+        super().setUp()
+
+    def tearDown(self):
+        def has_no_descriptors():
+            paths = [os.path.realpath(fd) for fd in Path("/proc/self/fd").iterdir()]
+            return not any(path.startswith(str(self.top)) for path in paths)
+
+        eventually(has_no_descriptors)
+        eventually(lambda: not os.listdir(self.dir))
+
+    def make_locks(self, keep_values=False):
+        return lockfs.Locks(self.top / f"new/{keep_values}", keep_values=keep_values)
+
+    def revoke(self, key):
+        subprocess.check_output([os.environ["BIN"], "revoke", self.dir / key])
+
+    def waiters(self, key):
+        return int(os.getxattr(self.dir / key, "user.lockfs.waiters"))
+
+    def test_removed_directory_is_created_again(self):
+        self.dir.rmdir()
+        self.assertTrue(is_free(self.locks, "a"))
+
+    def test_failed_commit_keeps_the_old_value(self):
+        locks = self.make_locks(keep_values=True)
+        with locks.lock("a") as lock:
+            self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
+            lock.set_value(b"old value")
+            self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
+        with locks.lock("a") as lock:
+            with mock.patch("os.ftruncate", wraps=os.ftruncate) as ftruncate:
+                ftruncate.side_effect = [KeyboardInterrupt, mock.DEFAULT]
+                self.assertRaises(KeyboardInterrupt, lock.set_value, b"new")
+        with locks.lock("a") as lock:
+            self.assertEqual(lock.value, b"old value")
+
+    def test_forked_child_has_only_its_own_locks(self):
+        program = """if True:
+            import lockfs, os, sys
+            locks = lockfs.Locks(sys.argv[1])
+            with locks.lock("a"):
+                if os.fork() == 0:
+                    sys.exit()
+                os.wait()
+                assert os.getxattr(sys.argv[1] + "/a", "user.lockfs.holders") == b"1"
+                with locks.lock("b"):
+                    if os.fork():
+                        os._exit(0)
+                    with locks.lock("a"), locks.lock("b"):
+                        print("granted", flush=True)
+                    os._exit(0)
+        """
+        output = subprocess.check_output([sys.executable, "-Wignore", "-c", program, self.dir])
+        self.assertEqual(output, b"granted\n")
+
+
+if __name__ == "__main__":
+    unittest.main()

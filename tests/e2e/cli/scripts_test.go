@@ -1,0 +1,126 @@
+package cli
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/rogpeppe/go-internal/testscript"
+
+	"github.com/lockfs/lockfs/cmd/cli"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+func TestMain(m *testing.M) {
+	if strings.HasSuffix(os.Args[0], ".test") { // otherwise this binary is acting as lockfs
+		harness.EnterMountNamespace()
+		harness.UseLongSessions()
+	}
+	main := func() { os.Exit(cli.Main()) }
+	testscript.Main(m, map[string]func(){"lockfs": main, "mount.lockfs": main})
+}
+
+// scriptTimeout limits the duration of one script.
+const scriptTimeout = 5 * time.Minute
+
+// TestScripts runs testdata/*.txtar. In a script, `daemon start` mounts three views: `lock` at $M,
+// `posix` at $P and `dlmfs` at $D. $DATA is the data directory.
+func TestScripts(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	bin := publicBinary(t)
+	hosts, err := filepath.Abs("testdata/hosts.sh") // for scripts with several hosts
+	if err != nil {
+		t.Fatal(err)
+	}
+	examples, err := filepath.Abs("../../../examples")
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	testscript.Run(t, testscript.Params{
+		Dir: "testdata",
+		Setup: func(env *testscript.Env) error {
+			mounts, err := os.MkdirTemp(bin, "mounts")
+			if err == nil {
+				err = os.Chmod(mounts, 0o755)
+			}
+			if err != nil {
+				return err
+			}
+
+			d := &daemon{dir: env.WorkDir, mounts: mounts, path: env.Getenv("PATH")}
+			env.Values["daemon"] = d
+			env.Defer(d.kill)
+			env.Setenv("M", d.point("lock"))
+			env.Setenv("P", d.point("posix"))
+			env.Setenv("D", d.point("dlmfs"))
+			env.Setenv("DATA", d.data())
+			env.Setenv("SHELL", "/bin/sh")
+			env.Setenv("PUBLIC", bin)
+			env.Setenv("HOSTS", hosts)
+			env.Setenv("EXAMPLES", examples)
+			timer := time.AfterFunc(scriptTimeout, d.kill)
+			env.Defer(func() { timer.Stop() })
+			return nil
+		},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){
+			"daemon": func(ts *testscript.TestScript, neg bool, args []string) {
+				if neg || len(args) == 0 {
+					ts.Fatalf("usage: daemon start|stop|kill [FLAGS]")
+				}
+				ts.Check(ts.Value("daemon").(*daemon).control(args[0], args[1:]))
+			},
+			"exits": exits,
+		},
+	})
+}
+
+// publicBinary copies this binary, as lockfs, to a new directory where other users can execute it,
+// and returns the directory.
+func publicBinary(t *testing.T) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "lockfs-cli")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	// Copy it in a child process. If this process had the file open for writing, a parallel test's
+	// child could inherit the descriptor and cause ETXTBSY.
+	if out, err := exec.Command("install", self, filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
+		t.Fatalf("cannot copy the test binary: %v: %s", err, out)
+	}
+	return dir
+}
+
+// exits runs a command and checks its exit code: exits CODE COMMAND [ARG…].
+func exits(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) < 2 {
+		ts.Fatalf("usage: exits CODE COMMAND [ARG…]")
+	}
+	want, err := strconv.Atoi(args[0])
+	ts.Check(err)
+	got := 0
+	if err := ts.Exec(args[1], args[2:]...); err != nil {
+		var exit *exec.ExitError
+		if !errors.As(err, &exit) {
+			ts.Fatalf("%v", err)
+		}
+		got = exit.ExitCode()
+	}
+	if got != want {
+		ts.Fatalf("%v exits %d, want %d", args[1:], got, want)
+	}
+}

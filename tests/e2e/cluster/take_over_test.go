@@ -1,0 +1,31 @@
+package cluster
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+// TestTakenOverUnderLoadOfOtherHosts reloads each daemon in turn while clients on all hosts
+// increment one counter. No increment fails or is lost.
+func TestTakenOverUnderLoadOfOtherHosts(t *testing.T) {
+	t.Parallel()
+	// Use the default session TTL, which is long, because a reload must finish within a quarter of
+	// it.
+	c := harness.StartCluster(t, harness.ClusterOptions{})
+	var clients []*clientproc.Process
+	for _, d := range c.Hosts {
+		clients = append(clients, clientproc.Start(t, "count", d.LockMount, "counter"))
+	}
+	for round := range harness.Rounds(9) {
+		clientproc.WaitForMoreLines(t, 4, clients...)
+		c.Hosts[round%len(c.Hosts)].TakeOver()
+	}
+	var history counterHistory
+	for _, p := range clients {
+		p.Stop()
+		history.record(t, "counter", p.MustEnd("stopped"))
+	}
+	history.check(t, c.Hosts[0])
+}

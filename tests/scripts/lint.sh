@@ -1,0 +1,62 @@
+#!/usr/bin/env bash
+# make lint: runs the linters on all Go, Python and JavaScript code, including the tests, and the
+# type checkers on the Python and Node.js packages. It installs them first.
+#
+#   tests/scripts/lint.sh              all languages
+#   tests/scripts/lint.sh LANGUAGE…    only these: go, python, js
+set -u
+cd "$(dirname "$0")/../.." || exit 1
+. tests/scripts/tools.bash
+
+# sources PATTERN…: lists the files of the checkout, including those that are not committed yet.
+sources() { git ls-files --cached --others --exclude-standard "$@"; }
+
+# Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
+lint_go() {
+	local version=2.12.2
+	# The linter caches findings with their absolute paths, and later reads those files to apply its
+	# exclusions. With a shared cache, findings from a deleted checkout would make this run fail.
+	export GOLANGCI_LINT_CACHE=$tools/linter-cache
+	if conda_install "linter-$version" golangci-lint "golangci-lint=$version"; then
+		"$tools/linter-$version/bin/golangci-lint" run ./...
+	else
+		go run "github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v$version" run ./...
+	fi
+}
+
+# Debian has no ruff, so without micromamba flake8 checks the rules that the two have in common.
+lint_python() {
+	local ruff=0.16.9 mypy=2.3.0 bin files status=0
+	mapfile -t files < <(sources '*.py')
+	if conda_install "ruff-$ruff-mypy-$mypy" mypy "ruff=$ruff" "mypy=$mypy"; then
+		bin=$tools/ruff-$ruff-mypy-$mypy/bin
+		"$bin/ruff" check --quiet --no-cache --config tests/scripts/linters/ruff.toml "${files[@]}" || status=1
+	else
+		bin=/usr/bin
+		apt_install flake8 mypy || return
+		"$bin/flake8" --max-line-length 100 --select E4,E501,E7,E9,F "${files[@]}" || status=1
+	fi
+	"$bin/mypy" --strict --no-error-summary --cache-dir "$tools/mypy-cache" fs/python/lockfs tests/e2e/apps/python/typed.py && return $status
+}
+
+lint_js() {
+	local modules=$tools/js/node_modules files status=0
+	mapfile -t files < <(sources '*.js' '*.cjs' '*.mjs')
+	install_node || return
+	if ! cmp -s tests/scripts/linters/package-lock.json "$tools/js/installed.json"; then
+		mkdir -p "$tools/js" && cp tests/scripts/linters/package{,-lock}.json "$tools/js" &&
+			(cd "$tools/js" && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json installed.json) || return
+	fi
+	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
+	"$modules/.bin/tsc" --project tests/scripts/linters && return $status
+}
+
+[ $# -gt 0 ] || set -- python js go
+failed=0
+for language; do
+	case $language in
+	go | python | js) "lint_$language" || failed=1 ;;
+	*) echo "no linter for $language; there are: go, python, js" >&2; exit 2 ;;
+	esac
+done
+exit $failed
