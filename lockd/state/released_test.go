@@ -50,6 +50,7 @@ var stepEdits = map[released.Version][]released.Edit{
 	},
 	released.V05: {exportSpentSteps},
 	released.V06: {exportSpentSteps},
+	released.V07: {exportSpentSteps},
 }
 
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `

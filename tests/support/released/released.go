@@ -31,8 +31,9 @@ var (
 	V04 = Version{Name: "0.4", Level: 4, commit: "80f718877719d4d1b2131cff6c7704f2ebb705d2"}
 	V05 = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
 	V06 = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
+	V07 = Version{Name: "0.7", Level: 5, commit: "6a6dc58c30b97217fd43f7591b47f191bb613ce2"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06} // oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06, V07} // oldest first
 	Last = All[len(All)-1]
 )
 
