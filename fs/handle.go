@@ -223,10 +223,12 @@ func (h *handle) checkRead(owner uint64) syscall.Errno {
 	switch {
 	case h.permissions&permission.Read == 0:
 		return syscall.EACCES
-	case h.isLost(owner), h.fs.host.CheckLease() != nil:
+	case h.isLost(owner):
 		return syscall.EIO
-	case ownMode && mode == queue.None:
+	case ownMode && mode == queue.None: // a request keeps waiting without a lease
 		return h.notGrantedErrno()
+	case h.fs.host.CheckLease() != nil:
+		return syscall.EIO
 	case ownMode && !mode.Reads():
 		return syscall.EACCES
 	}
