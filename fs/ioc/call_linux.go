@@ -116,8 +116,19 @@ func ReadEntries(fd int, next uint32) (Entries, error) {
 // LeaseOf returns the time left on the lease of the host that serves the descriptor. If grace is
 // not 0, the call also sets the holder's grace period; see [Lease].
 func LeaseOf(fd int, grace time.Duration) (Lease, error) {
+	return callLease(fd, Lease{Grace: grace})
+}
+
+// IsDraining reports whether the daemon that serves the descriptor is shutting down; see [Lease].
+// Daemons before version 0.8 return EINVAL.
+func IsDraining(fd int) (bool, error) {
+	l, err := callLease(fd, Lease{AsksDrain: true})
+	return l.Draining, err
+}
+
+func callLease(fd int, l Lease) (Lease, error) {
 	b := make([]byte, LeaseSize)
-	Lease{Grace: grace}.Encode(b)
+	l.Encode(b)
 	if err := call(fd, CmdLease, b); err != nil {
 		return Lease{}, err
 	}

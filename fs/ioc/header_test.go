@@ -32,6 +32,7 @@ int main(void) {
 	printf("%u %u %d %d %zu %zu %d %d\n", (unsigned)LOCKFS_IOC_END_PERSISTENCE, (unsigned)LOCKFS_IOC_UPDATE, LOCKFS_PERSISTENT, LOCKFS_ADOPT,
 		sizeof(struct lockfs_update), sizeof(struct lockfs_update_file), LOCKFS_SETS_VALUE, LOCKFS_CHECKS_GENERATION);
 	printf("%u %zu %d\n", (unsigned)LOCKFS_IOC_LEASE, offsetof(struct lockfs_lease, state), LOCKFS_THIS_HOST);
+	printf("%zu %d %d\n", offsetof(struct lockfs_lease, flags), LOCKFS_LEASE_ASK_DRAIN, LOCKFS_LEASE_DRAINING);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_RELEASE, offsetof(struct lockfs_request, task));
 	printf("%d %d\n", LOCKFS_IVCLOSE, LOCKFS_NODLCKTIME);
 	printf("%u %zu\n", (unsigned)LOCKFS_IOC_ENTRIES, offsetof(struct lockfs_entries, text));
@@ -55,6 +56,7 @@ int main(void) {
 		fmt.Sprintln(uint32(Async), uint32(Overflow), uint32(Failed), uint32(LostLock), uint32(ViewDlmfs), MaxMode) +
 		fmt.Sprintln(CmdEndPersistence, CmdUpdate, uint32(Persistent), uint32(Adopt), updateHead, fileUpdateHead, setsValue, checksGeneration) +
 		fmt.Sprintln(CmdLease, 32, uint32(ThisHost)) +
+		fmt.Sprintln(36, leaseAskDrain, leaseDraining) +
 		fmt.Sprintln(CmdRelease, 44) +
 		fmt.Sprintln(uint32(IvClose), uint32(NoDlckTime)) +
 		fmt.Sprintln(CmdEntries, entriesHead) +

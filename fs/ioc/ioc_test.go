@@ -42,7 +42,7 @@ func TestRoundTrip(t *testing.T) {
 		Info{Ino: 1, Generation: 2, Token: 3, Since: 4, Mode: 6, Wanted: 4, View: ViewDlmfs, State: Converting, Flags: Async, Valid: true, Notices: 9, Path: "/a/b"},
 		Check{Verdict: Stands, Token: 6, Text: "lockfs1:…"},
 		Alone{Alone: true},
-		Lease{Grace: NoGrace, Left: 2, SessionTTL: 3, Session: 4, State: Held},
+		Lease{Grace: NoGrace, Left: 2, SessionTTL: 3, Session: 4, State: Held, AsksDrain: true, Draining: true},
 		Terms{Op: Reclaim, Flags: NoBAST, Key: 1 << 63, Time: 2, Note: "why", Status: KeyRevoked, Left: 3, SessionTTL: 4},
 	} {
 		b := bytes.Repeat([]byte{0xff}, codecs[i].size)
@@ -79,7 +79,7 @@ func TestMalformed(t *testing.T) {
 		{"verdict", 5, edit(Check{}, TextSize, 0, 9)},
 		{"alone 2", 6, edit(Alone{}, AloneSize, 0, 2)},
 		{"padding of alone", 6, edit(Alone{true}, AloneSize, 4, 1)},
-		{"padding of lease", 7, edit(Lease{}, LeaseSize, 36, 1)},
+		{"flags of lease", 7, edit(Lease{}, LeaseSize, 36, 4)},
 		{"key without a time", 8, edit(Terms{Op: SetTerms}, TermsSize, 8, 1)},
 		{"check without a key", 8, edit(Terms{}, TermsSize, 0, byte(CheckKey))},
 		{"note too long", 8, edit(Terms{Op: SetTerms}, TermsSize, 45, 2)},

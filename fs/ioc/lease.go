@@ -29,7 +29,20 @@ type Lease struct {
 	SessionTTL time.Duration // out
 	Session    uint64        // out: the host's current session, or 0 if it has none
 	State      State         // out: Held, LostLock, or Unlocked for all other states
+
+	// AsksDrain asks the daemon to fill in Draining. It is optional because programs written for
+	// older versions reject a reply with unknown flags. Daemons before version 0.8 return EINVAL.
+	AsksDrain bool
+	// Draining is set in the reply if the daemon is shutting down and waits for its locks to be
+	// released. A holder that would otherwise keep its lock indefinitely should release it.
+	Draining bool
 }
+
+// The bits of the flags field in struct lockfs_lease.
+const (
+	leaseAskDrain = 1 << 0
+	leaseDraining = 1 << 1
+)
 
 // DecodeLease decodes and validates the argument of CmdLease. b must have LeaseSize bytes.
 func DecodeLease(b []byte) (Lease, error) {
@@ -40,9 +53,12 @@ func DecodeLease(b []byte) (Lease, error) {
 		Grace: time.Duration(order.Uint64(b)), Left: time.Duration(order.Uint64(b[8:])),
 		SessionTTL: time.Duration(order.Uint64(b[16:])), Session: order.Uint64(b[24:]), State: State(order.Uint32(b[32:])),
 	}
-	if l.Grace < NoGrace || order.Uint32(b[36:]) != 0 {
-		return Lease{}, malformed("lease with a grace of %d ns, or padding that is not zero", l.Grace)
+	flags := order.Uint32(b[36:])
+	if l.Grace < NoGrace || flags&^(leaseAskDrain|leaseDraining) != 0 {
+		return Lease{}, malformed("lease with a grace of %d ns and flags %#x", l.Grace, flags)
 	}
+	l.AsksDrain = flags&leaseAskDrain != 0
+	l.Draining = flags&leaseDraining != 0
 	return l, nil
 }
 
@@ -54,5 +70,13 @@ func (l Lease) Encode(b []byte) {
 	order.PutUint64(b[16:], uint64(l.SessionTTL))
 	order.PutUint64(b[24:], l.Session)
 	order.PutUint32(b[32:], uint32(l.State))
-	order.PutUint32(b[36:], 0)
+
+	var flags uint32
+	if l.AsksDrain {
+		flags |= leaseAskDrain
+	}
+	if l.Draining {
+		flags |= leaseDraining
+	}
+	order.PutUint32(b[36:], flags)
 }

@@ -184,7 +184,15 @@ struct lockfs_lease {
 	__u64 session_ttl_ns; /* out */
 	__u64 session;        /* out */
 	__u32 state;          /* out: LOCKFS_HELD, LOCKFS_LOST_LOCK or LOCKFS_UNLOCKED */
-	__u32 pad;
+	union {
+		__u32 flags; /* in and out; must be 0 before version 0.8 (EINVAL) */
+		__u32 pad;
+	};
+};
+
+enum lockfs_lease_flags {
+	LOCKFS_LEASE_ASK_DRAIN = 1 << 0, /* in: report LOCKFS_LEASE_DRAINING */
+	LOCKFS_LEASE_DRAINING = 1 << 1,  /* out: the daemon is shutting down, and waits for its locks */
 };
 
 /* Reads many files in an open directory below .lockfs/held or .lockfs/waiting in one call. It may
