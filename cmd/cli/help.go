@@ -128,8 +128,10 @@ func topicsOf(cmd *cobra.Command) []string {
 		return []string{"settings", "install"}
 	case "invite", "join", "init", "leave", "hosts", "cert", "keygen":
 		return []string{"cluster"}
-	case "upgrade", "reload", "snapshot":
+	case "upgrade", "reload":
 		return []string{"upgrading"}
+	case "snapshot":
+		return []string{"backup"}
 	case "status", "ready":
 		return []string{"monitoring"}
 	case "watchdog":

@@ -30,6 +30,9 @@ func snapshotSaveCommand() *cobra.Command {
 or replaced only once the snapshot is complete, verified and on disk, and is readable only by its
 owner. You must be root or the daemon's user.
 
+If FILE is -, the snapshot goes to standard output, and the summary (or --json) to standard error.
+Check the exit code before you rely on the output, because a failure leaves it incomplete.
+
 With --data-dir or --config, save contacts the daemon that uses the data directory, even if it is
 still waiting for its cluster and has no mount yet. If no daemon is using the directory, save reads
 it without modifying it, so you can rescue the data of a stopped host or a dead machine's disk.
@@ -38,7 +41,8 @@ A host that cannot reach a quorum does not know which of its latest changes the 
 that case, save reads the log to the end and tells you so: the snapshot contains everything that the
 host had received, possibly including changes that failed.`,
 		Example: `  lockfs snapshot save /backup/locks.snap
-  lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap`,
+  lockfs snapshot save --data-dir /var/lib/lockfs /backup/locks.snap
+  ssh host1 sudo lockfs snapshot save - > locks.snap`,
 		Args: argumentCount(1, 1, "FILE"),
 		Annotations: exitCodes("0   success", "64  usage error", "65  permission denied, or the data was written by a newer version of lockfs",
 			"66  the data directory cannot be read", "69  no daemon responds", "73  FILE cannot be written",
@@ -50,9 +54,9 @@ host had received, possibly including changes that failed.`,
 	asJSON := jsonFlag(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if old, err := os.Lstat(args[0]); err == nil && !old.Mode().IsRegular() {
-			return &exit.Error{Op: op, Path: args[0], What: "not a regular file, and save would replace it with one",
-				Do: "pass a regular file or a new name, not a link, directory, device or pipe", Code: exit.NoCreate}
+		name := args[0]
+		if err := checkSnapshotTarget(op, name, cmd.OutOrStdout()); err != nil {
+			return err
 		}
 
 		var source snapshotSource
@@ -72,7 +76,16 @@ host had received, possibly including changes that failed.`,
 			}
 		}
 
-		info, err := saveSnapshot(args[0], source)
+		var info storage.SnapshotInfo
+		var err error
+		summary := cmd.OutOrStdout()
+		if name == standardStream {
+			name = "standard output"
+			summary = cmd.ErrOrStderr()
+			info, err = streamSnapshot(cmd.OutOrStdout(), source)
+		} else {
+			info, err = saveSnapshot(name, source)
+		}
 		known := (*exit.Error)(nil)
 		switch {
 		case errors.As(err, &known):
@@ -82,20 +95,32 @@ host had received, possibly including changes that failed.`,
 		case err != nil:
 			return createError(op, err)
 		case *asJSON:
-			return output.JSON(cmd.OutOrStdout(), info)
+			return output.JSON(summary, info)
 		}
 
-		output.Linef(cmd.OutOrStdout(), "%s: entry %d of cluster %s, %d files and directories", args[0], info.Index, info.Cluster, info.Nodes)
+		output.Linef(summary, "%s: entry %d of cluster %s, %d files and directories", name, info.Index, info.Cluster, info.Nodes)
 		if rest := info.LeftOut; rest != nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "It ends before entry %d, which triggers a bug in this version of lockfs. Commands left out: %d.\n"+
+			fmt.Fprintf(summary, "It ends before entry %d, which triggers a bug in this version of lockfs. Commands left out: %d.\n"+
 				"A host that did not hit the bug may have confirmed them to its programs.\n", rest.Index, rest.Commands)
 		} else if end := info.LogEnd; end != nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "It contains this host's entire log: entry %d of term %d. Without a majority, the host cannot\n"+
+			fmt.Fprintf(summary, "It contains this host's entire log: entry %d of term %d. Without a majority, the host cannot\n"+
 				"tell whether its cluster has accepted the last changes.\n", end.Index, end.Term)
 		}
 		return nil
 	}
 	return cmd
+}
+
+// checkSnapshotTarget returns an error if a snapshot should not be saved under the given name.
+func checkSnapshotTarget(op, name string, stdout io.Writer) error {
+	if name == standardStream {
+		return refuseTerminal(op, "standard output", stdout)
+	}
+	if old, err := os.Lstat(name); err == nil && !old.Mode().IsRegular() {
+		return &exit.Error{Op: op, Path: name, What: "not a regular file, and save would replace it with one",
+			Do: "pass a regular file, a new name, or - for standard output", Code: exit.NoCreate}
+	}
+	return nil
 }
 
 // A snapshotSource writes a snapshot to w. It returns an *exit.Error if the snapshot is
@@ -138,6 +163,25 @@ func saveFromDirectory(op, dir string) snapshotSource {
 		}
 		return &exit.Error{Op: op, Path: dir, What: strings.TrimPrefix(err.Error(), "lockfs: "), Code: code}
 	}
+}
+
+// streamSnapshot writes a snapshot to w, and verifies it on the way. It uses no temporary file,
+// because a container may have nowhere to put one.
+func streamSnapshot(w io.Writer, write snapshotSource) (storage.SnapshotInfo, error) {
+	fromSource, toVerifier := io.Pipe()
+	written := make(chan error, 1)
+	go func() {
+		defer toVerifier.Close()
+		written <- write(io.MultiWriter(w, toVerifier))
+	}()
+
+	info, verifyErr := storage.VerifySnapshot(fromSource)
+	// Let the source finish, because its error explains more than a truncated snapshot does.
+	_, _ = io.Copy(io.Discard, fromSource)
+	if err := <-written; err != nil {
+		return info, err
+	}
+	return info, verifyErr
 }
 
 // saveSnapshot saves a snapshot in the named file. It writes a temporary file in the same

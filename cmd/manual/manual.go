@@ -34,7 +34,7 @@ func Groups() []Group {
 	return []Group{
 		{"Start", readPages("tutorial", "faq")},
 		{"Use", readPages("cron", "concepts", "running", "locks", "applications", "values", "views")},
-		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "troubleshooting")},
+		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "backup", "troubleshooting")},
 		{"Look up", readPages("settings", "monitoring", "reference")},
 		{"Change the code", readPages("design", "tests", "speed")},
 	}

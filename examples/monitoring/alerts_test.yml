@@ -237,7 +237,7 @@ tests:
                 description: >-
                   The two hosts may grant the same lock. The differs-from line of lockfs status
                   names the other host.
-                  See "Upgrade, backup and recovery" in the manual.
+                  See "Backup, restore and recovery" in the manual.
 
   - name: LockfsTreeNearlyFull
     interval: 1m
@@ -434,4 +434,4 @@ tests:
                 description: >-
                   Some hosts run a version of lockfs that supports a higher format level than the
                   cluster uses. Run lockfs upgrade to see which hosts are blocking it.
-                  See "Upgrade, backup and recovery" in the manual.
+                  See "Reload, upgrade and downgrade" in the manual.
