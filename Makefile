@@ -42,7 +42,7 @@ quick: ## build, run gofmt and vet, run the tests of the pure packages, and smok
 	@tests/scripts/quick.sh
 
 .PHONY: test
-test: ## run all checks and tests as CI does; installs dependencies (as root) and allows no skips
+test: ## run all checks and tests that this machine can run; installs dependencies (as root on Debian)
 	@tests/scripts/all.sh
 
 .PHONY: help

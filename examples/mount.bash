@@ -1,6 +1,7 @@
 # Source this file from bash. It starts hosts for run.sh and demo.sh, with their data and mounts in
 # a temporary directory inside the checkout.
 #
+#   lockfs_check_machine  fails, and says what to do, if FUSE or a program is missing
 #   lockfs_up [N]         builds lockfs, unless LOCKFS_BIN names a binary, and starts N hosts (default 1) named a, b, c. Sets LOCKS, the
 #                         mount of a, and lockfs_dir, where HOST/locks is the mount of HOST. Adds lockfs to PATH.
 #   lockfs_start HOST     starts a host, or restarts it after lockfs_kill
@@ -15,16 +16,41 @@ lockfs_needs() {
 		shift 2
 	done
 	[ ${#missing[@]} = 0 ] && return
-	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || { echo "needs: apt install ${missing[*]}" >&2; return 1; }
+	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || {
+		echo "needs these packages: ${missing[*]} (on Debian: sudo apt install ${missing[*]})" >&2
+		return 1
+	}
 	{ apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}"; } >/dev/null
+}
+
+# lockfs_may_mount: succeeds if this process has CAP_SYS_ADMIN, or can gain it through fusermount3.
+lockfs_may_mount() {
+	local cap_sys_admin=21 capabilities
+	capabilities=$(awk '$1 == "CapBnd:" { print $2 }' /proc/self/status)
+	((0x$capabilities >> cap_sys_admin & 1))
+}
+
+lockfs_check_machine() {
+	local container='start a container with --device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined'
+	if [ ! -c /dev/fuse ]; then
+		echo "needs Linux with FUSE, but there is no /dev/fuse; run sudo modprobe fuse, or $container" >&2
+		return 1
+	elif ! (: <>/dev/fuse) 2>/dev/null; then
+		echo "needs FUSE, but may not open /dev/fuse; run sudo chmod 666 /dev/fuse, or $container" >&2
+		return 1
+	elif ! lockfs_may_mount; then
+		echo "needs permission to mount a FUSE file system; $container" >&2
+		return 1
+	fi
+	local programs=(getfattr attr flock util-linux inotifywait inotify-tools)
+	[ "$(id -u)" = 0 ] || programs+=(fusermount3 fuse3)
+	lockfs_needs "${programs[@]}"
 }
 
 declare -A lockfs_pid lockfs_args lockfs_killed
 
 lockfs_up() {
 	local hosts=${1:-1} host i
-	lockfs_needs getfattr attr flock util-linux inotifywait inotify-tools || return 1
-	[ "$(id -u)" = 0 ] || lockfs_needs fusermount3 fuse3 || return 1
 	lockfs_top=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 	lockfs_dir=$(mktemp -d "$lockfs_top/demo.XXXXXX") || return 1
 	trap 'lockfs_down >/dev/null 2>&1' EXIT

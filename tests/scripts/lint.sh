@@ -3,13 +3,15 @@
 # type checkers on the Python and Node.js packages. It installs them first.
 #
 #   tests/scripts/lint.sh              all languages
-#   tests/scripts/lint.sh LANGUAGE…    only these: go, python, js
+#   tests/scripts/lint.sh LANGUAGE…    only these
+#   tests/scripts/lint.sh --list       print the languages
+#
+# The exit code is 1 for findings, and otherwise 77 if a linter cannot be installed here.
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/scripts/tools.bash
 
-# sources PATTERN…: lists the files of the checkout, including those that are not committed yet.
-sources() { git ls-files --cached --others --exclude-standard "$@"; }
+languages=(python js go)
 
 # Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
 lint_go() {
@@ -27,7 +29,7 @@ lint_go() {
 # Debian has no ruff, so without micromamba flake8 checks the rules that the two have in common.
 lint_python() {
 	local ruff=0.16.9 mypy=2.3.0 bin files status=0
-	mapfile -t files < <(sources '*.py')
+	mapfile -t files < <(list_sources '*.py')
 	if conda_install "ruff-$ruff-mypy-$mypy" mypy "ruff=$ruff" "mypy=$mypy"; then
 		bin=$tools/ruff-$ruff-mypy-$mypy/bin
 		"$bin/ruff" check --quiet --no-cache --config tests/scripts/linters/ruff.toml "${files[@]}" || status=1
@@ -41,7 +43,7 @@ lint_python() {
 
 lint_js() {
 	local modules=$tools/js/node_modules files status=0
-	mapfile -t files < <(sources '*.js' '*.cjs' '*.mjs')
+	mapfile -t files < <(list_sources '*.js' '*.cjs' '*.mjs')
 	install_node || return
 	if ! cmp -s tests/scripts/linters/package-lock.json "$tools/js/installed.json"; then
 		mkdir -p "$tools/js" && cp tests/scripts/linters/package{,-lock}.json "$tools/js" &&
@@ -51,12 +53,22 @@ lint_js() {
 	"$modules/.bin/tsc" --project tests/scripts/linters && return $status
 }
 
-[ $# -gt 0 ] || set -- python js go
-failed=0
+if [ "${1:-}" = --list ]; then
+	echo "${languages[*]}"
+	exit
+fi
+[ $# -gt 0 ] || set -- "${languages[@]}"
+exit_code=0
 for language; do
-	case $language in
-	go | python | js) "lint_$language" || failed=1 ;;
-	*) echo "no linter for $language; there are: go, python, js" >&2; exit 2 ;;
+	if [[ " ${languages[*]} " != *" $language "* ]]; then
+		echo "no linter for $language; there are: ${languages[*]}" >&2
+		exit 2
+	fi
+	"lint_$language"
+	case $? in
+	0) ;;
+	77) [ $exit_code = 1 ] || exit_code=77 ;;
+	*) exit_code=1 ;;
 	esac
 done
-exit $failed
+exit $exit_code

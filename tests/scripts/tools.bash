@@ -1,16 +1,31 @@
-# Installs the programs that tests/scripts/all.sh and tests/scripts/lint.sh need. Source it at the top of the
-# checkout. Programs that don't come from apt go to build/tools.
+# Installs the programs that the tests and linters need. Source it at the top of the checkout.
+# Programs that don't come from apt go to build/tools.
 tools=$PWD/build/tools
 export PATH=$tools/nodejs/bin:$PATH
 mkdir -p "$tools"
 # Some npm packages contain Go files. A go.mod hides them from `go list ./...`.
 [ -e "$tools/go.mod" ] || echo 'module tools' >"$tools/go.mod"
 
+# cannot_run REASON: fails with the exit code that make test counts as a skip.
+cannot_run() {
+	echo "$1" >&2
+	return 77
+}
+
 # apt_install PACKAGE…: installs any of the packages that are missing, which requires root.
 apt_install() {
-	local missing=() p
-	for p; do dpkg -s "$p" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$p"); done
-	[ ${#missing[@]} = 0 ] || { apt-get update -q && DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}"; }
+	local missing=() package
+	for package; do
+		dpkg -s "$package" 2>/dev/null | grep -q '^Status: .* installed$' || missing+=("$package")
+	done
+	[ ${#missing[@]} -gt 0 ] || return 0
+	if [ "$(id -u)" != 0 ] || ! command -v apt-get >/dev/null; then
+		cannot_run "needs root and apt to install: ${missing[*]}"
+		return
+	fi
+	apt-get update -q
+	DEBIAN_FRONTEND=noninteractive apt-get install -q -y --no-install-recommends "${missing[@]}" ||
+		cannot_run "apt could not install: ${missing[*]}"
 }
 
 # conda_install DIR PROGRAM PACKAGE…: installs conda-forge's packages in build/tools/DIR, unless
@@ -26,4 +41,41 @@ install_node() {
 	command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) >= 20 ? 0 : 1)' && return
 	conda_install nodejs npm nodejs=20 || apt_install nodejs npm || return
 	hash -r
+}
+
+# install_test_programs installs what the tests need, and prepares FUSE.
+install_test_programs() {
+	apt_install make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
+		inotify-tools util-linux iproute2 procps perl ruby dash bindfs curl jq \
+		python3 python3-pip python3-setuptools python3-wheel || return
+	[ "$(id -u)" != 0 ] || prepare_fuse
+	install_node || return
+	unpack_prometheus || return
+	apt_install chromium
+}
+
+# In a container these commands may fail. The tests that need FUSE are then skipped, and say why.
+prepare_fuse() {
+	[ -e /dev/fuse ] || modprobe fuse || mknod /dev/fuse c 10 229
+	mountpoint -q /sys/fs/fuse/connections || mount -t fusectl fusectl /sys/fs/fuse/connections
+}
+
+# unpack_prometheus extracts prometheus and promtool from the Debian package. Installing the package
+# would start a server.
+unpack_prometheus() (
+	command -v prometheus && command -v promtool && return
+	cd "$tools" || return
+	apt-get download -q -o APT::Sandbox::User=root prometheus || cannot_run "cannot download Debian's package prometheus" || return
+	dpkg-deb --fsys-tarfile prometheus_*.deb | tar -x --strip-components=3 ./usr/bin/prometheus ./usr/bin/promtool || return
+	rm prometheus_*.deb
+)
+
+# list_sources [PATTERN…]: lists the project's files whose paths match a pattern, by default all. It
+# does not use git, so that it also works in a source archive.
+list_sources() {
+	local pattern
+	for pattern in "${@:-*}"; do
+		find . -type d \( -name .git -o -name build -o -name 'demo.*' -o -name __pycache__ -o -name node_modules -o -name .venv \) -prune \
+			-o -type f -path "./$pattern" -print
+	done | cut -c3- | sort
 }

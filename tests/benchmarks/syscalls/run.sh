@@ -6,6 +6,7 @@
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../../examples/mount.bash"
+lockfs_check_machine || exit 1
 lockfs_up || exit 1
 
 original=$lockfs_dir/original

@@ -1,9 +1,9 @@
-// Tally summarizes the output of `go test -json`. It prints the output of failed and skipped tests,
-// followed by a line with three numbers: how many tests passed, failed and were skipped, including
-// subtests. A package that fails without a failing test, because it does not build or crashes,
-// counts as one failure.
+// Tally shows the progress of `go test -json`. It prints a line for each package, and the output of
+// failed tests. It also appends the result of each test and subtest to a file, in the format that
+// results.bash describes. A package that fails without a failing test, because it does not build or
+// crashes, counts as one failure.
 //
-//	go test -json ./... | tally
+//	go test -json ./... | tally RESULTS
 package main
 
 import (
@@ -11,38 +11,59 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"log"
 	"maps"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
+	"time"
 )
 
 // An event is one line of `go test -json` output.
 type event struct {
 	Action, Package, Test, Output string
+	Time                          time.Time
+	Elapsed                       float64 // seconds
 }
 
 // keptLines is how many lines to show from each end of a long output. The beginning matters too,
 // because the reason for a failure may be followed by a daemon's stack dump.
 const keptLines = 150
 
-// A tally counts test results, and buffers the output of tests that have not finished yet.
+// progressPeriod is how often a package that is still running gets a line of output.
+const progressPeriod = 30 * time.Second
+
+// A tally follows the packages of one run of go test.
 type tally struct {
-	out                     io.Writer
-	passed, failed, skipped int
-	outputs                 map[string]map[string][]string // by package and test; "" is the package itself
-	hasFailedTest           map[string]bool                // by package
+	out, results io.Writer
+	packages     map[string]*packageRun
+}
+
+// A packageRun counts a package's results, and buffers the output of its unfinished tests.
+type packageRun struct {
+	name      string
+	counts    map[string]int      // by result: pass, fail or skip
+	outputs   map[string][]string // by test; "" is the package itself
+	lastShown time.Time
 }
 
 func main() {
-	if err := summarize(os.Stdin, os.Stdout); err != nil {
-		fmt.Fprintln(os.Stderr, "tally:", err)
-		os.Exit(1)
+	if len(os.Args) != 2 {
+		log.Fatal("usage: go test -json ./... | tally RESULTS")
+	}
+	results, err := os.OpenFile(os.Args[1], os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o666)
+	if err != nil {
+		log.Fatal(err)
+	}
+	t := &tally{out: os.Stdout, results: results}
+	if err := t.read(os.Stdin); err != nil {
+		log.Fatal(err)
 	}
 }
 
-func summarize(in io.Reader, out io.Writer) error {
-	t := &tally{out: out, outputs: map[string]map[string][]string{}, hasFailedTest: map[string]bool{}}
+func (t *tally) read(in io.Reader) error {
+	t.packages = map[string]*packageRun{}
 	lines := bufio.NewScanner(in)
 	lines.Buffer(nil, 1<<20)
 	for lines.Scan() {
@@ -52,41 +73,101 @@ func summarize(in io.Reader, out io.Writer) error {
 		}
 		t.add(e)
 	}
-	fmt.Fprintln(out, t.passed, t.failed, t.skipped)
 	return lines.Err()
 }
 
 func (t *tally) add(e event) {
-	if t.outputs[e.Package] == nil {
-		t.outputs[e.Package] = map[string][]string{}
+	p := t.packages[e.Package]
+	if p == nil {
+		p = &packageRun{
+			name:      strings.TrimPrefix(e.Package, "github.com/lockfs/lockfs/"),
+			counts:    map[string]int{},
+			outputs:   map[string][]string{},
+			lastShown: e.Time,
+		}
+		t.packages[e.Package] = p
 	}
-	tests := t.outputs[e.Package]
-	switch {
-	case e.Action == "build-output":
+
+	switch e.Action {
+	case "build-output":
 		fmt.Fprint(t.out, e.Output)
-	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
-		tests[e.Test] = append(tests[e.Test], e.Output)
-	case e.Test == "" && e.Action == "fail":
-		for _, test := range slices.Backward(slices.Sorted(maps.Keys(tests))) { // unfinished when the package failed
-			t.show(tests[test])
+	case "output":
+		if !strings.HasPrefix(e.Output, "=== ") {
+			p.outputs[e.Test] = append(p.outputs[e.Test], e.Output)
 		}
-		if !t.hasFailedTest[e.Package] {
-			t.failed++
+	case "pass", "fail", "skip":
+		if e.Test == "" {
+			t.finishPackage(p, e)
+		} else {
+			t.finishTest(p, e)
 		}
-	case e.Test == "":
-	case e.Action == "pass":
-		t.passed++
-		delete(tests, e.Test)
-	case e.Action == "fail":
-		t.failed++
-		t.hasFailedTest[e.Package] = true
-		t.show(tests[e.Test])
-		delete(tests, e.Test)
-	case e.Action == "skip":
-		t.skipped++
-		t.show(tests[e.Test])
-		delete(tests, e.Test)
 	}
+}
+
+func (t *tally) finishTest(p *packageRun, e event) {
+	reason := ""
+	switch e.Action {
+	case "fail":
+		t.show(p.outputs[e.Test])
+	case "skip":
+		reason = skipReason(p.outputs[e.Test])
+	}
+	delete(p.outputs, e.Test)
+	p.counts[e.Action]++
+	fmt.Fprintf(t.results, "%s\t%s %s\t%s\n", e.Action, p.name, e.Test, reason)
+
+	if e.Time.Sub(p.lastShown) >= progressPeriod {
+		p.lastShown = e.Time
+		fmt.Fprintf(t.out, "      %-48s %s so far\n", p.name, p.describeCounts())
+	}
+}
+
+func (t *tally) finishPackage(p *packageRun, e event) {
+	status := "ok"
+	switch {
+	case e.Action == "fail":
+		status = "FAIL"
+		for _, unfinished := range slices.Backward(slices.Sorted(maps.Keys(p.outputs))) {
+			t.show(p.outputs[unfinished])
+		}
+		if p.counts["fail"] == 0 {
+			fmt.Fprintf(t.results, "fail\t%s\t\n", p.name)
+		}
+	case len(p.counts) == 0: // the package has no tests
+		return
+	case p.counts["pass"] == 0:
+		status = "skip"
+	}
+	fmt.Fprintf(t.out, "%-5s %-40s %4.0f s  %s\n", status, p.name, e.Elapsed, p.describeCounts())
+}
+
+func (p *packageRun) describeCounts() string {
+	text := fmt.Sprintf("%d passed", p.counts["pass"])
+	if n := p.counts["fail"]; n > 0 {
+		text += fmt.Sprintf(", %d failed", n)
+	}
+	if n := p.counts["skip"]; n > 0 {
+		text += fmt.Sprintf(", %d skipped", n)
+	}
+	return text
+}
+
+// messageStart matches the first line that a call such as t.Skip prints.
+var messageStart = regexp.MustCompile(`^\s+\w+\.go:\d+: (.*)`)
+
+// skipReason returns the message in a skipped test's output that starts with "needs", or else the
+// last one.
+func skipReason(output []string) string {
+	message := "no reason given"
+	for _, line := range output {
+		if match := messageStart.FindStringSubmatch(line); match != nil {
+			message = match[1]
+		}
+		if strings.HasPrefix(message, "needs ") {
+			break
+		}
+	}
+	return message
 }
 
 func (t *tally) show(lines []string) {

@@ -12,7 +12,8 @@ func TestSummarize(t *testing.T) {
 {"Action":"output","Package":"b","Test":"Dies","Output":"panic\n"}
 {"Action":"pass","Package":"a","Test":"Good"}
 {"Action":"fail","Package":"a","Test":"Bad"}
-{"Action":"output","Package":"a","Test":"Left","Output":"needs root\n"}
+{"Action":"output","Package":"a","Test":"Left","Output":"    a_test.go:7: needs root\n"}
+{"Action":"output","Package":"a","Test":"Left","Output":"    a_test.go:9: cleaning up\n"}
 {"Action":"skip","Package":"a","Test":"Left"}
 {"Action":"fail","Package":"a"}
 {"Action":"fail","Package":"b"}
@@ -21,9 +22,23 @@ func TestSummarize(t *testing.T) {
 {"Action":"fail","Package":"c"}
 go: complaint
 `
-	const want = "wrong\nneeds root\npanic\nsyntax error\ngo: complaint\n1 3 1\n"
-	var out strings.Builder
-	if err := summarize(strings.NewReader(in), &out); err != nil || out.String() != want {
-		t.Errorf("summary = %q (%v), want %q", &out, err, want)
+	const wantOut = `wrong
+FAIL  a                                           0 s  1 passed, 1 failed, 1 skipped
+panic
+FAIL  b                                           0 s  0 passed
+syntax error
+FAIL  c                                           0 s  0 passed
+go: complaint
+`
+	const wantResults = "pass\ta Good\t\nfail\ta Bad\t\nskip\ta Left\tneeds root\nfail\tb\t\nfail\tc\t\n"
+	var out, results strings.Builder
+	if err := (&tally{out: &out, results: &results}).read(strings.NewReader(in)); err != nil {
+		t.Fatal(err)
+	}
+	if out.String() != wantOut {
+		t.Errorf("output = %q, want %q", &out, wantOut)
+	}
+	if results.String() != wantResults {
+		t.Errorf("results = %q, want %q", &results, wantResults)
 	}
 }

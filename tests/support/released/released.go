@@ -4,11 +4,9 @@
 package released
 
 import (
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -65,9 +63,8 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 func (v Version) Checkout(t testing.TB, patterns ...string) string {
 	t.Helper()
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
-	if out, err := run(top, "git", "cat-file", "-e", v.commit+"^{commit}"); err != nil {
-		t.Skipf("the released version, commit %.7s, is not in the history of this checkout, so the present version cannot be compared "+
-			"with it; get the whole history with git fetch --unshallow (%s)", v.commit, out)
+	if _, err := run(top, "git", "cat-file", "-e", v.commit+"^{commit}"); err != nil {
+		t.Skip("needs the git history, to build earlier releases; use a full clone, or run git fetch --unshallow")
 	}
 	archive := filepath.Join(dir, "released.tar")
 	mustRun(t, top, "git", append([]string{"archive", "-o", archive, v.commit}, patterns...)...)
@@ -142,15 +139,12 @@ func (v Version) sources(t testing.TB) string {
 // keep the build fast:
 //   - With -trimpath, the temporary directory is not part of the cache key, so later runs reuse
 //     the compiled packages.
-//   - The release's own packages are not optimized, because optimizing them would take longer than
-//     running the tests.
 //   - GOFLAGS is left unchanged, so the dependencies have the same cache keys as in the tests' own
 //     build and are not compiled again.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
 	defer takeTurn(t).Close()
-	mustRun(t, dir, "go", "build", fmt.Sprint("-p=", runtime.NumCPU()), "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w",
-		"-gcflags=github.com/lockfs/lockfs/...=-N -l -dwarf=false", "-o", "released", main)
+	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w", "-o", "released", main)
 	return filepath.Join(dir, "released")
 }
 
@@ -180,11 +174,10 @@ func copyFile(t testing.TB, from, to string) {
 	}
 }
 
-// run runs a command with module downloads disabled, and returns its trimmed output. The GOGC and
-// GOMAXPROCS settings minimize the compiler's CPU time.
+// run runs a command with module downloads disabled, and returns its trimmed output.
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off", "GOGC=400", "GOMAXPROCS=1")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }

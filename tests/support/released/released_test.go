@@ -11,6 +11,7 @@ import (
 // compete for CPU with the timing-sensitive tests that use these binaries.
 func TestProgramsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
+	builds[V06.Name] = V06.BuildProgram // the last release without the alias option create
 	for _, v := range Tested {
 		builds[v.Name] = v.BuildProgram
 	}
