@@ -128,6 +128,9 @@ func (h *handle) releaseMemory() {
 	if h.notices != nil {
 		h.notices.queue = nil
 		h.updateNoticesCharge()
+		if member := h.notices.feedMember; member != nil {
+			member.Leave()
+		}
 	}
 }
 

@@ -76,6 +76,9 @@ type AliasHandover struct {
 	Parent    uint64 // Parent, Name and UID are set for the create option
 	Name      string
 	UID       uint32
+	Grace     time.Duration
+	FeedID    uint64
+	Tag       uint64
 }
 
 // ControlNodeHandover describes a node below .lockfs in a handover. The new daemon needs it because
@@ -93,7 +96,12 @@ type FileHandover struct {
 	Stream   *virtualfile.StreamHandover
 	Command  *controldir.CommandHandover
 	Snapshot *controldir.SnapshotHandover
+	Feed     *FeedHandover
 }
+
+// FeedHandover passes an open feed to the new daemon during a reload. Version 0.7 turns it into an
+// empty file, and the end of file tells its program that the feed is gone.
+type FeedHandover struct{ ID uint64 }
 
 // HandleHandover is the exported state of a handle, that is, an open file in the tree.
 type HandleHandover struct {
@@ -121,6 +129,8 @@ type HandleHandover struct {
 	DroppedNotices uint64
 	Blocking       bool
 	FailedErrno    int // error of a failed asynchronous request
+
+	FeedID, Tag uint64 // a FeedID of 0 means no feed
 }
 
 // BatchHandover passes a handle's uncommitted writes to the new daemon during a reload.

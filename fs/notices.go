@@ -5,6 +5,7 @@ import (
 	"unsafe"
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -25,6 +26,7 @@ type notices struct {
 	requestErr error // why an asynchronous request failed, leaving no lock
 
 	pollWaiters conn.PollWaiters
+	feedMember  *feed.Member // nil unless the lock was requested with a feed
 }
 
 // maxNotices is the number of notices that are kept for a handle.
@@ -133,6 +135,10 @@ func (h *handle) Notice(n notice.Notice) {
 		h.notices.add(n)
 	default:
 		h.notices.add(n)
+	}
+	isOutcome := n.Kind == notice.Granted || n.Kind == notice.Failed || n.Kind == notice.Lost
+	if isOutcome && h.notices.feedMember != nil {
+		h.notices.feedMember.NoteChange()
 	}
 	h.updateNoticesCharge()
 	h.noticesMu.Unlock()

@@ -5,6 +5,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/feed"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
@@ -34,6 +35,9 @@ var finishedValue = []byte{0}
 // that stat(2) reports. As a result, sendfile(2) fails on virtual files, and programs fall back to
 // read(2).
 func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.ReadResult, fuse.Status) {
+	if file, ok := f.handles.get(in.Fh).(*feed.Feed); ok && !isPageRead(in) {
+		return f.readFeed(cancel, in, file, buf)
+	}
 	if !isPageRead(in) {
 		defer f.awaitInvalidations(&in.InHeader, cancel)
 	}

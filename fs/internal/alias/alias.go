@@ -4,6 +4,7 @@ package alias
 
 import (
 	"cmp"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
@@ -24,6 +25,9 @@ type Alias struct {
 	Flags     ioc.Flags     // see flagOptions
 	Wait      time.Duration // lock timeout; 0 waits forever, negative is a try-lock
 	TTL       time.Duration // the lock is lost this long after the grant; 0: never
+	Grace     time.Duration // the holder promises to stop this soon after a loss; 0: no promise
+	FeedID    uint64        // the feed to open (Events) or to report to (Lock); 0: none
+	Tag       uint64        // identifies the request in its feed
 }
 
 // Setting is the value of a boolean alias option: on ("=1"), off ("=0"), or unset if the option was
@@ -92,8 +96,12 @@ func Parse(name string) (base string, a Alias, errno syscall.Errno) {
 }
 
 // parseOptions parses the comma-separated options of an alias and reports whether they are valid.
-// Only lock aliases take options, and each option may appear once.
+// Each option may appear once. Only lock aliases take options, except that events takes feed=.
 func (a *Alias) parseOptions(options string) bool {
+	if id, isFeed := strings.CutPrefix(options, "feed="); isFeed && a.Kind == Events {
+		a.FeedID = parseID(id)
+		return a.FeedID != 0
+	}
 	if a.Kind != Lock {
 		return false
 	}
@@ -106,7 +114,16 @@ func (a *Alias) parseOptions(options string) bool {
 	// to adopt, and create never makes the directory that ephemeral= would apply to.
 	hasLimitedOrphan := a.TTL != 0 && a.Flags&(ioc.Persistent|ioc.Adopt) != 0
 	createsInVain := a.Create && (a.Flags&ioc.Adopt != 0 || a.Ephemeral != Unset)
-	return !hasLimitedOrphan && !createsInVain
+	return a.hasValidFeedOptions() && !hasLimitedOrphan && !createsInVain
+}
+
+// hasValidFeedOptions reports whether a lock alias has either both feed= and tag=, or neither. A feed
+// reports only on new asynchronous requests.
+func (a *Alias) hasValidFeedOptions() bool {
+	if a.FeedID == 0 {
+		return a.Tag == 0
+	}
+	return a.Tag != 0 && a.Flags&(ioc.Async|ioc.Adopt) == ioc.Async
 }
 
 // parseOption parses one option, such as "wait=5s", and sets the corresponding field of the Alias.
@@ -120,6 +137,15 @@ func (a *Alias) parseOption(option string) bool {
 	case name == "ttl" && a.TTL == 0:
 		a.TTL, _ = parseDuration(value)
 		return a.TTL > 0
+	case name == "grace" && a.Grace == 0:
+		a.Grace, _ = parseDuration(value)
+		return a.Grace > 0
+	case name == "feed" && a.FeedID == 0:
+		a.FeedID = parseID(value)
+		return a.FeedID != 0
+	case name == "tag" && a.Tag == 0:
+		a.Tag = parseID(value)
+		return a.Tag != 0
 	case option == "ephemeral=0" && a.Ephemeral == Unset:
 		a.Ephemeral = Off
 	case option == "ephemeral=1" && a.Ephemeral == Unset:
@@ -132,6 +158,15 @@ func (a *Alias) parseOption(option string) bool {
 		return false
 	}
 	return true
+}
+
+// parseID parses a positive decimal number. It returns 0 for anything else.
+func parseID(s string) uint64 {
+	id, err := strconv.ParseUint(s, 10, 64)
+	if err != nil {
+		return 0
+	}
+	return id
 }
 
 // parseDuration parses a duration ("5", "1m30s", "250ms") without a sign.

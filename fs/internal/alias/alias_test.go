@@ -69,6 +69,18 @@ func TestParseAlias(t *testing.T) {
 		{"a@ex,,async", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,async,async", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,headque", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=7", "a", Alias{Kind: Events, FeedID: 7}, 0},
+		{"a@ex,async,feed=7,tag=8", "a", Alias{Kind: Lock, Mode: queue.EX, Flags: ioc.Async, FeedID: 7, Tag: 8}, 0},
+		{"a@ex,grace=2", "a", Alias{Kind: Lock, Mode: queue.EX, Grace: 2 * time.Second}, 0},
+		{"a@ex,grace=0", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,async,feed=7", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,async,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,async,adopt,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=0", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=18446744073709551616", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@token,feed=7", "a", Alias{}, syscall.EINVAL},
 		{"a@events,async", "a", Alias{}, syscall.EINVAL},
 		{"@ex", "", Alias{}, syscall.EINVAL},
 	} {
@@ -110,8 +122,8 @@ func FuzzAlias(f *testing.F) {
 		if base == "" || (a.Kind == Lock) != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
 			t.Fatalf("Parse(%q) returned an invalid result: base %q, alias %+v", name, base, a)
 		}
-		if a.Kind != Lock && a != (Alias{Kind: a.Kind}) {
-			t.Fatalf("Parse(%q) = %+v, but only lock aliases may have options", name, a)
+		if a.Kind != Lock && a != (Alias{Kind: a.Kind, FeedID: a.FeedID}) {
+			t.Fatalf("Parse(%q) = %+v, but only lock aliases may have options other than feed=", name, a)
 		}
 	})
 }
@@ -125,7 +137,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
-	want := slices.AppendSeq([]string{"wait=", "ttl=", "create", "ephemeral="}, maps.Keys(suffixes))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "create", "ephemeral="}, maps.Keys(suffixes))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

@@ -172,6 +172,7 @@ var operations = []operation{
 	{"list held of a directory", allButHidden, all, keeps, leaveDirLock, list("/.lockfs/held/DIR/.lock", "PR@")},
 	{"list tree", allButHidden, "posix", keeps, makeSubdirs, list("/.lockfs/tree/DIR/sub", "inner")},
 	{"events of a file", readers, aliasViews, keeps, nil, seesEvent("job@events")},
+	{"open a feed", readers, aliasViews, keeps, nil, open("job@events,feed=1", read)},
 	{"events of the tree", allButHidden, all, keeps, nil, seesEvent("/.lockfs/events")},
 	{"history", allButHidden, all, keeps, makeHistory, seesHistory},
 	{"history of a directory that was made again", nobody, all, keeps, makeHistoryOfFormerDir, seesHistory},

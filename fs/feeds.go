@@ -1,0 +1,98 @@
+package fs
+
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// This file connects handles to feeds; see package feed.
+
+// openFeed handles the OPEN of name@events,feed=ID.
+func (f *FS) openFeed(in *fuse.OpenIn, id uint64, out *fuse.OpenOut) fuse.Status {
+	file, errno := f.feeds.Open(feed.Key{UID: in.Uid, ID: id})
+	if errno != 0 {
+		return fuse.Status(errno)
+	}
+	return f.replyVirtual(in, file, out)
+}
+
+// readFeed handles the READ of a feed. A new holder must not find stale data in the kernel's caches,
+// so a grant waits for them. Other replies don't, because that can take seconds in a partition.
+func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, buf []byte) (fuse.ReadResult, fuse.Status) {
+	n, errno := file.Read(f.call(&in.InHeader, cancel), 0, buf[:min(len(buf), int(in.Size))])
+	if feed.HasGrant(buf[:n]) {
+		f.awaitKernel(&in.InHeader, cancel)
+	}
+	return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
+}
+
+// requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
+// its outcome, which takes a second if the holder's host is silent.
+func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) syscall.Errno {
+	if h.joinFeed(o.feedID, o.tag) == nil {
+		return syscall.ENXIO
+	}
+	if r.Flags&queue.NoQueue != 0 {
+		// The request cannot be repeated as in requestWithRetry, so let earlier closes finish first.
+		h.fs.awaitOtherMounts(c, r.Ino)
+	}
+	r.Opens = false
+	return errno(h.fs.host.LockAsync(c, &h.lock, r), lockCall)
+}
+
+// joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
+// feed.
+func (h *handle) joinFeed(id, tag uint64) *feed.Member {
+	file := h.fs.feeds.Find(feed.Key{UID: h.lock.OpenerUID, ID: id})
+	if file == nil {
+		return nil
+	}
+	member := file.Join(tag, h)
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	h.ensureNotices().feedMember = member
+	return member
+}
+
+// rejoinFeeds links handles to their feeds after a reload. The handover does not say what the
+// programs have read, so every request is reported again.
+func (f *FS) rejoinFeeds(files []FileHandover) {
+	for _, x := range files {
+		if x.Handle == nil || x.Handle.FeedID == 0 {
+			continue
+		}
+		h := f.handles.get(x.ID).(*handle)
+		if member := h.joinFeed(x.Handle.FeedID, x.Handle.Tag); member != nil {
+			member.NoteChange()
+		}
+	}
+}
+
+// FeedStatus implements [feed.Request].
+func (h *handle) FeedStatus() feed.Status {
+	isHeld := h.lock.Mode() != queue.None
+	grant := feed.Status{Outcome: feed.Granted, Token: h.lock.Token()}
+	if n := h.currentNode(); n != nil {
+		grant.ValueSize = len(h.fs.rules.shownValue(n.Value, n.Invalid))
+	}
+
+	// Check for a loss last, so that the token and the size were read under the lock.
+	if h.fs.host.CheckLock(&h.lock) != nil {
+		return feed.Status{Outcome: feed.Lost}
+	}
+	if isHeld {
+		return grant
+	}
+
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	if err := h.notices.requestErr; err != nil {
+		return feed.Status{Outcome: feed.Failed, Errno: errno(err, lockCall)}
+	}
+	return feed.Status{Outcome: feed.Waiting}
+}

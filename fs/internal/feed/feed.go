@@ -1,0 +1,128 @@
+// Package feed implements feeds. A feed is an open file that reports the host's lease and the
+// outcome of many lock requests, so that a program without poll(2) and ioctl(2) can wait for all of
+// them in one read(2). The manual's reference describes the format.
+//
+// A feed queues no events. It only remembers which of its members have changed, and asks for their
+// state when it is read. So it cannot overflow, and after a reload it simply reports all of them
+// again.
+package feed
+
+import (
+	"container/list"
+	"fmt"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/lockd"
+)
+
+const (
+	// MinReadSize is the smallest buffer that a read accepts. It fits the lease and one member.
+	MinReadSize = 256
+	maxLineSize = MinReadSize / 2
+
+	// A read returns after maxReadTime even if nothing has changed. With a short session TTL it
+	// returns sooner, so that its program's view of the lease stays current.
+	maxReadTime = 250 * time.Millisecond
+	readsPerTTL = 40
+
+	feedBytes   = 384 // the client memory of a feed
+	memberBytes = 128 // and of each of its members
+)
+
+// A Feed is an open name@events,feed=ID. It implements virtualfile.File.
+type Feed struct {
+	table *Table
+	key   Key
+	wake  chan struct{} // receives a value when a member changes
+
+	mu      sync.Mutex
+	changed list.List // of *Member, oldest first
+}
+
+// ID returns the number that the feed's program chose for it.
+func (f *Feed) ID() uint64 { return f.key.ID }
+
+// Read waits briefly for a change, and returns the lease and as many changes as fit in buf.
+func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
+	if len(buf) < MinReadSize {
+		return 0, syscall.EINVAL
+	}
+	f.awaitChange(c)
+
+	// Read the lease before the locks. In the opposite order, it could belong to a newer session.
+	text := f.appendLease(buf[:0])
+	for len(buf)-len(text) >= maxLineSize {
+		member := f.takeChanged()
+		if member == nil {
+			break
+		}
+		text = member.appendLine(text)
+	}
+	return len(text), 0
+}
+
+// awaitChange returns once a member has changed, the time is up, or the caller is interrupted. An
+// interrupt is not an error, because there is always the lease to report.
+func (f *Feed) awaitChange(c *lockd.Call) {
+	if f.hasChanges() {
+		return
+	}
+	timer := time.NewTimer(min(maxReadTime, f.table.Host.SessionTTL()/readsPerTTL))
+	defer timer.Stop()
+
+	setIdle := c.IdleFunc()
+	setIdle(true)
+	defer c.Proceed()
+	defer setIdle(false)
+	c.ParkOnce()
+
+	for !f.hasChanges() {
+		select {
+		case <-f.wake:
+		case <-timer.C:
+			return
+		case <-c.Cancel:
+			return
+		}
+	}
+}
+
+func (f *Feed) hasChanges() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.changed.Len() > 0
+}
+
+// takeChanged returns the member that changed first, or nil.
+func (f *Feed) takeChanged() *Member {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	first := f.changed.Front()
+	if first == nil {
+		return nil
+	}
+	member := f.changed.Remove(first).(*Member)
+	member.position = nil
+	return member
+}
+
+func (f *Feed) appendLease(text []byte) []byte {
+	host := f.table.Host
+	draining := 0
+	if host.IsDraining() {
+		draining = 1
+	}
+	return fmt.Appendf(text, "lease left=%d ttl=%d draining=%d\n",
+		host.LeaseLeft().Milliseconds(), host.SessionTTL().Milliseconds(), draining)
+}
+
+// Poll always reports the feed as readable. A program that can poll has no need for a feed.
+func (f *Feed) Poll(uint64, uint32) uint32 { return conn.PollReadable }
+
+// Release closes the feed. Its members keep their locks.
+func (f *Feed) Release() { f.table.remove(f.key) }
+
+func (f *Feed) FixedBytes() int { return feedBytes }
