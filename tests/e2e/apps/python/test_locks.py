@@ -4,6 +4,9 @@ The tests in Contract run on the mount and on FakeLocks, so that the two cannot 
 """
 
 import asyncio
+import contextlib
+import gc
+import itertools
 import json
 import os
 import signal
@@ -13,9 +16,9 @@ import tempfile
 import threading
 import time
 import unittest
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from unittest import mock
 
 import lockfs
 
@@ -35,6 +38,33 @@ def is_free(locks, key, **options):
         return False
 
 
+class TimeLimit(Exception):
+    pass
+
+
+def interrupt_at(point, function):
+    """Raise TimeLimit in function, at the nth call or return, where a signal handler could.
+
+    Return the exception, or None if the function has fewer such points.
+    """
+    points = itertools.count()
+
+    def profile(frame, event, argument):
+        if event != "c_call" and next(points) == point:
+            raise TimeLimit
+
+    gc.disable()  # It would run unrelated finalizers.
+    try:
+        sys.setprofile(profile)
+        function()
+    except TimeLimit as error:
+        return error
+    finally:
+        sys.setprofile(None)
+        gc.enable()
+    return None
+
+
 class Keys(unittest.TestCase):
     def test_vectors(self):
         vectors = json.loads(VECTORS.read_text())
@@ -42,6 +72,10 @@ class Keys(unittest.TestCase):
 
     def test_integer_is_its_digits(self):
         self.assertEqual(lockfs.key_name(-1234), "-1234")
+
+    def test_uuid_is_its_string(self):
+        key = uuid.uuid4()
+        self.assertEqual(lockfs.key_name(key), str(key))
 
     def test_bad_keys_are_refused(self):
         for key in (None, True, 1.5, b"a"):
@@ -72,7 +106,7 @@ class Contract:
             with self.assertRaises(TimeoutError) as caught, self.locks.lock("a", timeout=0.05):
                 pass
         self.assertIsInstance(caught.exception, lockfs.LockTimeoutError)
-        self.assertTrue(is_free(self.locks, "a"))
+        eventually(lambda: is_free(self.locks, "a"))
 
     def test_bad_arguments_are_refused(self):
         for options in ({"timeout": -1}, {"timeout": float("nan")}, {"ttl": 0}):
@@ -86,6 +120,79 @@ class Contract:
         with self.assertRaises(KeyError), self.locks.lock("a"):
             raise KeyError
         self.assertTrue(is_free(self.locks, "a"))
+
+    def test_exception_at_any_point_leaves_no_lock_and_a_whole_value(self):
+        locks = self.make_locks(keep_values=True)
+
+        def task():
+            with locks.lock("a") as lock:
+                lock.set_value(b"25")
+
+        task()
+        errors = []  # An error tracker keeps them too, and with them all their frames.
+        while error := interrupt_at(len(errors), task):
+            errors.append(error)
+            with locks.lock("a", timeout=60) as lock:
+                self.assertIn(lock.value, (b"25", b"1000000"))
+                lock.set_value(b"1000000")
+        self.assertGreater(len(errors), 20)
+
+    def test_lock_without_a_with_statement_stays_held(self):
+        request = self.locks.lock("a")
+        with contextlib.ExitStack() as stack:
+            self.assertTrue(hasattr(request, "__exit__"))
+            lock = stack.enter_context(request)
+            with self.assertRaises(RuntimeError), request:
+                pass
+            gc.collect()
+            lock.set_value(b"still held")
+        self.assertTrue(is_free(self.locks, "a"))
+
+    def test_each_key_of_a_set_has_its_own_lock(self):
+        with self.locks.lock_all(["b:1", 7, "7"]) as locks:
+            self.assertEqual(len(locks), 2)
+            self.assertFalse(is_free(self.locks, "b:1"))
+            self.assertFalse(is_free(self.locks, 7))
+            locks[7].set_value(b"seven")
+            self.assertEqual((locks["7"].value, locks["b:1"].value), (b"seven", b""))
+            self.assertGreater(locks["b:1"].token, 0)
+            self.assertRaises(KeyError, lambda: locks["c"])
+        self.assertTrue(is_free(self.locks, "b:1"))
+        self.assertTrue(is_free(self.locks, 7))
+
+    def test_bad_sets_are_refused(self):
+        self.assertRaises(TypeError, self.locks.lock_all, "ab")
+        self.assertRaises(TypeError, self.locks.lock_all, ["a", None])
+        self.assertRaises(ValueError, self.locks.lock_all, [])
+
+    def test_set_is_all_or_none(self):
+        with self.locks.lock("b"):
+            for timeout, error in ((0, lockfs.BusyError), (0.05, lockfs.LockTimeoutError)):
+                with self.assertRaises(error), self.locks.lock_all(["a", "b"], timeout=timeout):
+                    pass
+                eventually(lambda: is_free(self.locks, "a"))
+
+    def test_losing_one_key_loses_the_set(self):
+        with self.assertRaisesRegex(lockfs.LostError, "b: "):
+            with self.locks.lock_all(["a", "b"]) as locks:
+                self.revoke("b")
+                locks.lost.wait()
+                was_other_key_free = is_free(self.locks, "a")
+        self.assertFalse(was_other_key_free)
+
+    async def test_set_is_taken_by_file_name_and_fails_if_an_earlier_key_is_lost(self):
+        async def transfer():
+            async with self.locks.lock_all(["a", "~"]):  # The file of "~" is %7E.
+                self.fail("the block ran")
+
+        async with self.locks.lock("a"):
+            task = asyncio.create_task(transfer())
+            await asyncio.to_thread(eventually, lambda: self.waiters("a") == 1)
+            self.assertFalse(is_free(self.locks, "~"))
+            self.revoke("~")
+            with self.assertRaisesRegex(lockfs.LostError, "%7E: ") as caught:
+                await task
+        self.assertIsNone(caught.exception.__cause__)
 
     def test_value_is_kept_only_on_request(self):
         large = bytes(range(256)) * 1000
@@ -140,7 +247,7 @@ class Contract:
             threading.Thread(target=interrupt).start()
             with self.assertRaises(KeyboardInterrupt), self.locks.lock("a"):
                 pass
-            self.assertEqual(self.waiters("a"), 0)
+            eventually(lambda: self.waiters("a") == 0)
 
     def test_leader_campaigns_again_after_a_loss(self):
         tokens = []
@@ -175,7 +282,7 @@ class Contract:
         async with self.locks.lock("a"):
             tasks = [asyncio.create_task(work()) for _ in range(200)]
             await asyncio.to_thread(eventually, lambda: self.waiters("a") == 200)
-            self.assertLess(threading.active_count(), 30)
+            self.assertLess(len(os.listdir("/proc/self/task")), 120)
             async with self.locks.lock("b") as other:
                 await other.aset_value(b"x")
                 self.assertEqual(other.value, b"x")
@@ -240,7 +347,7 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
         self.locks.revoke(key)
 
     def waiters(self, key):
-        return sum(not file.token for file in list(self.locks._queues.get(key, [])))
+        return sum(not file.token for file in list(self.locks._directory.queues.get(key, [])))
 
     def test_needs_nothing_of_linux(self):
         program = """if True:
@@ -277,7 +384,7 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         return lockfs.Locks(self.top / f"new/{keep_values}", keep_values=keep_values)
 
     def revoke(self, key):
-        subprocess.check_output([os.environ["BIN"], "revoke", self.dir / key])
+        subprocess.check_output([os.environ["BIN"], "revoke", self.dir / lockfs.key_name(key)])
 
     def waiters(self, key):
         return int(os.getxattr(self.dir / key, "user.lockfs.waiters"))
@@ -286,16 +393,34 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         self.dir.rmdir()
         self.assertTrue(is_free(self.locks, "a"))
 
+    def test_lazy_locks_check_the_mount_until_it_is_there(self):
+        with tempfile.TemporaryDirectory() as local:
+            locks = lockfs.Locks(f"{local}/mount/orders", lazy=True)
+            self.assertRaises(lockfs.NotMountedError, is_free, locks, "a")
+            (self.top / "orders").mkdir()
+            os.symlink(self.top, f"{local}/mount")
+            self.assertTrue(is_free(locks, "a"))
+        self.assertEqual(os.getxattr(self.top / "orders", "user.lockfs.ephemeral"), b"1")
+
+    def test_successor_waits_for_a_revoked_leader(self):
+        was_free = []
+
+        def work(lock):
+            if not was_free:
+                pool.submit(self.revoke, "a")
+                lock.lost.wait()
+                was_free.append(is_free(self.locks, "a"))
+
+        with ThreadPoolExecutor(1) as pool:
+            self.locks.lead("a", work)
+        self.assertEqual(was_free, [False])
+
     def test_failed_commit_keeps_the_old_value(self):
         locks = self.make_locks(keep_values=True)
         with locks.lock("a") as lock:
             self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
             lock.set_value(b"old value")
             self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
-        with locks.lock("a") as lock:
-            with mock.patch("os.ftruncate", wraps=os.ftruncate) as ftruncate:
-                ftruncate.side_effect = [KeyboardInterrupt, mock.DEFAULT]
-                self.assertRaises(KeyboardInterrupt, lock.set_value, b"new")
         with locks.lock("a") as lock:
             self.assertEqual(lock.value, b"old value")
 

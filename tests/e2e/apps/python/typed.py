@@ -1,5 +1,7 @@
 """Uses the package's types as an application would. make lint checks it; nothing runs it."""
 
+import uuid
+
 import lockfs
 
 
@@ -8,6 +10,11 @@ def charge(orders: lockfs.Locks) -> int:
         lock.set_value(lock.value + b"!")
         lock.set_value("text")  # type: ignore[arg-type]
         return lock.token
+
+
+def transfer(source: uuid.UUID, target: uuid.UUID) -> int:
+    with lockfs.Locks("/locks/accounts", lazy=True).lock_all([source, target]) as locks:
+        return locks[source].token
 
 
 async def read(orders: lockfs.Locks) -> bytes:

@@ -1,0 +1,58 @@
+"""What a lock request needs from a mount (_mount.py) or from its stand-in (_fake.py).
+
+Only the package's threads call these methods. They may block, and report failures as the daemon
+does, with an OSError.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple, Protocol
+
+LOST = "the lock was lost"
+
+
+class Options(NamedTuple):
+    shared: bool = False
+    timeout: float | None = None
+    ttl: float | None = None
+    is_leader: bool = False
+
+
+class Grant(NamedTuple):
+    token: int
+    value: bytes
+
+
+class Listener(Protocol):
+    """Receives a file's events, from any thread. It must not block."""
+
+    def on_answer(self) -> None:
+        """The waiting request may have been granted, or may have failed."""
+
+    def on_loss(self, path: str, reason: str) -> None:
+        """The holder must stop working."""
+
+
+class File(Protocol):
+    """The request for one key, and then its lock."""
+
+    def read_grant(self) -> Grant | None:
+        """Return the grant, or return None and call on_answer later."""
+
+    def commit(self, value: bytes) -> None:
+        """Replace the value atomically."""
+
+    def is_held(self) -> bool: ...
+
+    def release(self) -> bool:
+        """Release the lock or withdraw the request. Return False if the lock was lost."""
+
+    def close(self) -> None:
+        """Free what remains after the release."""
+
+
+class Directory(Protocol):
+    path: str
+
+    def open(self, path: str, options: Options, listener: Listener) -> File:
+        """Request a lock, without waiting for the grant."""

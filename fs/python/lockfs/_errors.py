@@ -1,0 +1,69 @@
+"""The package's errors, and the errnos that they stand for."""
+
+from __future__ import annotations
+
+import errno
+
+
+class LockError(Exception):
+    """The base of this package's errors. Others, such as a missing permission, are OSErrors."""
+
+
+class BusyError(LockError):
+    """A try-lock (timeout=0) would have had to wait."""
+
+
+class LockTimeoutError(LockError, TimeoutError):
+    """The lock was not granted within the timeout."""
+
+
+class LostError(LockError):
+    """The lock was lost while it was held, so another process may have taken it."""
+
+
+class NotMountedError(LockError):
+    """The directory is not on a lockfs mount with the `lock` view."""
+
+
+class DisconnectedError(LockError):
+    """This host cannot grant locks right now, because its daemon or its cluster is down."""
+
+
+# Tracebacks and serialized errors, such as Celery's results, must have the public names.
+for _error_class in (LockError, *LockError.__subclasses__()):
+    _error_class.__module__ = __package__
+
+_Meanings = dict[int, tuple[type[LockError], str]]
+
+_NO_DAEMON = (DisconnectedError, "the lockfs daemon has exited")
+_NO_MOUNT = (NotMountedError, "not on a lockfs mount with the lock view; is the daemon running?")
+
+REQUEST_ERRORS: _Meanings = {
+    errno.EAGAIN: (BusyError, "the lock is busy"),
+    errno.ETIMEDOUT: (LockTimeoutError, "timed out waiting for the lock"),
+    errno.EIO: (DisconnectedError, "this host cannot reach its cluster"),
+    errno.ENOLCK: (DisconnectedError, "the daemon is shutting down, or a lock limit was reached"),
+    errno.ENOTCONN: _NO_DAEMON,
+    errno.ECONNABORTED: _NO_DAEMON,
+}
+
+DIRECTORY_ERRORS: _Meanings = {
+    errno.ENOENT: _NO_MOUNT,
+    errno.EOPNOTSUPP: _NO_MOUNT,
+    errno.EINVAL: (LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"),
+    errno.EPERM: (LockError, "only the directory's owner can make it ephemeral; chown it"),
+    errno.ENOTEMPTY: (LockError, "it has files to keep; use a new directory, or keep_values=True"),
+    errno.EEXIST: (LockError, "it is ephemeral and cannot keep values; use a new directory"),
+}
+
+
+def from_errno(code: int, path: str, meanings: _Meanings = REQUEST_ERRORS) -> LockError:
+    error_class, text = meanings[code]
+    return error_class(f"{path}: {text}")
+
+
+def translate(error: Exception, path: str, meanings: _Meanings = REQUEST_ERRORS) -> Exception:
+    """Return the LockError that an OSError stands for, or the error itself if there is none."""
+    if isinstance(error, OSError) and error.errno in meanings:
+        return from_errno(error.errno, path, meanings)
+    return error

@@ -1,0 +1,43 @@
+"""How a key becomes a file name."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+from typing import Union
+from uuid import UUID
+
+Key = Union[str, int, UUID]
+
+_BYTE_TO_ESCAPE = re.compile(rb"^\.|[^A-Za-z0-9_.-]")
+_MAX_NAME_LENGTH = 200
+_PREFIX_LENGTH = 128  # how much of a longer name stays readable
+
+
+def key_name(key: Key) -> str:
+    """Return the name of a key's file, which is the same in every language.
+
+    An int or a UUID is the same key as its string.
+    """
+    data = _encode(key)
+    if not data:
+        raise ValueError("a key must not be empty")
+    name = _BYTE_TO_ESCAPE.sub(_escape, data).decode()
+    if len(name) <= _MAX_NAME_LENGTH:
+        return name
+    return f"{name[:_PREFIX_LENGTH]}~{hashlib.sha256(data).hexdigest()}"
+
+
+def _encode(key: Key) -> bytes:
+    # str(key) would turn a member of an enum into its name instead of its value.
+    if isinstance(key, str):
+        return key.encode()
+    if isinstance(key, int) and not isinstance(key, bool):
+        return b"%d" % key
+    if isinstance(key, UUID):
+        return str(key).encode()
+    raise TypeError(f"a key must be a str, an int or a UUID, not {type(key).__name__}")
+
+
+def _escape(match: re.Match[bytes]) -> bytes:
+    return b"%%%02X" % ord(match[0])

@@ -1,0 +1,146 @@
+"""Locks, where an application starts, and its stand-in for unit tests."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import time
+from collections.abc import Awaitable, Callable, Iterable
+from typing import TypeVar
+
+from ._backend import Directory, Options
+from ._claim import OUTAGE_PAUSE, Claim
+from ._errors import DisconnectedError, LostError, NotMountedError, translate
+from ._fake import FakeDirectory
+from ._keys import Key, key_name
+from ._mount import MountedDirectory
+from ._requests import Lock, LockRequest, LockSetRequest
+
+_T = TypeVar("_T")
+
+_MAX_SECONDS = 10**8  # three years; a longer timeout or TTL counts as none
+_OUTAGE_ERRORS = (LostError, NotMountedError, DisconnectedError)
+
+
+class Locks:
+    """A directory with one lock per key. Threads, greenlets and tasks can share an instance.
+
+    The directory is created if it is missing. A key's file, and with it the value, is deleted with
+    its last lock, unless keep_values is true.
+
+    The constructor fails unless lockfs is mounted there. If lazy is true, the first request makes
+    that check instead, so that a server can start while the daemon restarts.
+    """
+
+    def __init__(
+        self, directory: str | os.PathLike[str], *, keep_values: bool = False, lazy: bool = False
+    ) -> None:
+        mounted = MountedDirectory(os.path.abspath(directory), keep_values)
+        self._directory: Directory = mounted
+        if not lazy:
+            try:
+                mounted.prepare()
+            except OSError as error:
+                raise translate(error, mounted.path) from None
+
+    def lock(
+        self,
+        key: Key,
+        *,
+        shared: bool = False,
+        timeout: float | None = None,
+        ttl: float | None = None,
+    ) -> LockRequest:
+        """Return a request that holds the key's lock during a `with` or `async with` block.
+
+        It waits for up to `timeout` seconds: 0 is a try-lock, and None waits indefinitely. With a
+        `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
+        """
+        return LockRequest(self._new_claim([key], _checked_options(shared, timeout, ttl)))
+
+    def lock_all(
+        self,
+        keys: Iterable[Key],
+        *,
+        shared: bool = False,
+        timeout: float | None = None,
+        ttl: float | None = None,
+    ) -> LockSetRequest:
+        """Like lock, for several keys: the block runs with all of their locks, or not at all.
+
+        Every caller takes the keys in the same order, so two such requests cannot deadlock. The
+        timeout covers them all, and a duplicate counts once.
+        """
+        if isinstance(keys, (str, bytes, bytearray)):
+            raise TypeError("lock_all takes a list of keys; use lock for a single one")
+        return LockSetRequest(self._new_claim(keys, _checked_options(shared, timeout, ttl)))
+
+    def lead(self, key: Key, work: Callable[[Lock], _T]) -> _T:
+        """Call work(lock) once this process is the leader, and return its result.
+
+        work must return within 2 s when lock.lost is set, which also happens when the daemon begins
+        to shut down. The process then campaigns again, also through a partition or a daemon
+        restart, and calls work again when it is elected.
+        """
+        while True:
+            lock = None
+            try:
+                with self._campaign(key) as lock:
+                    return work(lock)
+            except _OUTAGE_ERRORS:
+                if lock and not lock.lost.is_set():
+                    raise  # The error is about another lock, which work took.
+            time.sleep(OUTAGE_PAUSE)
+
+    async def alead(self, key: Key, work: Callable[[Lock], Awaitable[_T]]) -> _T:
+        """Like lead, for a coroutine function, which is canceled when it must step down."""
+        while True:
+            lock = None
+            try:
+                async with self._campaign(key) as lock:
+                    return await work(lock)
+            except _OUTAGE_ERRORS:
+                if lock and not lock.lost.is_set():
+                    raise  # The error is about another lock, which work took.
+            await asyncio.sleep(OUTAGE_PAUSE)
+
+    def _campaign(self, key: Key) -> LockRequest:
+        return LockRequest(self._new_claim([key], Options(is_leader=True)))
+
+    def _new_claim(self, keys: Iterable[Key], options: Options) -> Claim:
+        names = sorted({key_name(key) for key in keys})
+        if not names:
+            raise ValueError("lock_all needs at least one key")
+        paths = [os.path.join(self._directory.path, name) for name in names]
+        return Claim(self._directory, paths, options)
+
+
+class FakeLocks(Locks):
+    """A stand-in for Locks in unit tests, which needs no mount and works on any system.
+
+    Its locks exclude only the threads and tasks that use the same instance.
+    """
+
+    _directory: FakeDirectory
+
+    def __init__(self, *, keep_values: bool = False) -> None:
+        self._directory = FakeDirectory(keep_values)
+
+    def revoke(self, key: Key) -> None:
+        """Make the holders of a key lose their locks, as they would in a partition."""
+        self._directory.revoke(key_name(key))
+
+
+def _checked_options(shared: bool, timeout: float | None, ttl: float | None) -> Options:
+    # The comparisons are negated so that they refuse NaN too.
+    if timeout is not None and not timeout >= 0:
+        raise ValueError(f"timeout must be None or at least 0 seconds, not {timeout}")
+    if ttl is not None and not ttl > 0:
+        raise ValueError(f"ttl must be None or more than 0 seconds, not {ttl}")
+    return Options(shared=shared, timeout=_limit_or_none(timeout), ttl=_limit_or_none(ttl))
+
+
+def _limit_or_none(seconds: float | None) -> float | None:
+    if seconds is None or seconds > _MAX_SECONDS:
+        return None
+    return seconds

@@ -1,0 +1,234 @@
+"""The `with` and `async with` statements, and the locks that they hand to their blocks."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+import threading
+import weakref
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from ._claim import Claim
+from ._event import Event, call_in_loop
+from ._keys import Key, key_name
+from ._threads import new_mutex
+
+_Held = TypeVar("_Held")
+
+# How many seconds to wait for a cleanup whose result does not matter. It then continues in the
+# background, because the daemon may be frozen.
+_CLEANUP_WAIT = 1
+
+
+class Lock:
+    """A lock that is held.
+
+    token: the fencing token, higher than that of every earlier holder; 0 for a shared lock.
+    lost: set when the lock, or another one in its LockSet, is lost. Stop working then.
+    """
+
+    def __init__(self, claim: Claim, path: str) -> None:
+        self.token: int = claim.grants[path].token
+        self.lost: threading.Event = claim.lost
+        self._claim = claim
+        self._path = path
+
+    @property
+    def value(self) -> bytes:
+        """The key's value, which nobody else can change while the lock is held."""
+        return self._claim.grants[self._path].value
+
+    def set_value(self, value: bytes) -> None:
+        """Commit a new value, which needs an exclusive lock.
+
+        After an exception, the key has either its old value or the new one.
+        """
+        commit = self._claim.commit(self._path, bytes(memoryview(value)))
+        commit.done.wait()
+        if commit.error:
+            raise commit.error
+
+    async def aset_value(self, value: bytes) -> None:
+        """Like set_value, without blocking the event loop."""
+        commit = self._claim.commit(self._path, bytes(memoryview(value)))
+        await commit.done.wait_async()
+        if commit.error:
+            raise commit.error
+
+
+class LockSet:
+    """The locks of several keys. locks[key] is the Lock of one of them.
+
+    lost: set when any of them is lost. The others stay held until the block ends.
+    """
+
+    __iter__ = None  # Otherwise, a loop would ask for the keys 0, 1, 2 and so on.
+
+    def __init__(self, claim: Claim) -> None:
+        self.lost: threading.Event = claim.lost
+        self._locks = {os.path.basename(path): Lock(claim, path) for path in claim.grants}
+
+    def __getitem__(self, key: Key) -> Lock:
+        if key not in self:
+            raise KeyError(key)
+        return self._locks[key_name(key)]
+
+    def __contains__(self, key: Key) -> bool:
+        return key_name(key) in self._locks
+
+    def __len__(self) -> int:
+        return len(self._locks)
+
+
+class _TrackedExit:
+    """Wraps __exit__, so that a request can tell when its `with` statement is over.
+
+    A signal handler can raise as __exit__ is entered, before its first line, where no `try` can
+    help. But a `with` statement looks up __exit__ before it calls __enter__, and holds the only
+    reference to the result until it ends, in whatever way. A weak reference reports that moment.
+
+    A finalizer on the request would come too late, because the traceback keeps the request alive.
+    """
+
+    def __init__(self, method: Callable[..., None]) -> None:
+        self._method = method
+
+    def __get__(self, request: _Request[Any] | None, owner: object = None) -> Callable[..., None]:
+        if request is None:
+            return self._method
+        bound_exit = partial(self._method, request)
+        request._exits_by_thread[threading.get_ident()] = weakref.ref(bound_exit)
+        return bound_exit
+
+
+class _Request(ABC, Generic[_Held]):
+    def __init__(self, claim: Claim) -> None:
+        self._claim = claim
+        self._used = new_mutex()
+        self._exits_by_thread: dict[int, weakref.ref[Any]] = {}
+        self._statement_guard: weakref.ref[Any] | None = None
+
+    def __enter__(self) -> _Held:
+        self._mark_used()
+        self._guard_statement()
+        claim = self._claim
+        is_waiting = True
+        try:
+            claim.start()
+            claim.answered.wait(claim.patience())
+            is_waiting = False
+            claim.raise_unless_granted()
+            return self._held()
+        except BaseException:
+            self._end()
+            if is_waiting:
+                claim.closed.wait(_CLEANUP_WAIT)
+            raise
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self._end()
+        while not self._claim.closed.wait(_CLEANUP_WAIT):
+            if self._is_outcome_known():
+                break
+        self._raise_if_lost(error)
+
+    if not TYPE_CHECKING:
+        __exit__ = _TrackedExit(__exit__)
+
+    async def __aenter__(self) -> _Held:
+        self._mark_used()
+        claim = self._claim
+        try:
+            claim.start()
+            await claim.answered.wait_async(claim.patience())
+            claim.raise_unless_granted()
+            self._canceler = _BlockCanceler(claim.lost)
+            return self._held()
+        except BaseException:
+            self._end()
+            raise
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self._end()
+        was_canceled_by_loss = self._canceler.stop()
+        if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
+            error = None
+        while not await self._claim.closed.wait_async(_CLEANUP_WAIT):
+            if self._is_outcome_known():
+                break
+        self._raise_if_lost(error)
+
+    @abstractmethod
+    def _held(self) -> _Held:
+        """Return what the block gets."""
+
+    def _mark_used(self) -> None:
+        if not self._used.acquire(blocking=False):
+            raise RuntimeError("a request can be used only once; call lock() again")
+
+    def _guard_statement(self) -> None:
+        """End the claim when the calling `with` statement ends, if there is one."""
+        reference = self._exits_by_thread.get(threading.get_ident())
+        if reference and (bound_exit := reference()):
+            self._statement_guard = weakref.ref(bound_exit, lambda _: self._end())
+
+    def _end(self) -> None:
+        self._claim.end()
+        self._statement_guard = None
+
+    def _is_outcome_known(self) -> bool:
+        return self._claim.is_released or self._claim.lost.is_set()
+
+    def _raise_if_lost(self, error: BaseException | None) -> None:
+        is_exiting = error is not None and not isinstance(error, Exception)  # Ctrl-C, for example
+        if self._claim.lost.is_set() and not is_exiting:
+            raise self._claim.loss_error() from error
+
+
+class LockRequest(_Request[Lock]):
+    """The result of Locks.lock, for one `with` or `async with` statement.
+
+    Leaving the block raises LostError if the lock was lost. `async with` also cancels the block as
+    soon as that happens.
+    """
+
+    def _held(self) -> Lock:
+        (path,) = self._claim.grants
+        return Lock(self._claim, path)
+
+
+class LockSetRequest(_Request[LockSet]):
+    """The result of Locks.lock_all, which is used like a LockRequest."""
+
+    def _held(self) -> LockSet:
+        return LockSet(self._claim)
+
+
+class _BlockCanceler:
+    """Cancels the current task when a lock is lost, as asyncio.timeout does when time is up."""
+
+    def __init__(self, lost: Event) -> None:
+        self._task = asyncio.current_task()
+        self._has_canceled = False
+        self._earlier_cancels = 0
+        if sys.version_info >= (3, 11) and self._task:
+            self._earlier_cancels = self._task.cancelling()
+        lost.subscribe(partial(call_in_loop, asyncio.get_running_loop(), self._cancel))
+
+    def stop(self) -> bool:
+        """Report whether the loss, and nothing else, has canceled the task."""
+        task = self._task
+        self._task = None
+        if not task or not self._has_canceled:
+            return False
+        if sys.version_info >= (3, 11):
+            return task.uncancel() <= self._earlier_cancels
+        return True
+
+    def _cancel(self) -> None:
+        if self._task and not self._has_canceled:
+            self._has_canceled = self._task.cancel()

@@ -1,0 +1,136 @@
+"""Real threads, which work under gevent and eventlet, after a fork, and during shutdown.
+
+threading and concurrent.futures would not do. Monkey-patching turns their threads into greenlets,
+an executor refuses work once the main thread has returned, and an exception from a signal handler
+can leave their internal locks held.
+"""
+
+from __future__ import annotations
+
+import importlib
+import os
+import signal
+import sys
+import threading
+import traceback
+from _queue import Empty, SimpleQueue  # gevent replaces queue.SimpleQueue
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Generic, Protocol, TypeVar
+
+Job = Callable[[], None]
+
+
+def unpatched(module: str, name: str) -> Any:
+    """Return a function of the standard library as it was before any monkey-patching."""
+    gevent_monkey = sys.modules.get("gevent.monkey")
+    if gevent_monkey and gevent_monkey.is_module_patched(module):
+        return gevent_monkey.get_original(module, name)
+    eventlet_patcher = sys.modules.get("eventlet.patcher")
+    if eventlet_patcher and eventlet_patcher.already_patched:
+        return getattr(eventlet_patcher.original(module), name)
+    return getattr(importlib.import_module(module), name)
+
+
+new_mutex: Callable[[], threading.Lock] = unpatched("_thread", "allocate_lock")
+sleep: Callable[[float], None] = unpatched("time", "sleep")
+close_descriptor: Callable[[int], None] = unpatched("os", "close")
+_start_new_thread = unpatched("_thread", "start_new_thread")
+
+
+def start_thread(job: Job) -> None:
+    """Run a job in a new thread, which does not keep the process alive."""
+
+    def run() -> None:
+        if sys.platform == "linux":
+            # A signal that is delivered here would not interrupt the main thread's wait.
+            signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
+        job()
+
+    _start_new_thread(run, ())
+
+
+class Doorbell:
+    """Wakes one real thread. A ring before the wait is remembered."""
+
+    def __init__(self) -> None:
+        self._rings: SimpleQueue[None] = SimpleQueue()
+
+    def ring(self) -> None:
+        if self._rings.empty():
+            self._rings.put(None)
+
+    def wait(self, timeout: float | None = None) -> bool:
+        try:
+            self._rings.get(timeout=timeout)
+        except Empty:
+            return False
+        return True
+
+
+class Pool:
+    """Runs jobs in threads that it starts on demand. The owner starts the first, with serve."""
+
+    def __init__(self, max_threads: int) -> None:
+        self._max_threads = max_threads
+        self._jobs: SimpleQueue[Job] = SimpleQueue()
+        self._mutex = new_mutex()
+        self._threads = 1
+        self._busy_threads = 0
+
+    def submit(self, job: Job) -> None:
+        # The pool's own threads do all the bookkeeping, so that no signal can interrupt it.
+        self._jobs.put(job)
+
+    def serve(self) -> None:
+        while True:
+            self._run(self._jobs.get())
+
+    def _run(self, job: Job) -> None:
+        with self._mutex:
+            self._busy_threads += 1
+            has_idle_thread = self._busy_threads < self._threads
+            if not has_idle_thread and self._threads < self._max_threads:
+                with suppress(RuntimeError):  # If the system allows no more, jobs wait longer.
+                    start_thread(self.serve)
+                    self._threads += 1
+        try:
+            job()
+        except Exception:
+            traceback.print_exc()
+        with self._mutex:
+            self._busy_threads -= 1
+
+
+class Service(Protocol):
+    def loops(self) -> list[Job]:
+        """Return the functions that each need a thread."""
+
+
+_S = TypeVar("_S", bound=Service)
+
+
+class PerProcess(Generic[_S]):
+    """Starts a service on first use, and again in a forked child, which inherits no threads.
+
+    It notices a fork by the process ID, because uWSGI skips Python's fork hooks.
+    """
+
+    def __init__(self, create: Callable[[], _S]) -> None:
+        self._create = create
+        self._mutexes: dict[int, threading.Lock] = {}  # A child may inherit one that is held.
+        self._running: tuple[int, _S] | None = None
+
+    def get(self) -> _S:
+        pid = os.getpid()
+        if self._running and self._running[0] == pid:
+            return self._running[1]
+
+        with self._mutexes.setdefault(pid, new_mutex()):
+            if not self._running or self._running[0] != pid:
+                # An exception in here leaves at most some idle threads behind.
+                service = self._create()
+                for loop in service.loops():
+                    start_thread(loop)
+                self._running = (pid, service)
+            return self._running[1]

@@ -1,0 +1,93 @@
+"""The threads that notice grants, losses and a frozen daemon, for all locks of a process."""
+
+from __future__ import annotations
+
+import select
+from typing import Protocol
+
+from ._threads import Doorbell, Job, PerProcess, sleep, unpatched
+
+_WATCH_DELAY = 0.02  # Most locks are released within this many seconds, and are never watched.
+_TICK = 0.2
+_MAX_SILENT_TICKS = 5  # After this, the daemon may be frozen.
+
+
+class Watched(Protocol):
+    def check_events(self) -> None:
+        """Handle an epoll event, which may be for an earlier descriptor with the same number."""
+
+    def check_lease(self) -> None:
+        """Ask the daemon about a held lock. This blocks if the daemon is frozen."""
+
+    def check_deadline(self) -> None:
+        """Report a loss if the last known lease is about to end. This never blocks."""
+
+
+class Watcher:
+    """Its threads sleep for as long as the process holds no lock and waits for none."""
+
+    def __init__(self) -> None:
+        self._epoll: select.epoll = unpatched("select", "epoll")()
+        self._polled: dict[int, Watched] = {}
+        self._held: set[Watched] = set()
+        self._new_lock = Doorbell()
+        self._new_round = Doorbell()
+        self._rounds = 0
+
+    def loops(self) -> list[Job]:
+        return [self._dispatch_events, self._check_leases, self._detect_freeze]
+
+    def poll_once(self, file: Watched, fd: int, events: int) -> None:
+        """Call file.check_events after one of the events, or after an error."""
+        if fd in self._polled:
+            self._epoll.modify(fd, events | select.EPOLLONESHOT)
+            return
+        self._polled[fd] = file
+        try:
+            self._epoll.register(fd, events | select.EPOLLONESHOT)
+        except OSError:
+            del self._polled[fd]
+            raise
+
+    def add_held(self, file: Watched) -> None:
+        self._held.add(file)
+        self._new_lock.ring()
+
+    def forget(self, file: Watched, fd: int) -> None:
+        self._held.discard(file)
+        if self._polled.pop(fd, None):
+            self._epoll.unregister(fd)
+
+    def _dispatch_events(self) -> None:
+        while True:
+            for fd, _ in self._epoll.poll():
+                if file := self._polled.get(fd):
+                    file.check_events()
+
+    def _check_leases(self) -> None:
+        while True:
+            if self._new_lock.wait(_TICK if self._held else None):
+                sleep(_WATCH_DELAY)
+            for file in self._held.copy():
+                self._new_round.ring()
+                file.check_lease()
+            self._rounds += 1
+
+    def _detect_freeze(self) -> None:
+        """Report the losses that a frozen daemon cannot, before other hosts get the locks.
+
+        Silence is counted in ticks, so that a pause of this process is not blamed on the daemon.
+        """
+        silent_ticks = 0
+        while True:
+            if not self._held:
+                self._new_round.wait()
+            rounds_before = self._rounds
+            sleep(_TICK)
+            silent_ticks = silent_ticks + 1 if self._rounds == rounds_before else 0
+            if silent_ticks >= _MAX_SILENT_TICKS:
+                for file in self._held.copy():
+                    file.check_deadline()
+
+
+watcher = PerProcess(Watcher)

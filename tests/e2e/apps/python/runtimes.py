@@ -1,0 +1,146 @@
+"""Scenarios that need a process of their own: runtimes.py SCENARIO DIR [ARGUMENT…].
+
+Each prints "ok" if it passes. python_runtimes_test.go runs them, and has the time limit.
+"""
+
+import asyncio
+import ctypes
+import importlib
+import os
+import signal
+import sys
+import threading
+import time
+import unittest
+from collections.abc import Iterator
+from pathlib import Path
+
+check = unittest.TestCase()
+
+
+def await_waiters(path: str, count: int) -> None:
+    while int(os.getxattr(path, "user.lockfs.waiters")) != count:
+        time.sleep(0.01)
+
+
+def greenlets(directory: str, library: str, order: str) -> None:
+    """Waiters let the holder's greenlet run, whether patching precedes the import or not."""
+    if order == "import-first":
+        importlib.import_module("lockfs")
+    if library == "gevent":
+        importlib.import_module("gevent.monkey").patch_all()
+    else:
+        importlib.import_module("eventlet").monkey_patch()
+    import lockfs
+
+    green = sys.modules[library]
+    locks = lockfs.Locks(directory, keep_values=True)
+
+    def increment() -> None:
+        with locks.lock("a") as lock:
+            time.sleep(0.01)
+            lock.set_value(lock.value + b"+")
+
+    with locks.lock("a") as lock:
+        with check.assertRaises(green.Timeout), green.Timeout(0.05), locks.lock("a"):
+            pass
+        with check.assertRaises(lockfs.LockTimeoutError), locks.lock("a", timeout=0.05):
+            pass
+        check.assertFalse(lock.lost.wait(0.01))
+        await_waiters(f"{directory}/a", 0)
+        for _ in range(5):
+            green.spawn(increment)
+        await_waiters(f"{directory}/a", 5)
+    with locks.lock("a") as lock:
+        check.assertEqual(lock.value, b"+++++")
+    with check.assertRaises(lockfs.LostError), locks.lock("b", ttl=0.2) as lock:
+        lock.lost.wait()
+    print("ok")
+
+
+def await_sleeping_threads() -> None:
+    """Wait until no other thread wants the GIL, which a fork without hooks does not reset."""
+
+    def activity() -> list[str]:
+        others = set(os.listdir("/proc/self/task")) - {str(os.getpid())}
+        texts = [Path(f"/proc/self/task/{tid}/status").read_text() for tid in sorted(others)]
+        lines = "".join(texts).splitlines()
+        return [line for line in lines if "ctxt_switches" in line or line.startswith("State")]
+
+    while True:
+        before = activity()
+        time.sleep(0.5)
+        if activity() == before and "running" not in "".join(before):
+            return
+
+
+def fork_without_hooks(directory: str) -> None:
+    """A worker that is forked in C, as by uWSGI, is woken when its lock is granted."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    with locks.lock("migration"):
+        pass
+    await_sleeping_threads()
+    holder = os.open(f"{directory}/a@ex,create", os.O_RDONLY)
+    if ctypes.PyDLL(None).fork() == 0:
+        os.close(holder)
+        with locks.lock("a"):
+            print("ok", flush=True)
+        os._exit(0)
+    await_waiters(f"{directory}/a", 1)
+    os.close(holder)
+    os.wait()
+
+
+def after_main_thread(directory: str) -> None:
+    """Locks keep working in a thread that outlives the main thread."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    is_held = threading.Event()
+
+    async def serve() -> None:
+        async with locks.lock("a"):
+            is_held.set()
+            threading.main_thread().join()
+        async with locks.lock("a", timeout=0):
+            print("ok")
+
+    threading.Thread(target=asyncio.run, args=(serve(),)).start()
+    is_held.wait()
+
+
+def exit_inside_block(directory: str) -> Iterator[str]:
+    """The interpreter can exit although it leaves a block after it has stopped all threads."""
+    import lockfs
+
+    def hold() -> Iterator[str]:
+        with lockfs.Locks(directory).lock("a"):
+            yield "ok"
+
+    generator = hold()
+    print(next(generator))
+    return generator
+
+
+def frozen_daemon(directory: str, pid: str) -> None:
+    """A timeout expires while the daemon is frozen, and the request leaves no lock behind."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    os.kill(int(pid), signal.SIGSTOP)
+    try:
+        threads = Path(f"/proc/{pid}/task")
+        while not all("stopped" in path.read_text() for path in threads.glob("*/status")):
+            time.sleep(0.01)
+        with check.assertRaises(lockfs.LockTimeoutError), locks.lock("a", timeout=0.1):
+            pass
+    finally:
+        os.kill(int(pid), signal.SIGCONT)
+    with locks.lock("a"):
+        print("ok")
+
+
+if __name__ == "__main__":
+    kept_until_exit = globals()[sys.argv[1]](*sys.argv[2:])

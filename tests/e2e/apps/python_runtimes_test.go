@@ -1,0 +1,48 @@
+package apps
+
+import (
+	"fmt"
+	"os/exec"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+// runPythonScenario runs one scenario of python/runtimes.py.
+func runPythonScenario(t *testing.T, d *harness.Daemon, interpreter, arguments string) {
+	t.Helper()
+	command := fmt.Sprintf("PYTHONPATH=%[1]s/fs/python %[2]s -B %[1]s/tests/e2e/apps/python/runtimes.py %[3]s", top, interpreter, arguments)
+	if out := d.MustRunScript(t, command); out != "ok\n" {
+		t.Errorf("%s printed %q, want ok", arguments, out)
+	}
+}
+
+func TestPythonWaitersYieldToOtherGreenlets(t *testing.T) {
+	t.Parallel()
+	const interpreter = "/usr/bin/python3" // the one for which apt installs these modules
+	if err := exec.Command(interpreter, "-c", "import gevent, eventlet").Run(); err != nil {
+		t.Skip("needs python3-gevent and python3-eventlet")
+	}
+	d := harness.Start(t, "lock")
+	for _, library := range []string{"gevent", "eventlet"} {
+		for _, order := range []string{"patch-first", "import-first"} {
+			runPythonScenario(t, d, interpreter+" -W ignore", fmt.Sprintf("greenlets $M/%[1]s-%[2]s %[1]s %[2]s", library, order))
+		}
+	}
+}
+
+func TestPythonSurvivesForksAndShutdown(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	d := harness.Start(t, "lock")
+	for _, scenario := range []string{"fork_without_hooks", "after_main_thread", "exit_inside_block"} {
+		runPythonScenario(t, d, "python3", scenario+" $M/"+scenario)
+	}
+}
+
+func TestPythonTimeoutExpiresWhileDaemonIsFrozen(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	d := harness.Start(t, "lock")
+	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_daemon $M/orders %d", d.PID()))
+}
