@@ -33,6 +33,7 @@ lint_python() {
 	if conda_install "ruff-$ruff-mypy-$mypy" mypy "ruff=$ruff" "mypy=$mypy"; then
 		bin=$tools/ruff-$ruff-mypy-$mypy/bin
 		"$bin/ruff" check --quiet --no-cache --config tests/scripts/linters/ruff.toml "${files[@]}" || status=1
+		"$bin/ruff" format --quiet --no-cache --diff --config tests/scripts/linters/ruff.toml "${files[@]}" || status=1
 	else
 		bin=/usr/bin
 		apt_install flake8 mypy || return

@@ -47,7 +47,7 @@ install_node() {
 install_test_programs() {
 	apt_install make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
 		inotify-tools util-linux iproute2 procps perl ruby dash bindfs curl jq \
-		python3 python3-pip python3-setuptools python3-wheel || return
+		python3 python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet || return
 	[ "$(id -u)" != 0 ] || prepare_fuse
 	install_node || return
 	unpack_prometheus || return
