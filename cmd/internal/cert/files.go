@@ -6,12 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 )
 
-// ReadSecret reads a file that contains a key or secret. It fails if the file's mode gives its
-// group or other users any access.
+// ReadSecret reads a file that contains a key or secret. It fails if other users have access to
+// the file (see keyAccess.isPrivateFor).
 func ReadSecret(name string) ([]byte, error) {
 	f, err := os.Open(name)
 	if err != nil {
@@ -26,8 +27,9 @@ func ReadSecret(name string) ([]byte, error) {
 	if !info.Mode().IsRegular() || info.Size() > 1<<20 {
 		return nil, &fs.PathError{Op: "read", Path: name, Err: fmt.Errorf("it is not a key file")}
 	}
-	if perm := info.Mode().Perm(); perm&0o077 != 0 {
-		return nil, fmt.Errorf("%s has mode %04o, so other users may read the key; run chmod 600 %s", name, perm, name)
+	access := keyAccess{owner: info.Sys().(*syscall.Stat_t).Uid, perm: info.Mode().Perm()}
+	if !access.isPrivateFor(os.Geteuid()) {
+		return nil, fmt.Errorf("%s has mode %04o, so other users may read the key; run chmod 600 %s", name, access.perm, name)
 	}
 
 	text := make([]byte, info.Size())
@@ -36,6 +38,22 @@ func ReadSecret(name string) ([]byte, error) {
 		return nil, err
 	}
 	return text, nil
+}
+
+// keyAccess says who can open a key file.
+type keyAccess struct {
+	owner uint32
+	perm  fs.FileMode
+}
+
+// isPrivateFor reports whether a process that runs as uid may use the key. Normally only the owner
+// may have access. Root may also let an unprivileged daemon read it through the file's group,
+// because that is how Kubernetes passes a Secret to a pod.
+func (a keyAccess) isPrivateFor(uid int) bool {
+	if a.owner == 0 && uid != 0 {
+		return a.perm&0o037 == 0
+	}
+	return a.perm&0o077 == 0
 }
 
 // WriteNew creates a file with the given permissions, regardless of the umask, and syncs it to
