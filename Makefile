@@ -52,7 +52,7 @@ help: ## show this list
 ## Development
 
 .PHONY: lint
-lint: ## run the linters (golangci-lint, ruff, eslint), including on tests, and the type checkers (mypy, tsc)
+lint: ## run the linters (golangci-lint, ruff, eslint, helm), including on tests, and the type checkers (mypy, tsc)
 	@tests/scripts/lint.sh
 
 .PHONY: golden
@@ -166,7 +166,7 @@ test-manifests: ## validate the examples/kubernetes manifests against the Kubern
 	$(GO) test -C tests/system/kubernetes -count=1 ./...
 
 .PHONY: test-kubernetes
-test-kubernetes: test-manifests ## follow examples/kubernetes on a real node: update, rollback, crash and reboot; needs root and micromamba; FAMILY=6 selects IPv6
+test-kubernetes: test-manifests ## follow examples/kubernetes on a real cluster: install, upgrade, replace every node and restore; needs root and micromamba; FAMILY=6 selects IPv6
 	@tests/system/kubernetes/cluster.sh
 
 ## Benchmarks

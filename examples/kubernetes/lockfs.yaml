@@ -1,5 +1,5 @@
-# Runs lockfs on every node. Before you apply this manifest, create the secret as described in
-# README.md, and set the image.
+# Only for clusters of permanent nodes: replacing nodes destroys the quorum. Otherwise use the chart.
+# This runs lockfs on every node, and any node may vote. See permanent-nodes.md.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -58,7 +58,7 @@ spec:
             - --take-over=if-running
             - --mkdir
             - --bind=[$(HOST_IP)]:7420
-            - --http=[$(HOST_IP)]:7422
+            - --http=[$(HOST_IP)]:7422,127.0.0.1:7422
             - --join=lockfs.lockfs.svc
             - --secret-file=/etc/lockfs/lockfs.secret
             - --drain=30s

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # make lint: runs the linters on all Go, Python and JavaScript code, including the tests, and the
-# type checkers on the Python and Node.js packages. It installs them first.
+# type checkers on the Python and Node.js packages, and renders the Helm chart. It installs the
+# tools first.
 #
 #   tests/scripts/lint.sh              all languages
 #   tests/scripts/lint.sh LANGUAGE…    only these
@@ -11,7 +12,7 @@ set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/scripts/tools.bash
 
-languages=(python js go)
+languages=(python js helm go)
 
 # Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
 lint_go() {
@@ -52,6 +53,15 @@ lint_js() {
 	fi
 	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
 	"$modules/.bin/tsc" --project tests/scripts/linters && return $status
+}
+
+lint_helm() {
+	local version=4.2.0
+	local bin=$tools/helm-$version/bin
+	if ! conda_install "helm-$version" helm "kubernetes-helm=$version"; then
+		GOBIN=$bin go install "helm.sh/helm/v4/cmd/helm@v$version" || return
+	fi
+	PATH=$bin:$PATH tests/system/kubernetes/lint_chart.sh
 }
 
 if [ "${1:-}" = --list ]; then

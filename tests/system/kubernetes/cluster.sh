@@ -1,82 +1,122 @@
 #!/usr/bin/env bash
-# make test-kubernetes: runs the commands from examples/kubernetes on a real single-node cluster. It
-# needs root, and installs Kubernetes from conda-forge with micromamba. It prints a line for each
-# step and stops at the first failure. The logs are in build/kubernetes.
+# make test-kubernetes: runs the commands from examples/kubernetes on a real cluster, whose machines
+# are namespaces of this one. It needs root, and installs Kubernetes and Helm from conda-forge with
+# micromamba. It prints a line for each step and stops at the first failure. The logs are in
+# build/kubernetes.
 #
-#   FAMILY=6        the node has an IPv6 address
-#   LIMIT=SECONDS   time limit for the steps on the node (default: 1500)
+#   cluster.sh                   test the chart, and then lockfs.yaml
+#   cluster.sh chart|manifest    test only one of them
+#   cluster.sh up                run an empty cluster of three nodes, with the images loaded
+#   cluster.sh call FUNCTION…    call a function of these scripts in the running cluster:
+#       call at control bash     opens a shell with kubectl and helm, in a copy of the examples
+#       call add_node node4      adds a node; power_off kills one
+#       call shut_down           ends cluster.sh up
+#
+#   FAMILY=6        nodes and pods have IPv6 addresses
+#   LIMIT=SECONDS   how long each cluster may run (default: 3600)
 set -u
 cd "$(dirname "$0")/../../.." || exit 1
-. tests/system/packages/common.bash
-. tests/system/kubernetes/steps.bash
 dir=$PWD/build/kubernetes
-root=$dir/root
+programs=$dir/kubernetes-1.34-helm-4
+. tests/system/packages/common.bash
+. tests/system/kubernetes/images.bash
+. tests/system/kubernetes/machines.bash
+. tests/system/kubernetes/chart_steps.bash
+. tests/system/kubernetes/manifest_steps.bash
 arch=$(go env GOHOSTARCH) || exit 1
 
 main() {
+	local suite cgroup=lockfs-kubernetes-$$
 	mkdir -p "$dir" || exit 1
+	exec 9>"$dir/running"
+	flock --nonblock 9 || { echo "another cluster is running in $dir" >&2; exit 1; }
 	step tools install_kubernetes
-	step debian make_debian "$dir/root.tar" containerd,containernetworking-plugins,iproute2,mount,openssl,procps,runc
-	step packages build_versions
+	step debian make_debian "$dir/node.tar" \
+		busybox-static,containerd,containernetworking-plugins,curl,dnsmasq-base,iproute2,mount,openssl,procps,python3,runc
 	step root unpack_root
-	trap 'remove_cgroup "lockfs-kubernetes-$$"; rm -rf "$root"' EXIT
-	timeout --foreground -k 10 "${LIMIT:-1500}" unshare --mount --net --pid --fork --kill-child --mount-proc \
-		--propagation private tests/system/kubernetes/cluster.sh inside "lockfs-kubernetes-$$"
+	step images build_images
+	trap 'remove_cgroup "lockfs-kubernetes-$$"; rm -rf "$dir"/{root,machines,shared,init.pid}' EXIT
+	for suite; do
+		rm -rf "$dir"/{machines,shared,logs}
+		mkdir -p "$dir"/{machines,shared,logs}
+		echo "$cgroup" >"$dir/cgroup"
+		timeout --foreground -k 10 "${LIMIT:-3600}" unshare --mount --net --pid --fork --kill-child \
+			--propagation private tests/system/kubernetes/cluster.sh inside "$suite" || exit 1
+		remove_cgroup "$cgroup"
+	done
 }
 
 install_kubernetes() {
-	[ ! -x "$dir/programs/bin/kubelet" ] || return 0
+	[ ! -x "$programs/bin/kubelet" ] || return 0
 	command -v micromamba || { echo "this test needs micromamba, to install Kubernetes from conda-forge"; return 1; }
-	micromamba create --yes --prefix "$dir/programs" --channel conda-forge kubernetes-{server,client,node}=1.34 etcd
+	micromamba create --yes --prefix "$programs" --channel conda-forge kubernetes-{server,client,node}=1.34 kubernetes-helm=4 etcd
 }
 
+# unpack_root prepares the files that every machine starts with.
 unpack_root() {
-	rm -rf "$root" "$dir/logs"
-	mkdir -p "$root"/{opt/kubernetes,images,logs} "$dir/logs"
-	tar --extract --directory="$root" --exclude='./dev/*' <"$dir/root.tar"
-	tar -xzf "$dir"/present/*.tar.gz --directory="$root/usr/local" --strip-components=1
-	cp "$dir"/present/*.image.tar "$root/images/present.tar"
-	cp "$dir"/earlier/*.image.tar "$root/images/earlier.tar"
-	cp examples/kubernetes/*.yaml tests/system/kubernetes/node.sh "$root/root"
-	write_debian_image "$root/images/debian.tar"
+	rm -rf "$dir/root"
+	mkdir -p "$dir/root"/{opt/kubernetes,images,logs,shared}
+	tar --extract --directory="$dir/root" --exclude='./dev/*' <"$dir/node.tar"
+	cp -r examples/kubernetes/. "$dir/root/root"
+	cp tests/system/kubernetes/node.sh "$dir/root"
 }
 
-# write_debian_image FILE builds the image debian:12 from the fresh Debian, without a registry. Its
-# command sleeps forever, so that it can serve as every pod's pause container.
-write_debian_image() {
-	local sum
-	sum=$(sha256sum <"$dir/root.tar")
-	printf '{"os": "linux", "architecture": "%s", "config": {"Cmd": ["sleep", "infinity"], "Env": ["PATH=/usr/bin"]},
-		"rootfs": {"type": "layers", "diff_ids": ["sha256:%s"]}}' "$arch" "${sum%% *}" >"$dir/config.json"
-	echo '[{"Config": "config.json", "RepoTags": ["debian:12"], "Layers": ["root.tar"]}]' >"$dir/manifest.json"
-	tar --create --file="$1" --directory="$dir" manifest.json config.json root.tar
-}
-
-# inside is the init process of the namespaces. When it exits, everything in them is killed.
+# inside SUITE is the init process of the namespaces. When it exits, everything in them is killed.
 inside() {
-	enter_cgroup "$1" || exit 1
-	trap '[ $? = 0 ] || { on kubectl get pods -A; on kubectl -n lockfs logs -l app=lockfs --prefix --tail 15; }' EXIT
-	run_steps
+	local outer_pid
+	read -r outer_pid _ </proc/self/stat
+	echo "$outer_pid" >"$dir/init.pid"
+	mount -t proc proc /proc || exit 1
+	enter_cgroup "$(cat "$dir/cgroup")" || exit 1
+	trap '[ $? = 0 ] || describe_cluster' EXIT
+	trap 'exit 1' INT TERM
+	step control_plane start_control_plane
+	"run_$1"
 }
 
-# boot_node starts the node in its own namespaces, and waits until it can run pods.
-boot_node() {
-	FAMILY=${FAMILY:-4} unshare --mount --net --uts --ipc --cgroup --pid --fork --kill-child \
-		tests/system/kubernetes/node.sh enter "$root" "$dir/programs" "$dir/logs" >>"$dir/logs/node.log" 2>&1 &
-	echo $! >"$dir/node.pid"
-	await on test -e /run/booted
-	await on kubectl wait --for=condition=Ready --timeout=5s node/node1
-	await on kubectl get serviceaccount default
+describe_cluster() {
+	kubectl get pods --all-namespaces --output wide
+	in_lockfs logs --selector controller-revision-hash --prefix --tail 15
 }
 
-# init_pid prints the PID of the node's init process.
-init_pid() { pgrep --parent "$(cat "$dir/node.pid")"; }
-
-# on COMMAND… runs a command on the node.
-on() {
-	local -
-	set +x
-	nsenter --target "$(init_pid)" --all --root --wd env -i PATH=/opt/kubernetes/bin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root "$@"
+run_up() {
+	step nodes add_three_nodes
+	echo "for a shell, run: tests/system/kubernetes/cluster.sh call at control bash"
+	until [ -e "$dir/shared/shut-down" ]; do sleep 1; done
 }
 
-if [ "${1:-}" = inside ]; then inside "$2"; else main; fi
+shut_down() { touch "$dir/shared/shut-down"; }
+
+# run_steps NAME… runs the functions test_NAME. Each continues from the state that the last one left.
+run_steps() {
+	local name
+	for name; do
+		step "$name" eval "set -x; test_$name"
+	done
+}
+
+# type_section PAGE HEADING runs all commands under a heading of a page in examples/kubernetes.
+type_section() {
+	local commands
+	commands=$(awk -v heading="## $2" '
+		/^## / { in_section = ($0 == heading) }
+		/^```/ { in_code = ($0 == "```sh"); next }
+		in_section && in_code' "examples/kubernetes/$1" | grep .) || return
+	at control timeout 1200 bash -ec "$commands"
+}
+
+call() {
+	if [ ! -e "$dir/init.pid" ] || flock --nonblock "$dir/running" true; then
+		echo "no cluster is running; start one with $0 up" >&2
+		exit 1
+	fi
+	exec nsenter --target "$(cat "$dir/init.pid")" --mount --net --pid "$PWD/tests/system/kubernetes/cluster.sh" called "$@"
+}
+
+case ${1:-} in
+'') main chart manifest ;;
+chart | manifest | up) main "$1" ;;
+call | inside) "$@" ;;
+called) "${@:2}" ;;
+*) echo "usage: $0 [chart | manifest | up | call FUNCTION…]" >&2; exit 2 ;;
+esac

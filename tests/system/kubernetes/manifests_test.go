@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	apps "k8s.io/api/apps/v1"
+	batch "k8s.io/api/batch/v1"
 	core "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 )
@@ -20,17 +21,15 @@ var newObject = map[string]func() any{
 	"v1 PersistentVolumeClaim": func() any { return &core.PersistentVolumeClaim{} },
 	"v1 Pod":                   func() any { return &core.Pod{} },
 	"apps/v1 DaemonSet":        func() any { return &apps.DaemonSet{} },
+	"apps/v1 Deployment":       func() any { return &apps.Deployment{} },
+	"batch/v1 CronJob":         func() any { return &batch.CronJob{} },
 }
 
 // TestManifestsAreValid strictly decodes every object in every manifest. Unknown and duplicate
 // fields are errors.
 func TestManifestsAreValid(t *testing.T) {
-	files, err := filepath.Glob("../../../examples/kubernetes/*.yaml")
-	if err != nil || len(files) < 2 {
-		t.Fatalf("manifests %v, %v", files, err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
+	for _, file := range []string{"lockfs.yaml", "pod.yaml", "app/deployment.yaml", "app/cronjob.yaml"} {
+		text, err := os.ReadFile(filepath.Join("../../../examples/kubernetes", file))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,14 +1,20 @@
 #!/bin/bash
-# The init process of the node that cluster.sh boots: one machine with the control plane, kubelet
-# and containerd. It runs in its own namespaces, and cannot change kernel settings.
+# The init process of a machine that cluster.sh boots: either the control plane, or a node with
+# kubelet and containerd. It runs in its own namespaces, and cannot change kernel settings.
 set -eu
 
-# enter ROOT PROGRAMS LOGS makes the Debian tree ROOT this process's root directory, and boots it.
+# enter NAME DIR PROGRAMS makes the machine's disk this process's root directory, and boots it.
 enter() {
-	mount --bind "$1" "$1"
-	cd "$1"
-	mount --bind -o ro "$2" opt/kubernetes
-	mount --bind "$3" logs
+	local name=$1 dir=$2 programs=$3 number
+	cd "$dir/machines/$name"
+	number=$(cat number)
+	mount -t overlay -o "lowerdir=$dir/root,upperdir=changes,workdir=work" overlay root
+	mount --bind var-lib root/var/lib # containerd cannot keep its overlays on an overlay
+	cd root
+	mount --bind -o ro "$programs" opt/kubernetes
+	mount --bind -o ro "$dir/images" images
+	mount --bind "$dir/logs/$name" logs
+	mount --bind "$dir/shared" shared
 	mount -t proc proc proc
 	mount --bind -o ro proc/sys proc/sys
 	mount -t sysfs -o ro sysfs sys
@@ -23,35 +29,95 @@ enter() {
 	hash -r
 	umount --lazy /mnt
 	mount --make-rshared /
-	exec env -i PATH=/opt/kubernetes/bin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root FAMILY="$FAMILY" /root/node.sh boot
+	exec env -i PATH=/opt/kubernetes/bin:/usr/local/bin:/usr/sbin:/usr/bin HOME=/root KUBECONFIG=/shared/kubeconfig \
+		/node.sh boot "$name" "$number"
 }
 
+# boot NAME NUMBER
 boot() {
-	if [ "$FAMILY" = 6 ]; then
-		address=fd82::1 services=fd83::/112
+	hostname "$1"
+	choose_addresses "$2"
+	set_up_network "$2"
+	if [ "$1" = control ]; then
+		write_credentials
+		start_control_plane
+		start serve_dns
 	else
-		address=10.82.0.1 services=10.83.0.0/24
+		shield_kernel_settings
+		write_node_settings
+		start_node
 	fi
-	set_up_network
-	shield_kernel_settings
-	write_settings
-	start_programs
 	touch /run/booted
 	wait
 }
 
-# The name of the headless service is in /etc/hosts, since the cluster has no DNS server.
+# Machines and pods share one subnet, so that nothing has to be routed.
+choose_addresses() {
+	if [ "$(cat /shared/family)" = 6 ]; then
+		subnet=fd82::/64
+		services=fd83::/112
+		control=fd82::1
+		address=fd82::$1
+		pod_prefix=fd82::$1:
+	else
+		subnet=10.82.0.0/16
+		services=10.83.0.0/24
+		control=10.82.0.1
+		address=10.82.0.$1
+		pod_prefix=10.82.$1.
+	fi
+}
+
 set_up_network() {
-	hostname node1
 	ip link set lo up
-	ip link add eth0 up type veth peer eth1
-	ip link set eth1 up
-	ip address add "$address" dev eth0 nodad
-	printf '127.0.0.1 localhost\n%s node1 lockfs.lockfs.svc\n' "$address" >/etc/hosts
-	echo 'nameserver 127.0.0.53' >/etc/resolv.conf
-	mkdir -p /etc/cni/net.d
-	echo '{"cniVersion": "0.4.0", "name": "pods", "type": "bridge", "ipam": {"type": "host-local", "subnet": "10.84.0.0/24"}}' \
-		>/etc/cni/net.d/pods.conf
+	ip link add cni0 up address "$(printf '02:00:00:00:00:%02x' "$1")" type bridge
+	until ip link set eth0 up master cni0; do sleep 0.2; done # power_on plugs it in
+	ip address add "$address/${subnet#*/}" dev cni0 nodad
+	printf '127.0.0.1 localhost\n%s control\n' "$control" >/etc/hosts
+	echo "nameserver $control" >/etc/resolv.conf
+}
+
+start() { "$@" >>"/logs/$1.log" 2>&1 & }
+
+write_credentials() {
+	echo "$(openssl rand -hex 16),admin,1,system:masters" >/etc/tokens
+	openssl genrsa -out /etc/accounts.key 2048
+	kubectl config set-cluster test --server=https://control:6443 --insecure-skip-tls-verify
+	kubectl config set-credentials admin --token="$(cut -d, -f1 /etc/tokens)"
+	kubectl config set-context test --cluster=test --user=admin
+	kubectl config use-context test
+}
+
+start_control_plane() {
+	start etcd --data-dir /run/etcd
+	start kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address="$address" --cert-dir=/etc/certificates \
+		--token-auth-file=/etc/tokens --allow-privileged --service-cluster-ip-range="$services" \
+		--service-account-key-file=/etc/accounts.key --service-account-signing-key-file=/etc/accounts.key \
+		--service-account-issuer=https://control --kubelet-preferred-address-types=InternalIP
+	until kubectl get --raw /readyz; do sleep 1; done
+	start kube-controller-manager --kubeconfig="$KUBECONFIG" --leader-elect=false --root-ca-file=/etc/certificates/apiserver.crt
+	start kube-scheduler --kubeconfig="$KUBECONFIG" --leader-elect=false
+}
+
+# serve_dns stands in for CoreDNS: it resolves each Service's name to its ready endpoints, as for a
+# headless Service.
+serve_dns() {
+	local server service addresses endpoint
+	local format='{.metadata.labels.kubernetes\.io/service-name}.{.metadata.namespace}'
+	format+=' {.endpoints[?(@.conditions.ready==true)].addresses[0]}{"\n"}'
+	mkdir /run/services
+	dnsmasq --keep-in-foreground --no-resolv --local=/#/ --addn-hosts=/run/services --log-facility=- &
+	server=$!
+	until [ -s /run/dnsmasq.pid ]; do sleep 0.2; done
+	while sleep 1; do # the API server ends a watch after some time
+		kubectl get endpointslices --all-namespaces --watch --output jsonpath="$format" |
+			while read -r service addresses; do
+				for endpoint in $addresses; do
+					echo "$endpoint $service.svc.cluster.local"
+				done >"/run/services/$service"
+				kill -HUP $server
+			done
+	done
 }
 
 # kubelet would change these settings for the whole machine. Give it stand-in files that already
@@ -65,11 +131,16 @@ shield_kernel_settings() {
 	done
 }
 
-write_settings() {
+write_node_settings() {
+	mkdir -p /etc/cni/net.d
+	cat >/etc/cni/net.d/pods.conf <<-END
+		{"cniVersion": "0.4.0", "name": "pods", "type": "bridge",
+		"ipam": {"type": "host-local", "subnet": "$subnet", "rangeStart": "${pod_prefix}1", "rangeEnd": "${pod_prefix}250"}}
+	END
 	cat >containerd.toml <<-END
 		version = 2
 		[plugins."io.containerd.grpc.v1.cri"]
-		sandbox_image = "docker.io/library/debian:12"
+		sandbox_image = "docker.io/library/busybox:1.37"
 		disable_cgroup = true
 		disable_apparmor = true
 		disable_hugetlb_controller = true
@@ -83,6 +154,8 @@ write_settings() {
 		authentication: {anonymous: {enabled: true}, webhook: {enabled: false}}
 		authorization: {mode: AlwaysAllow}
 		featureGates: {KubeletInUserNamespace: true}
+		clusterDNS: ["$control"]
+		clusterDomain: cluster.local
 		cgroupsPerQOS: false
 		enforceNodeAllocatable: []
 		failSwapOn: false
@@ -92,30 +165,14 @@ write_settings() {
 		imageGCHighThresholdPercent: 100
 		evictionHard: {memory.available: 1Mi}
 	END
-	[ ! -e tokens ] || return 0
-	echo "$(openssl rand -hex 16),admin,1,system:masters" >tokens
-	openssl genrsa -out accounts.key 2048
-	kubectl config set-cluster test --server=https://node1:6443 --insecure-skip-tls-verify
-	kubectl config set-credentials admin --token="$(cut -d, -f1 tokens)"
-	kubectl config set-context test --cluster=test --user=admin
-	kubectl config use-context test
 }
 
-start() { "$@" >>"/logs/$1.log" 2>&1 & }
-
-start_programs() {
-	local config=--kubeconfig=/root/.kube/config
+start_node() {
+	local image
 	start containerd --config containerd.toml
-	start etcd --data-dir /var/lib/etcd
-	start kube-apiserver --etcd-servers=http://127.0.0.1:2379 --advertise-address="$address" --cert-dir=certificates \
-		--token-auth-file=tokens --allow-privileged --service-cluster-ip-range="$services" --service-account-key-file=accounts.key \
-		--service-account-signing-key-file=accounts.key --service-account-issuer=https://node1
-	until kubectl get --raw /readyz; do sleep 1; done
-	ctr -n k8s.io images import /images/debian.tar
-	start kube-controller-manager $config --leader-elect=false --root-ca-file=certificates/apiserver.crt \
-		--controllers=daemonset,nodelifecycle,serviceaccount,root-ca-cert-publisher,garbagecollector,persistentvolume-binder
-	start kube-scheduler $config --leader-elect=false
-	start kubelet $config --config kubelet.yaml --node-ip "$address"
+	until ctr version; do sleep 1; done
+	for image in /images/*.tar; do ctr -n k8s.io images import "$image"; done
+	start kubelet --kubeconfig="$KUBECONFIG" --config kubelet.yaml --node-ip "$address"
 }
 
 "$@"

@@ -51,7 +51,8 @@ step secret
 mkdir "$work/keys"
 "$lockfs" keygen "$work/keys/lockfs.secret"
 
-mapfile -t args < <(sed -n '/^ *args:/,/^ *env:/s/^ *- //p' "$manifest")
+# These nodes share one loopback address, so they cannot all serve the status page on it.
+mapfile -t args < <(sed -n 's/,127.0.0.1:7422//; /^ *args:/,/^ *env:/s/^ *- //p' "$manifest")
 
 # start NODE POD starts the manifest's container the way kubelet would.
 start() {

@@ -1,20 +1,15 @@
-# Steps for cluster.sh, which defines `on`. Each step continues from the state that the previous one
-# left.
-page=examples/kubernetes/README.md
+# The steps of cluster.sh that test examples/kubernetes/lockfs.yaml, on a single node.
 locks=/run/lockfs/locks
 
-run_steps() {
-	local name
-	for name in boot install update bad_update undo new_secret drain stop crash reboot earlier_version going_back; do
-		step "$name" eval "set -x; test_$name"
-	done
+run_manifest() {
+	run_steps boot install update bad_update undo new_secret drain stop crash reboot earlier_version going_back
 }
 
-in_lockfs() { on kubectl -n lockfs "$@"; }
+on() { at node1 "$@"; }
 patch_daemons() { in_lockfs patch daemonset lockfs --type json --patch "[$1]"; }
 add_argument() { patch_daemons '{"op": "add", "path": "/spec/template/spec/containers/0/args/1", "value": "'"$1"'"}'; }
 set_min_ready() { patch_daemons '{"op": "add", "path": "/spec/minReadySeconds", "value": '"$1"'}'; }
-undo() { on bash -c "$(on_page $page 'kubectl -n lockfs rollout undo')"; }
+undo() { type_section permanent-nodes.md Operate; }
 
 pods() { in_lockfs get pods --output name; }
 has_pods() { [ "$(pods | wc -l)" = "$1" ]; }
@@ -63,17 +58,15 @@ replaces_daemon() {
 }
 
 test_boot() {
-	boot_node
-	on ctr -n k8s.io images import /images/earlier.tar
-	on ctr -n k8s.io images tag "$(on ctr -n k8s.io images list --quiet | grep /lockfs:)" docker.io/library/lockfs:earlier
-	on ctr -n k8s.io images import /images/present.tar
+	write_earlier_image
+	add_node node1
 	on kubectl label namespace default pod-security.kubernetes.io/enforce=baseline
 }
 
-# type_section FIRST NEXT runs all commands in the README between the headings FIRST and NEXT.
-type_section() { on timeout 600 bash -ec "$(sed -n "/^## $1/,/^## $2/p" $page | sed -n '/^```sh/,/^```$/p' | grep -v '^```')"; }
-
-test_install() { prints 'the job runs' type_section Deploy What; }
+test_install() {
+	type_section permanent-nodes.md Deploy
+	prints 'the job runs' kubectl logs nightly
+}
 
 test_update() { keeps_lock replaces_daemon add_argument --max-waiters=1000; }
 
@@ -113,28 +106,30 @@ undo_in_the_middle() {
 secret() { on lockfs status $locks | awk '$1 == "secret" {print $2}' | grep .; }
 
 test_new_secret() {
-	local before
+	local before after
 	before=$(secret)
-	keeps_lock replaces_daemon type_section 'Rotate the secret' NONE
-	[[ $(secret) != "$before" && $(secret) != *,* ]]
+	keeps_lock replaces_daemon type_section README.md 'Rotate the secret'
+	after=$(secret)
+	[[ $after != "$before" && $after != *,* ]]
 }
 
 # test_earlier_version starts over with the earlier version, so that the cluster has a format level
 # that both versions support. That version uses certificates, because it does not support a shared
 # secret. The current version then takes over.
 test_earlier_version() {
-	local flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
+	local version flags=(tls-ca=ca.pem tls-cert=node.pem tls-key=node-key.pem gossip-key-file=gossip.key)
 	in_lockfs delete daemonset/lockfs secret/lockfs
 	await has_pods 0
 	on sh -ec 'rm -r /var/lib/lockfs; mkdir keys; cd keys; lockfs cert ca; lockfs keygen gossip.key; lockfs cert host node --address "$0"' \
 		"$(on kubectl get node node1 --output jsonpath='{.status.addresses[?(@.type=="InternalIP")].address}')"
-	in_lockfs create secret generic lockfs --from-file=keys
-	sed "s|image: .*|image: lockfs:earlier|; s|^\( *- --\)secret-file=.*|$(printf '\\1%s\\n' "${flags[@]/=/=/etc/lockfs/}")|" \
+	on kubectl -n lockfs create secret generic lockfs --from-file=keys
+	sed "s|image: .*|image: lockfs:earlier|; s|,127.0.0.1:7422||; s|^\( *- --\)secret-file=.*|$(printf '\\1%s\\n' "${flags[@]/=/=/etc/lockfs/}")|" \
 		examples/kubernetes/lockfs.yaml | on kubectl apply -f -
 	await in_lockfs exec daemonset/lockfs -- lockfs init
 	await_rollout
 	keeps_lock replaces_daemon in_lockfs set image daemonset/lockfs "lockfs=$(sed -n 's/^ *image: //p' examples/kubernetes/lockfs.yaml)"
-	prints "$(on lockfs version | cut -d" " -f2)" on lockfs status $locks
+	version=$(on lockfs version | cut -d" " -f2 | grep .)
+	prints "$version" on lockfs status $locks
 }
 
 test_going_back() { keeps_lock back_and_forth; }
@@ -178,12 +173,9 @@ test_crash() {
 
 # test_reboot simulates a power failure: all of the node's processes are killed, and /run is lost.
 test_reboot() {
-	local init
-	init=$(init_pid)
 	on sh -c "echo kept >$locks/value"
-	kill -KILL "$init"
-	await fails kill -0 "$init"
-	boot_node
+	power_off node1
+	power_on node1
 	await prints kept on cat $locks/value
 	keeps_lock true
 }

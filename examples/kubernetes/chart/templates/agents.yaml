@@ -1,0 +1,99 @@
+{{- if not .Values.restoring }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: lockfs-agent
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "lockfs.labels" "agent" | nindent 4 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "lockfs.labels" "agent" | nindent 6 }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate: # on each node, the new pod takes over from the running one
+      maxSurge: 1
+      maxUnavailable: 0
+  template:
+    metadata:
+      labels:
+        {{- include "lockfs.labels" "agent" | nindent 8 }}
+    spec:
+      {{- include "lockfs.pod" . | nindent 6 }}
+      {{- include "lockfs.placement" .Values.agents | nindent 6 }}
+      hostPID: true # lets the daemon see processes in all pods, and hand over to the next pod
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      terminationGracePeriodSeconds: {{ add .Values.agents.drainSeconds 30 }}
+      containers:
+        - name: lockfs
+          {{- include "lockfs.image" . | nindent 10 }}
+          # Do not declare ports, or the old and new pods could not run on a node at the same time.
+          args:
+            - mount
+            - --transient
+            - --take-over=if-running
+            - --mkdir
+            - --drain={{ .Values.agents.drainSeconds }}s
+            {{- if .Values.squashRoot }}
+            - --squash-root=65534:65534:/run/lockfs/locks
+            {{- end }}
+            {{- include "lockfs.clusterFlags" . | nindent 12 }}
+            {{- include "lockfs.settingsFlags" (list .Values.settings .Values.agents.settings) | indent 12 }}
+            - /run/lockfs/locks
+            # No claim leads to this mount, and it is never squashed. It always exists, because a
+            # pod with different mount points could not take over.
+            - /run/lockfs-admin/locks
+          env:
+            {{- include "lockfs.env" . | nindent 12 }}
+            - name: LOCKFS_MOUNT
+              value: /run/lockfs-admin/locks
+            - name: LOCKFS_NAME
+              valueFrom:
+                fieldRef:
+                  fieldPath: spec.nodeName
+            - name: LOCKFS_INSTANCE # also used by lockfs ready
+              valueFrom:
+                fieldRef:
+                  fieldPath: metadata.uid
+          readinessProbe: # not /readyz: the previous pod answers it until this one has taken over
+            exec:
+              command: [lockfs, ready]
+            timeoutSeconds: 5
+          livenessProbe:
+            {{- include "lockfs.livenessProbe" . | nindent 12 }}
+          resources: {{ toJson .Values.agents.resources }}
+          securityContext:
+            privileged: true # needed to share the mounts with other pods
+          volumeMounts:
+            - name: data
+              mountPath: /var/lib/lockfs
+            - name: mounts
+              mountPath: /run/lockfs
+              mountPropagation: Bidirectional
+            - name: admin-mounts
+              mountPath: /run/lockfs-admin
+              mountPropagation: Bidirectional
+            - name: secret
+              mountPath: /etc/lockfs
+              readOnly: true
+      volumes:
+        - name: data
+          hostPath:
+            path: /var/lib/lockfs-agent
+            type: DirectoryOrCreate
+        # These are the mount points' parents, because a pod cannot start on a killed daemon's mount.
+        - name: mounts
+          hostPath:
+            path: /run/lockfs
+            type: DirectoryOrCreate
+        - name: admin-mounts
+          hostPath:
+            path: /run/lockfs-admin
+            type: DirectoryOrCreate
+        - name: secret
+          secret:
+            secretName: {{ quote .Values.secretName }}
+            defaultMode: 0400
+{{- end }}

@@ -1,0 +1,42 @@
+#!/usr/bin/env bash
+# Lints and renders the Helm chart, without a cluster. tests/scripts/lint.sh installs Helm for it.
+set -eu -o pipefail
+cd "$(dirname "$0")/../../../examples/kubernetes"
+
+fail() {
+	echo "examples/kubernetes/chart: $*" >&2
+	exit 1
+}
+
+# renders TEXT FLAG… checks that the chart passes the linter with these flags, and renders TEXT.
+renders() {
+	local output
+	helm lint --quiet --strict chart "${@:2}"
+	output=$(helm template chart "${@:2}")
+	[[ $output == *"$1"* ]] || fail "with the flags '${*:2}', the output lacks $1"
+}
+
+# refuses TEXT FLAG… checks that rendering fails with a message that contains TEXT.
+refuses() {
+	local output
+	if output=$(helm template chart "${@:2}" 2>&1); then
+		fail "the flags '${*:2}' are accepted"
+	fi
+	[[ $output == *"$1"* ]] || fail "with the flags '${*:2}', the error lacks $1: $output"
+}
+
+image=$(sed -n 's/^ *image: //p' lockfs.yaml)
+grep -qF -e "--from=$image " app/Dockerfile || fail "../app/Dockerfile does not use $image"
+renders "image: \"$image\""
+renders 'chown 1000:1000 shop' --values my-values.yaml
+renders 'chown 1000660000:0 shop' --set-json 'namespaces.shop={"user": 1000660000, "group": 0}'
+renders '"--max-nodes=2000000"' --set-json 'settings={"max-nodes": 2000000}'
+renders '"--linearizable=false"' --set settings.linearizable=true,agents.settings.linearizable=false
+renders --squash-root --set squashRoot=true
+renders 'release: prometheus' --set podMonitor.enabled=true,podMonitor.labels.release=prometheus
+renders 'name: lockfs-restore' --set restoring=true,generation=2
+
+refuses squashroot --set squashroot=true
+refuses replicas --set voters.replicas=2
+refuses mode --set namespaces.shop.user=1000,namespaces.shop.mode=770
+refuses 'the chart manages the setting "transient"' --set agents.settings.transient=false
