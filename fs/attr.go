@@ -213,6 +213,9 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		if op.Mtime != nil {
 			if h, ok := f.host.WriterListener(op.Ino).(*handle); ok {
 				h.setTime(*op.Mtime)
+				if l := h.lentLoan(); l != nil {
+					l.borrower.setTime(*op.Mtime)
+				}
 			}
 		}
 	}

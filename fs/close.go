@@ -53,12 +53,9 @@ func (f *FS) Flush(cancel <-chan struct{}, in *fuse.FlushIn) fuse.Status {
 // A write lock needs attention too: if the FLUSH comes from a holder that is being killed, the
 // value must be marked invalid.
 func (h *handle) needsFlush() bool {
-	if h.lock.Mode().Writes() {
-		return true
-	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.work.writeBufferState() != writebuffer.None
+	return h.hasWriteLock() || h.work.writeBufferState() != writebuffer.None
 }
 
 func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
@@ -125,10 +122,12 @@ func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
 
 // markValueInvalid marks the value invalid, provided that the handle's lock permits writing.
 func (h *handle) markValueInvalid(c *lockd.Call) {
-	if !h.lock.Mode().Writes() {
-		return
+	var err error
+	if l := h.borrowedLoan(); l != nil {
+		err = l.underLock(c, func(lock *lockd.Lock) error { return h.fs.host.Invalidate(c, lock, h.ino) })
+	} else if h.lock.Mode().Writes() {
+		err = h.fs.host.Invalidate(c, &h.lock, h.ino)
 	}
-	err := h.fs.host.Invalidate(c, &h.lock, h.ino)
 	if err != nil && !errors.Is(err, lockd.ErrLost) {
 		h.fs.log.Warn("cannot mark the value invalid after its holder died", "ino", h.ino, "err", err)
 	}
@@ -152,13 +151,24 @@ func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.hand
 func (h *handle) close() {
 	h.mu.Lock()
 	_, uncommitted := h.work.uncommittedValue()
-	commit := uncommitted && h.lock.Mode().Writes()
+	commit := uncommitted && h.hasWriteLock()
 	invalidates := h.work != nil && h.work.invalidatesAtClose && h.lock.Mode().Writes()
 	var owners []uint64
+	var borrowed, lent *loan
 	if h.work != nil {
 		owners, h.work.rangeOwners = h.work.rangeOwners, nil
+		borrowed = h.work.borrowed
+		lent = h.work.lent
 	}
 	h.mu.Unlock()
+
+	if borrowed != nil {
+		borrowed.isClosing.Store(true)
+	}
+	borrowerClosed := lent.pendingClose()
+	if borrowerClosed == nil {
+		lent.end() // h.commit below waits for a commit that the borrower has already started
+	}
 
 	h.releasePinnedFile()
 	h.fs.dropHandleRanges(h.ino, owners)
@@ -166,7 +176,8 @@ func (h *handle) close() {
 		h.fs.openNodes.CountBarred(h.ino, -1)
 	}
 
-	if !commit && !invalidates {
+	if !commit && !invalidates && lent == nil {
+		borrowed.finishClose()
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.noteClose(h.ino, h.lock.OpenerUID)
@@ -183,6 +194,10 @@ func (h *handle) close() {
 	done := h.fs.hostMounts.pendingOps.Start(h.ino)
 	h.fs.background.Go(func() {
 		defer done()
+		defer borrowed.finishClose()
+		if borrowerClosed != nil {
+			<-borrowerClosed
+		}
 		if errno := h.commit(c); errno != 0 {
 			h.fs.log.Warn("cannot commit the value written before close", "ino", h.ino, "err", errno)
 		} else if !invalidates && process.InOtherNamespace(h.lock.Opener) {

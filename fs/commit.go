@@ -29,16 +29,8 @@ func (h *handle) commit(c *lockd.Call) syscall.Errno {
 func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Errno) {
 	h.lockAfterCommit(c)
 	defer h.mu.Unlock()
-	w, over := h.ensureWork(), make(chan struct{})
-	w.commitDoneCh = over
-	done = func() {
-		h.fs.writingHandles.remove(h)
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		w.commitDoneCh = nil
-		h.updateWorkCharge()
-		close(over)
-	}
+	w := h.ensureWork()
+	done = h.startCommit()
 
 	switch w.writeBufferState() {
 	case writebuffer.None:
@@ -55,7 +47,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 
 	// mu must not be held while waiting for the log. commitDoneCh keeps writers out instead.
 	h.mu.Unlock()
-	_, err := h.fs.host.Commit(c, &h.lock, op)
+	err := h.proposeCommit(c, op)
 	h.mu.Lock()
 
 	h.resetPartialRead()
@@ -65,6 +57,44 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	}
 	w.writeBuffer.Discard()
 	return done, 0
+}
+
+// startCommit keeps other writes and commits out until the returned function is called. The caller
+// must hold mu, from lockAfterCommit, and must release it before calling that function.
+func (h *handle) startCommit() (done func()) {
+	w := h.ensureWork()
+	over := make(chan struct{})
+	w.commitDoneCh = over
+	return func() {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		if _, uncommitted := w.uncommittedValue(); !uncommitted {
+			h.fs.writingHandles.remove(h)
+		}
+		w.commitDoneCh = nil
+		h.updateWorkCharge()
+		close(over)
+	}
+}
+
+// proposeCommit sends a commit to the log under the lock that h holds or borrows, and waits for it.
+func (h *handle) proposeCommit(c *lockd.Call, op *statepb.Commit) error {
+	l := h.borrowedLoan()
+	if l == nil {
+		_, err := h.fs.host.Commit(c, &h.lock, op)
+		return err
+	}
+	return l.underLock(c, func(lock *lockd.Lock) error {
+		if _, err := h.fs.host.Commit(c, lock, op); err != nil {
+			return err
+		}
+		// The new value supersedes the lender's own writes, such as the truncation by `9>FILE`.
+		l.lender.mu.Lock()
+		defer l.lender.mu.Unlock()
+		l.lender.work.writeBuffer.Discard()
+		l.lender.resetPartialRead()
+		return nil
+	})
 }
 
 // lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be

@@ -39,6 +39,7 @@
 //
 //	reading and writing                   read.go, write.go, ioctl_value.go
 //	committing                            commit.go, called by close.go on each close
+//	writing through name@pw,held          borrowed_lock.go
 //	atomic updates of several values      ioctl_update.go
 //	`: >FILE` on a file without a value   empty_markers.go
 //	the kernel's cached file size         kernel_size.go

@@ -85,6 +85,7 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 	}
 	defer h.lockTurnstile.Leave()
 
+	h.endLostLoan()
 	r := lockd.Request{Ino: h.ino, Mode: modes.take, ResumeWithin: flockRestartWindow}
 	if !wait {
 		r.Flags, r.ResumeWithin = queue.NoQueue, 0
@@ -131,6 +132,7 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 		lost = h.flushMappedWrites(c)
 	}
 	if r.Mode == queue.None {
+		h.lentLoan().endAndAwaitCommit(c)
 		h.releaseLock()
 	}
 	if r.Mode == queue.None || lost != nil {
@@ -146,6 +148,7 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	case held == r.Mode:
 		return nil
 	case held != queue.None:
+		h.lentLoan().endAndAwaitCommit(c)
 		h.fs.host.Release(&h.lock)
 		h.dropBlockingNotices()
 	}

@@ -87,6 +87,9 @@ type handleWork struct {
 
 	pinnedFile *stalecall.PinnedFile // see pinForFlock
 
+	borrowed *loan // set if the handle was opened as name@pw,held
+	lent     *loan // set while such a handle uses this handle's lock
+
 	invalidatesAtClose  bool // see ioc.IvClose
 	hasLostMappedWrites bool // see flushMappedWrites
 }
@@ -204,12 +207,12 @@ func (h *handle) writeLimit() writebuffer.Limit {
 }
 
 // isLost reports whether a lock has been lost, in which case the handle must neither read nor
-// write. It checks the handle's own lock, and the byte-range locks taken through the handle or by
-// the given lock owner. Pass 0 if the owner is unknown.
+// write. It checks the handle's own or borrowed lock, and the byte-range locks taken through the
+// handle or by the given lock owner. Pass 0 if the owner is unknown.
 //
 // An expired lease is detected immediately, without waiting for a timer.
 func (h *handle) isLost(owner uint64) bool {
-	if h.fs.host.CheckLock(&h.lock) != nil {
+	if h.fs.host.CheckLock(&h.lock) != nil || h.borrowedLoan().isLost() {
 		return true
 	}
 	_, err := h.checkRanges(owner)
@@ -246,6 +249,8 @@ func (h *handle) checkWrite(owner uint64) syscall.Errno {
 	case h.isLost(owner):
 		return syscall.EIO
 	case h.fs.rules.isWriteThrough && !h.hasOwnMode():
+		return 0
+	case mode == queue.None && h.borrowedLoan() != nil:
 		return 0
 	case mode == queue.None && h.hasOwnMode():
 		return h.notGrantedErrno()
@@ -300,7 +305,7 @@ func (h *handle) uncommittedSize() (size int, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	v, ok := h.work.uncommittedValue()
-	return len(v), ok
+	return len(v), ok && !h.work.borrowed.isLost()
 }
 
 // setTime records in the write buffer that a program has set the mtime explicitly, so that the

@@ -40,7 +40,9 @@ type Handover struct {
 	// these aliases therefore fail, instead of getting a different lock than they asked for. Locks
 	// that were already granted are in Files and are unaffected.
 	ExtendedAliases []AliasHandover
-	AliasNames      []nodeid.NameHandover
+	// HeldAliases are the name@pw,held aliases, which version 0.7 would mistake for name@pw.
+	HeldAliases []AliasHandover
+	AliasNames  []nodeid.NameHandover
 	// The new daemon must continue from these ID counters (Last*), because a node ID that the
 	// kernel knows about must never refer to a different file.
 	LastAlias    uint64
@@ -124,6 +126,10 @@ type HandleHandover struct {
 	ReadTo      uint64
 
 	InvalidatesAtClose bool
+
+	// BorrowedToken identifies the lock that a handle of name@pw,held can still write under. Such a
+	// handle always has Lock.Lost set, so that version 0.7 fails its writes.
+	BorrowedToken uint64
 
 	Notices        []notice.Handover
 	DroppedNotices uint64

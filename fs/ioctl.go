@@ -85,6 +85,9 @@ func (f *FS) dispatchIoctl(c *lockd.Call, cmd uint32, h *handle, payload, reply 
 	if h == nil {
 		return fuse.Status(syscall.ENOTTY)
 	}
+	if cmd != ioc.CmdInfo && cmd != ioc.CmdValueSet && h.borrowedLoan() != nil {
+		return fuse.EINVAL // a borrower can only write
+	}
 	return fuse.Status(ioctls[cmd](h, c, payload, reply))
 }
 
@@ -154,6 +157,7 @@ func (h *handle) ioctlRequest(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
+	h.endLostLoan()
 	request := toLockRequest(r)
 	request.Task = r.Task
 	if err := h.requestMode(c, request, r.Flags); err != nil {
@@ -174,6 +178,7 @@ func (h *handle) ioctlConvert(c *lockd.Call, payload, reply []byte) syscall.Errn
 	}
 	defer h.lockTurnstile.Leave()
 
+	h.endLostLoan()
 	err = h.convert(c, toLockRequest(r), r.Flags&ioc.Async != 0)
 	var failed commitFailure
 	if errors.As(err, &failed) {
@@ -248,6 +253,7 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		}
 	}
 
+	h.lentLoan().end()
 	h.releaseLock()
 	h.setOwnMode(false)
 	ioc.Token{}.Encode(reply)

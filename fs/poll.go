@@ -44,6 +44,7 @@ func (h *handle) pollEvents() uint32 {
 	}
 
 	mode, ownMode, lost := h.lock.Mode(), h.hasOwnMode(), h.isLost(0)
+	isBorrower := h.borrowedLoan() != nil
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	if lost || h.notices != nil && h.notices.requestErr != nil {
@@ -57,7 +58,7 @@ func (h *handle) pollEvents() uint32 {
 	if mode.Reads() || !ownMode {
 		events |= conn.PollReadable
 	}
-	if mode.Writes() {
+	if mode.Writes() || isBorrower {
 		events |= conn.PollWritable
 	}
 	if h.notices != nil && len(h.notices.queue) > 0 {

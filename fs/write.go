@@ -122,7 +122,10 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 	for {
 		h.mu.Lock()
 		committing := h.work.commitDone()
-		if committing == nil && h.lock.Mode().Writes() {
+		if committing == nil && h.work != nil {
+			committing = h.work.lent.pendingClose()
+		}
+		if committing == nil && h.hasWriteLock() {
 			return fuse.OK
 		}
 		h.mu.Unlock()

@@ -21,6 +21,7 @@ type Alias struct {
 	Kind      Kind
 	Mode      queue.Mode    // set only if Kind is Lock
 	Create    bool          // the open creates the file if it is missing
+	Held      bool          // the open writes under the caller's existing lock instead of taking one
 	Ephemeral Setting       // opening sets or clears the directory's ephemeral attribute
 	Flags     ioc.Flags     // see flagOptions
 	Wait      time.Duration // lock timeout; 0 waits forever, negative is a try-lock
@@ -104,6 +105,10 @@ func (a *Alias) parseOptions(options string) bool {
 	}
 	if a.Kind != Lock {
 		return false
+	}
+	if options == "held" { // the other options describe a lock request, and this makes none
+		a.Held = true
+		return a.Mode == queue.PW
 	}
 	for option := range strings.SplitSeq(options, ",") {
 		if !a.parseOption(option) {

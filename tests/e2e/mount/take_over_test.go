@@ -36,6 +36,17 @@ var takeOverScenes = map[string]takeOverScene{
 			b.MustReturn(`"abcde"`, "pread g 0 9")
 		}
 	},
+	"writes under a held lock": func(t *testing.T, d *harness.Daemon) func() {
+		a := actor.Start(t, d.LockMount)
+		a.MustReturn("ok", "open lock rdonly,creat lent", "flock lock ex", "open stale wronly lent@pw,held", "write stale old")
+		a.MustReturn("ok", "flock lock un", "flock lock ex", "open w wronly lent@pw,held", "write w a")
+		return func() {
+			a.MustReturn("EIO", "close stale")
+			a.MustReturn("EBUSY", "reopen second wronly w")
+			a.MustReturn(`"ab"`, "write w b", "fsync w", "pread lock 0 9")
+			a.MustReturn("EIO", "flock lock un", "write w c")
+		}
+	},
 	"a lock that others wait for": func(t *testing.T, d *harness.Daemon) func() {
 		a, b, c := actor.Start(t, d.LockMount), actor.Start(t, d.LockMount), actor.Start(t, d.LockMount)
 		a.MustReturn("ok", "open f rdwr,creat locked")

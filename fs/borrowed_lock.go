@@ -1,0 +1,194 @@
+package fs
+
+import (
+	"slices"
+	"sync/atomic"
+	"syscall"
+
+	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A loan implements name@pw,held. The handle of that alias, the borrower, has a write buffer but no
+// lock. It commits under the PW or EX lock of the caller's other handle, the lender.
+//
+// Three rules keep a borrower's commits within the lock that it was opened under:
+//
+//   - Its commit counts as a commit in progress on the lender too, and the lender waits for that
+//     before it releases or weakens the lock.
+//   - The lender ends the loan before it gets a write lock again. The fencing token cannot serve to
+//     tell two such locks apart, because a conversion between PW and EX changes it too.
+//   - A loan starts inside the lender's lockTurnstile, and so never in the middle of an unlock.
+//
+// The mutexes of the two handles are never held together.
+type loan struct {
+	lender   *handle
+	borrower *handle
+
+	isEnded   atomic.Bool
+	isClosing atomic.Bool   // the borrower's RELEASE has arrived
+	closed    chan struct{} // closed once the borrower's final commit is over
+}
+
+// borrowOwnLock makes h, which is being opened, a borrower of the calling process's lock.
+func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
+	if !h.permissions.Includes(permission.Write) {
+		return syscall.EACCES
+	}
+	c.ParkOnce() // ownLock reads from /proc
+	lender, errno := h.fs.ownLock(c, h.ino)
+	if errno == syscall.EINVAL {
+		return syscall.ENOLCK
+	}
+	if errno != 0 {
+		return errno
+	}
+
+	if errno := lender.lockTurnstile.Enter(c, try); errno != 0 {
+		return errno
+	}
+	defer lender.lockTurnstile.Leave()
+	switch mode := lender.lock.Mode(); {
+	case h.fs.host.CheckLock(&lender.lock) != nil:
+		return syscall.EIO
+	case mode == queue.None:
+		return syscall.ENOLCK
+	case !mode.Writes():
+		return syscall.EACCES
+	case lender.lentLoan() != nil:
+		return syscall.EBUSY
+	}
+
+	h.holderPID = h.fs.host.ProcessOf(&h.lock, c.PID)
+	lender.lendTo(h)
+
+	// RELEASE cannot wait for the turnstile. It removes the lender from the table before it looks for
+	// a loan, so either it has seen this loan, or the lender is missing here.
+	if !slices.Contains(h.fs.handles.ofResource(h.ino), lender) {
+		return syscall.ENOLCK
+	}
+	return 0
+}
+
+// restoreLoan reconnects a borrower to the lock with the given token after a reload. A borrower is
+// handed over as lost, and stays lost if that lock is gone.
+func (h *handle) restoreLoan(token uint64) {
+	lender, ok := h.fs.host.WriterListener(h.ino).(*handle)
+	if ok && lender.lock.Token() == token {
+		h.fs.host.Release(&h.lock) // clears the loss
+		lender.lendTo(h)
+	}
+}
+
+func (h *handle) lendTo(borrower *handle) {
+	l := &loan{lender: h, borrower: borrower, closed: make(chan struct{})}
+	borrower.mu.Lock()
+	borrower.ensureWork().borrowed = l
+	borrower.mu.Unlock()
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureWork().lent = l
+}
+
+// borrowedLoan returns the loan that h was opened with, even if it has ended, or nil.
+func (h *handle) borrowedLoan() *loan {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.work == nil {
+		return nil
+	}
+	return h.work.borrowed
+}
+
+// lentLoan returns the current loan of h's lock, or nil.
+func (h *handle) lentLoan() *loan {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.work == nil {
+		return nil
+	}
+	return h.work.lent
+}
+
+// endLostLoan must be called before h requests or converts a lock, so that the grant does not revive
+// the loan of an earlier write lock.
+func (h *handle) endLostLoan() {
+	if l := h.lentLoan(); l.isLost() {
+		l.end()
+	}
+}
+
+// hasWriteLock reports whether h holds or borrows a PW or EX lock. The caller must hold mu.
+func (h *handle) hasWriteLock() bool {
+	if h.work != nil && h.work.borrowed != nil {
+		return !h.work.borrowed.isLost()
+	}
+	return h.lock.Mode().Writes()
+}
+
+// isLost reports whether the borrower can never write again. It is false for a nil loan.
+func (l *loan) isLost() bool {
+	if l == nil {
+		return false
+	}
+	lock := &l.lender.lock
+	// Read isEnded last, because it is set before the lender gets a write lock again.
+	return !lock.Mode().Writes() || l.lender.fs.host.CheckLock(lock) != nil || l.isEnded.Load()
+}
+
+// underLock calls change with the lender's lock, which the lender cannot give up in the meantime.
+func (l *loan) underLock(c *lockd.Call, change func(*lockd.Lock) error) error {
+	l.lender.lockAfterCommit(c)
+	done := l.lender.startCommit()
+	l.lender.mu.Unlock()
+	defer done()
+
+	if l.isLost() {
+		return lockd.ErrLost
+	}
+	return change(&l.lender.lock)
+}
+
+// end refuses all further commits, and lets the lender lend again. It accepts a nil loan.
+func (l *loan) end() {
+	if l == nil {
+		return
+	}
+	l.isEnded.Store(true)
+	l.lender.mu.Lock()
+	defer l.lender.mu.Unlock()
+	if l.lender.work.lent == l {
+		l.lender.work.lent = nil
+	}
+}
+
+// endAndAwaitCommit is like end, but also waits for a commit that is already in progress.
+func (l *loan) endAndAwaitCommit(c *lockd.Call) {
+	if l == nil {
+		return
+	}
+	l.end()
+	l.lender.lockAfterCommit(c)
+	l.lender.mu.Unlock()
+}
+
+// pendingClose returns a channel to wait on if the borrower is being closed, and nil otherwise.
+// close(2) returns before a bare truncation is committed, and whatever the program does next with
+// the lender must come after that commit. It accepts a nil loan.
+func (l *loan) pendingClose() chan struct{} {
+	if l == nil || !l.isClosing.Load() {
+		return nil
+	}
+	return l.closed
+}
+
+// finishClose ends the loan after the borrower's final commit. It accepts a nil loan.
+func (l *loan) finishClose() {
+	if l == nil {
+		return
+	}
+	l.end()
+	close(l.closed)
+}
