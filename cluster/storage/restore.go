@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
@@ -60,6 +61,9 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 		return err
 	}
 	s.ResetForRestore()
+	if err := s.SkipTokensForAge(time.Since(info.Created)); err != nil {
+		return err
+	}
 
 	id := NewIdentity(HostName(o.Name, ""))
 	id.SetNewCluster(NewID())
