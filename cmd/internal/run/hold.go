@@ -210,7 +210,7 @@ func (o *holdOptions) releaseHold(path string) error {
 		return err
 	}
 	for isFirst := true; ; isFirst = false {
-		fd, mode, err := o.reclaim(file)
+		fd, mode, err := o.reclaimInTurn(file)
 		if !isFirst && isNoHold(err) {
 			return nil
 		} else if err != nil {
@@ -266,21 +266,49 @@ func (o *holdOptions) reclaim(file string) (int, queue.Mode, error) {
 	return fd, queue.Mode(held.Mode), err
 }
 
+// holdTurnTimeout is how long `lockfs hold` waits by default for other processes that are changing
+// the same hold. There has to be a limit, because the listings cannot always tell such a process
+// from a command that has adopted the hold, for example in a container.
+const holdTurnTimeout = time.Minute
+
+// reclaimInTurn is like reclaim, but waits while another process is attached to the hold. It waits
+// for a command that has adopted the hold only with -w, because that command may be waiting for
+// this process.
+func (o *holdOptions) reclaimInTurn(file string) (int, queue.Mode, error) {
+	for began := time.Now(); ; time.Sleep(retryPause()) {
+		fd, mode, err := o.reclaim(file)
+		if !errors.Is(err, unix.EAGAIN) || o.waitFlags.NoWait {
+			return fd, mode, err
+		}
+		mayWait := time.Since(commandStart) < o.waitFlags.Limit
+		if o.waitFlags.Limit == 0 {
+			mayWait = time.Since(began) < holdTurnTimeout && !o.isAdoptedByCommand(file)
+		}
+		if !mayWait {
+			return fd, mode, err
+		}
+	}
+}
+
+// isAdoptedByCommand reports whether the listings show that a program other than `lockfs hold` is
+// attached to the caller's hold.
+func (o *holdOptions) isAdoptedByCommand(file string) bool {
+	_, isAdopted := findUsersHold(file, func(_ control.Mount, l control.Lock) bool {
+		isCommand := l.PID != 0 && l.Fields.Get("job") != holdJob
+		return isCommand && !l.IsOrphan() && l.HoldOwner() == o.owner.name
+	})
+	return isAdopted
+}
+
 // reclaimOrAwait returns a descriptor that holds the lock. It reclaims the user's existing hold if
 // there is one, and otherwise requests the lock and waits. The loss result is a warning about how
 // the options would change the existing hold, or "" (see describeReplacedHold).
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
 	for {
-		if fd, _, err = o.reclaim(file); err == nil {
+		if fd, _, err = o.reclaimInTurn(file); err == nil {
 			return fd, o.describeReplacedHold(file), nil
-		} else if errors.Is(err, unix.EAGAIN) && !o.waitFlags.NoWait && time.Since(commandStart) < o.waitFlags.Limit {
-			// A command has adopted the hold. That command may be waiting for this process, so
-			// retry only with -w.
-			time.Sleep(retryPause())
-			continue
 		} else if !isNoHold(err) {
 			return -1, "", o.reclaimError(path, file, err)
-
 		}
 		o.explainOwnHold(path, file)
 		stop := o.watchForOwnHold(file)

@@ -109,7 +109,11 @@ func (o *holdOptions) reclaimError(path, file string, err error) error {
 	case errors.Is(err, errOtherMode):
 		return &exit.Error{Path: path, What: err.Error(), Do: "release that hold first", Code: exit.Refused}
 	case errors.Is(err, unix.EAGAIN):
-		return &exit.Error{Path: path, What: "a command has adopted your hold", Do: "try again when it has finished",
+		what := "another process is using your hold"
+		if o.isAdoptedByCommand(file) {
+			what = "a command has adopted your hold"
+		}
+		return &exit.Error{Path: path, What: what, Do: "try again when it has finished",
 			Code: int(o.waitFlags.ConflictCode), Err: err}
 	case isFileError(err) && !errors.Is(err, lockfile.ErrView):
 		return fileError(path, err)

@@ -45,7 +45,7 @@ func (o *options) requestError(path string, err error) error {
 	case o.isAdoption() && isNoHold(err):
 		return o.owner.nothingToAdopt(path, err)
 	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy && o.owner.name != "":
-		e.What = fmt.Sprintf("your hold is not in %v, or another command has adopted it", o.requestedMode())
+		e.What = fmt.Sprintf("your hold is not in %v, or another process is using it", o.requestedMode())
 		e.Do = "see lockfs ls"
 	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy:
 		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
