@@ -124,6 +124,7 @@ func (j *periodicJob) recordNotStarted(fd int, cause error) {
 	j.record.Finish(j.record.StartTime, exit.Code(cause))
 	if repeatWhileLocked(fd, func() error { return j.writeRecord(fd) }) == nil { // the caller reports the cause
 		j.appendToHistory(fd, j.record.Run(job.Failed))
+		j.keepOutput(fd, nil, cause)
 	}
 }
 
@@ -201,7 +202,17 @@ func (j *periodicJob) appendToHistory(fd int, r job.Run) {
 // keepOutput stores this run's output, unless a later run has stored its own. It stores the output
 // even if the lock was lost. A command that hangs loses its lock when its --ttl expires, and its
 // output is then the only clue to why it hung.
-func (j *periodicJob) keepOutput(fd int, tail []byte) {
+//
+// If cause has a message, such as why the command could not be started, that is stored too. Without
+// --keep-output, keepOutput does nothing.
+func (j *periodicJob) keepOutput(fd int, tail []byte, cause error) {
+	if j.capture == nil {
+		return
+	}
+	withCause := bytes.NewBuffer(tail)
+	exit.Report(withCause, cause)
+	tail = withCause.Bytes()[max(0, withCause.Len()-job.MaxOutput):]
+
 	_, err := WithSignalsBlocked(func() (any, error) {
 		text, _ := readAttribute(fd, job.OutputAttribute) // the write below reports any error
 		if old, err := job.ParseOutput(text); err == nil && old.Run.StartTime.After(j.record.StartTime) {

@@ -225,7 +225,7 @@ func openError(path string, err error) error {
 		e.Code = exit.OS
 	case errors.Is(err, unix.EROFS), errors.Is(err, unix.ENOSPC), errors.Is(err, unix.EDQUOT):
 		e.Code = exit.NoCreate
-	case errors.Is(err, unix.ENOTCONN), errors.Is(err, unix.ECONNABORTED):
+	case isDaemonDown(err):
 		e.Code = exit.Unavailable
 	case errors.Is(err, unix.EIO):
 		e.What = describeNoContact(path) // if empty, the default message is used

@@ -69,7 +69,12 @@ func (o *options) runOncePer(path string, argv []string) error {
 	j := &periodicJob{schedule: o.schedule, options: o, path: path, argv: argv, calledAt: o.schedule.now()}
 	j.showsNotes = o.verbose || (!o.quiet && term.IsTerminal(unix.Stderr))
 	for {
-		h, binary, err := j.attemptStart()
+		var h acquiredLock
+		var binary string
+		err := attemptOnMount(path, func() (err error) {
+			h, binary, err = j.attemptStart()
+			return err
+		})
 		if err == nil {
 			return j.run(h, binary)
 		}
@@ -100,8 +105,8 @@ func (j *periodicJob) run(h acquiredLock, binary string) error {
 	if errors.Is(err, supervise.ErrLost) || errors.Is(err, errCancelled) || !j.recordEnd(h, exit.Code(err)) {
 		j.options.outage.markInterrupted()
 	}
-	if j.capture != nil && err != nil {
-		j.keepOutput(h.fd, tail)
+	if err != nil {
+		j.keepOutput(h.fd, tail, err)
 	}
 	j.options.outage.releaseKey()
 

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -29,7 +30,7 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
 	patience, reported := outageRetryTimeout, ""
 	for {
-		err := attempt()
+		err := attemptOnMount(path, attempt)
 		// A failed request for a persistent lock may have left an orphan, which would block a
 		// retry.
 		mayBeOrphan := o.isPersistent() && o.slots == 0 && !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
@@ -65,6 +66,24 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	}
 }
 
+// attemptOnMount calls attempt, and returns lockfile.ErrNotMounted if it failed because the mount
+// was gone. The mount can disappear between any two steps of an attempt. The later steps then see
+// the bare mount point, where directories seem to be missing and ioctls are unknown.
+func attemptOnMount(path string, attempt func() error) (err error) {
+	// Try twice, because the mount may have returned between the failure and the check.
+	for range 2 {
+		err = attempt()
+		if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENOTTY) {
+			return err
+		}
+		if !isMounted(path) {
+			return &exit.Error{Op: "run", Path: path, What: lockfile.ErrNotMounted.Error(),
+				Do: "if the path is right, its daemon is not running", Code: exit.Unavailable, Err: lockfile.ErrNotMounted}
+		}
+	}
+	return err
+}
+
 // retryPause returns the delay before the next attempt, which grows from 50 ms to one second.
 func retryPause() time.Duration {
 	return min(max(time.Since(commandStart)/10, 50*time.Millisecond), time.Second)
@@ -96,10 +115,15 @@ func hostState(path string) string {
 // isMounted reports whether a running daemon serves path, which need not exist.
 func isMounted(path string) bool {
 	err := lockfile.CheckMounted(path)
-	if dir := filepath.Dir(path); errors.Is(err, unix.ENOENT) && dir != path {
-		return isMounted(dir)
+	if !errors.Is(err, unix.ENOENT) || path == "." {
+		return !isDaemonDown(err)
 	}
-	return !isDaemonDown(err)
+	name := strings.TrimRight(path, "/")
+	if target, isLink := missingTarget(name); isLink {
+		return isMounted(target)
+	}
+	dir, _ := filepath.Split(name) // filepath.Dir would resolve ".." without regard to links
+	return isMounted(cmp.Or(dir, "."))
 }
 
 // usesDeadMount reports whether the working directory or an inherited descriptor is on the mount of

@@ -44,7 +44,8 @@ func missingTarget(link string) (target string, ok bool) {
 	}
 	target, err := os.Readlink(link)
 	if !filepath.IsAbs(target) {
-		target = filepath.Dir(link) + "/" + target // lockfile.Abs resolves ".."
+		dir, _ := filepath.Split(link)
+		target = dir + target // lockfile.Abs resolves ".."
 	}
 	return target, err == nil
 }

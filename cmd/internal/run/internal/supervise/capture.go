@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"os"
-	"os/signal"
 	"slices"
 	"sync"
 	"syscall"
@@ -94,19 +93,23 @@ func (c *Capture) copy(p *outputPipe, fd int) {
 	}
 }
 
-// finish waits until all of the command's output has been forwarded. It stops waiting early if a
-// termination signal arrives or the given channel is closed. It does not wait for background
-// children, but starts a helper process that keeps forwarding their output.
-func (c *Capture) finish(limit <-chan struct{}) {
-	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
-	defer stop()
+// filterTimeout is how long a failed command's descendants get to pass on its last output. A script
+// that starts with `exec > >(ts)` exits before its filter has printed the error message.
+const filterTimeout = 2 * time.Second
+
+// finish waits until all of the command's output has been forwarded, or ctx is done. It waits for
+// background children only after a failure, and at most for filterTimeout. If any remain, it starts
+// a helper process that keeps forwarding their output.
+func (c *Capture) finish(ctx context.Context, hasFailed bool) {
+	deadline := time.Now()
+	if hasFailed {
+		deadline = deadline.Add(filterTimeout)
+	}
 	for _, p := range c.pipes {
-		_ = p.reader.SetReadDeadline(time.Now()) // fails if the pipe is already closed
+		_ = p.reader.SetReadDeadline(deadline) // fails if the pipe is already closed
 		select {
 		case <-p.done:
 		case <-ctx.Done():
-			return
-		case <-limit:
 			return
 		}
 		if p.hasWriters {

@@ -144,6 +144,13 @@ func (j *Job) reaperArgs(socket int) []string {
 // listings.
 const keyVariable = "LOCKFS_REAPER_KEY"
 
+// pathsVariable is the environment variable that passes KeyedLock.Paths to the reaper, joined by
+// pathsSeparator. The paths are clean and absolute, so none of them contains that separator.
+const (
+	pathsVariable  = "LOCKFS_REAPER_PATHS"
+	pathsSeparator = "//"
+)
+
 // parseReaperArgs decodes the command line that reaperArgs produces.
 func parseReaperArgs(args []string) (j *Job, socket int, err error) {
 	if len(args) < 4 {

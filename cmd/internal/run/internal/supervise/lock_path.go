@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -16,6 +17,38 @@ import (
 // hung daemon could then block the very process that has to kill the command.
 
 const directoryFlags = unix.O_RDONLY | unix.O_DIRECTORY | unix.O_CLOEXEC
+
+// reclaimPaths returns the paths at which to look for a lock file after an outage. dev is the
+// device number of the file's mount.
+//
+// The first is the given path without symbolic links, because if the file is gone, findRenamed must
+// reach the daemon through the directories above it. The others lead through the remaining mounts
+// of the same file system, because a bind mount stays disconnected when the daemon restarts.
+func reclaimPaths(path string, dev uint64) ([]string, error) {
+	resolved, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return nil, err
+	}
+	mounts, err := lockfile.Mounts()
+	if err != nil {
+		return nil, err
+	}
+
+	treePath := ""
+	for _, m := range mounts {
+		if below, isInside := strings.CutPrefix(resolved+"/", m.Point+"/"); isInside && m.Dev == dev {
+			treePath = filepath.Join(m.Root, below)
+		}
+	}
+	paths := []string{resolved}
+	for _, m := range mounts {
+		showsFile := treePath != "" && m.Dev == dev && m.Root == "/"
+		if other := filepath.Join(m.Point, treePath); showsFile && !slices.Contains(paths, other) {
+			paths = append(paths, other)
+		}
+	}
+	return paths, nil
+}
 
 // openInode opens a lock file without locking it. It returns ENOENT if path now refers to a
 // different inode.

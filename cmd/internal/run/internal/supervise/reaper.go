@@ -111,7 +111,11 @@ func (r *reaper) run() {
 			r.commandExit = nil
 			reapReparented()
 			if r.job.terminatesChildrenAfter(status) && hasChildren() {
-				if l, isLost := r.awaitCleanUp(status.Signal(), losses, lose); isLost {
+				l, isLost := r.awaitCleanUp(status.Signal(), losses, lose)
+				if keepsOutput := r.job.stdout != unix.Stdout; keepsOutput && exitCode(status) != 0 && !isLost {
+					l, isLost = r.awaitFilters(losses, lose)
+				}
+				if isLost {
 					r.handleLoss(l)
 					return
 				}
@@ -190,6 +194,29 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 	}
 }
 
+// awaitFilters gives the descendants of a failed command up to filterTimeout to exit on their own,
+// because one of them may still be passing on the error message. The wait stops early if the lock
+// is lost, or if `lockfs run` is asked to terminate or has died.
+func (r *reaper) awaitFilters(losses <-chan loss, lose func(lossCause)) (l loss, isLost bool) {
+	limit := time.After(filterTimeout)
+	for hasChildren() && r.stopCount == 0 {
+		select {
+		case <-r.childExits:
+			reapReparented()
+		case l := <-losses:
+			return l, true
+		case m, isAlive := <-r.messages:
+			if !isAlive {
+				return l, false
+			}
+			r.handleMessage(m, lose)
+		case <-limit:
+			return l, false
+		}
+	}
+	return l, false
+}
+
 // start starts the command, and a thread that waits for it.
 func (r *reaper) start() (err error) {
 	setProcessName(reaperName)
@@ -240,7 +267,8 @@ func (r *reaper) startReclaimer() (err error) {
 	j := r.job
 	l := KeyedLock{Path: os.Getenv("LOCKFS_PATH"), MaxOutage: j.maxOutage, Flags: j.reclaimFlags, Inode: j.reclaimInode, IsQuiet: true}
 	l.Key, err = strconv.ParseUint(os.Getenv(keyVariable), 10, 64)
-	if err := cmp.Or(err, os.Unsetenv(keyVariable)); err != nil {
+	l.Paths = strings.Split(os.Getenv(pathsVariable), pathsSeparator)
+	if err := cmp.Or(err, os.Unsetenv(keyVariable), os.Unsetenv(pathsVariable)); err != nil {
 		return err
 	}
 	process.DeclareJob(filepath.Base(j.Argv[0]))

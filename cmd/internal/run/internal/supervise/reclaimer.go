@@ -23,6 +23,8 @@ import (
 // survive an outage. See ioc.Terms.
 type KeyedLock struct {
 	Path string
+	// Paths lists where to reopen the file (see reclaimPaths). StartReclaimer sets it.
+	Paths []string
 	// FD is the lock's descriptor. Whenever an outage invalidates it, the Reclaimer replaces it
 	// with dup3(2), so the descriptor number stays the same.
 	FD        int
@@ -59,11 +61,11 @@ type Reclaimer struct {
 	hasSurvivors  bool          // processes are still alive, so Release must keep the lock
 	isInterrupted bool          // Release marks the value invalid
 
-	mu          sync.Mutex    // held across calls on the mount, so the kill path must not take it
-	currentPath string        // Path, unless the file was renamed
-	isOpen      bool          // FD refers to the lock file, rather than /dev/null
-	isReleasing bool          // Release has been called
-	orphanedAt  time.Duration // when the lock was first seen as an orphan; 0 if it is not one
+	mu           sync.Mutex    // held across calls on the mount, so the kill path must not take it
+	currentPaths []string      // Paths, unless the file was renamed
+	isOpen       bool          // FD refers to the lock file, rather than /dev/null
+	isReleasing  bool          // Release has been called
+	orphanedAt   time.Duration // when the lock was first seen as an orphan; 0 if it is not one
 }
 
 const (
@@ -85,6 +87,10 @@ func StartReclaimer(l KeyedLock) (*Reclaimer, error) {
 		return nil, err
 	}
 	l.Inode = st.Ino
+	l.Paths, err = reclaimPaths(l.Path, st.Dev)
+	if err != nil {
+		return nil, err
+	}
 
 	// If the lock is still held when it gets its key below, it cannot become an orphan before this
 	// reading's deadline. It is therefore safe to count the outage from there.
@@ -126,7 +132,8 @@ func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 
 func newReclaimer(l KeyedLock, first lease.Reading) *Reclaimer {
 	k := &Reclaimer{KeyedLock: l, blocked: make(chan struct{}, 1), lostCh: make(chan struct{}), giveUpAt: boottime.Never}
-	k.currentPath, k.signalTimeout = l.Path, 2*exitTimeout
+	k.currentPaths = slices.Clone(l.Paths)
+	k.signalTimeout = 2 * exitTimeout
 	k.lastReading.Store(&first)
 	return k
 }
@@ -299,15 +306,25 @@ func (k *Reclaimer) replaceDescriptor(fd int) error {
 
 // reopen opens the lock file again as descriptor k.FD, even if the file was renamed. It returns
 // ENOKEY if the daemon is reachable and reports that the lock is gone.
-func (k *Reclaimer) reopen() error {
-	fd, err := openInode(k.currentPath, k.Inode)
+func (k *Reclaimer) reopen() (err error) {
+	for i := range k.currentPaths {
+		if err = k.reopenAt(i); err == nil || errors.Is(err, unix.ENOKEY) {
+			break
+		}
+	}
+	return err
+}
+
+// reopenAt is like reopen, but tries only k.currentPaths[i].
+func (k *Reclaimer) reopenAt(i int) error {
+	fd, err := openInode(k.currentPaths[i], k.Inode)
 	if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ENOTDIR) {
 		var path string
-		if path, err = findRenamed(k.currentPath, k.Inode); errors.Is(err, unix.ENOKEY) {
-			path, err = findRenamed(k.currentPath, k.Inode) // a concurrent rename can hide it
+		if path, err = findRenamed(k.currentPaths[i], k.Inode); errors.Is(err, unix.ENOKEY) {
+			path, err = findRenamed(k.currentPaths[i], k.Inode) // a concurrent rename can hide it
 		}
 		if err == nil {
-			k.currentPath = path
+			k.currentPaths[i] = path
 			fd, err = openInode(path, k.Inode)
 		}
 	}

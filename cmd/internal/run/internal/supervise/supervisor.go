@@ -2,11 +2,13 @@ package supervise
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -87,11 +89,7 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 		s.prepareRelease()
 	}
 	if job.Capture != nil {
-		var limit <-chan struct{}
-		if s.loss.cause != 0 { // the next holder must not wait for a stalled reader
-			limit = closedAfter(reportDelay)
-		}
-		job.Capture.finish(limit)
+		s.finishCapture(err != nil)
 	}
 
 	if s.exitsBySIGINT {
@@ -100,6 +98,33 @@ func Run(job *Job, lock Lock, signals chan os.Signal) (isStarted bool, err error
 		select {}
 	}
 	return isStarted, err
+}
+
+// finishCapture waits for the rest of the command's output, or for a termination signal. After an
+// earlier signal or the loss of the lock, it waits only briefly, so that a stalled reader cannot
+// hold up the next holder.
+func (s *supervisor) finishCapture(hasFailed bool) {
+	ctx, stop := signal.NotifyContext(context.Background(), TerminationSignals...)
+	defer stop()
+	s.notePendingSignals()
+	if s.loss.cause != 0 || s.gotTerminationSignal {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, reportDelay)
+		defer cancel()
+	}
+	s.job.Capture.finish(ctx, hasFailed)
+}
+
+func (s *supervisor) noteSignal(sig os.Signal) {
+	s.interrupted = s.interrupted || sig == unix.SIGINT
+	s.gotTerminationSignal = s.gotTerminationSignal || slices.Contains(TerminationSignals, sig)
+}
+
+// notePendingSignals records the signals that arrived too late for the main loop.
+func (s *supervisor) notePendingSignals() {
+	for range len(s.signals) {
+		s.noteSignal(<-s.signals)
+	}
 }
 
 // prepareRelease tells the job's Reclaimer how the command finished, which determines how the keyed
@@ -153,6 +178,7 @@ func (s *supervisor) startReaper() error {
 		inherited, s.job.maxOutage, s.job.reclaimFlags = inherited[:1], k.MaxOutage, k.Flags
 		s.job.reclaimInode = k.Inode
 		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
+		s.job.Env = slices.Insert(s.job.Env, 0, pathsVariable+"="+strings.Join(k.Paths, pathsSeparator))
 	}
 
 	s.job.stdout, s.job.stderr = unix.Stdout, unix.Stderr
@@ -249,8 +275,7 @@ func (s *supervisor) supervise() (isStarted bool, err error) {
 				return true, s.handleCommandExit(syscall.WaitStatus(m.number))
 			}
 		case sig := <-signals:
-			s.interrupted = s.interrupted || sig == unix.SIGINT
-			s.gotTerminationSignal = s.gotTerminationSignal || slices.Contains(TerminationSignals, sig)
+			s.noteSignal(sig)
 			s.filter.add(bySupervisor, sig.(unix.Signal))
 			s.reaper.send(msgSignalled, int(sig.(unix.Signal)))
 		case m, isAlive := <-s.listener.messages:
@@ -381,9 +406,7 @@ func (s *supervisor) noteInterrupt(status syscall.WaitStatus) {
 		return
 	}
 	signal.Stop(s.signals) // waits for signals that are being delivered
-	for range len(s.signals) {
-		s.interrupted = <-s.signals == unix.SIGINT || s.interrupted
-	}
+	s.notePendingSignals()
 	callersGroup, _ := unix.Getpgid(os.Getppid())
 	s.exitsBySIGINT = s.interrupted && (status.Signal() == unix.SIGINT || callersGroup == unix.Getpgrp())
 }
