@@ -128,7 +128,7 @@ func printJobOutput(cmd *cobra.Command, file string) error {
 	}
 	if text == nil {
 		return &exit.Error{Op: "jobs", Path: file, What: "no output is stored", Code: exit.NoInput,
-			Do: "lockfs run --keep-output stores it when the command starts but does not succeed, unless run itself is killed"}
+			Do: "lockfs run --keep-output stores it when the command does not succeed, unless run itself is killed"}
 	}
 
 	kept, err := job.ParseOutput(text)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"slices"
 	"time"
 
@@ -22,9 +23,11 @@ func jobsCommand() *cobra.Command {
 		Use:   "jobs [PATH]",
 		Short: "list scheduled jobs and their outcomes",
 		Long: `jobs lists the lockfs run --once-per jobs at or below PATH, with the outcome of each job's last run
-on any host. Only files that you can read are listed. The states are:
+on any host. PATH can also be a name from the list. Jobs whose files you cannot read are not listed,
+but are counted if they need attention. The states are:
 
-  running       the command has started, and its lock is held
+  running       the command has started, and its lock is held; after a failure, it is shown as
+                failed,running or interrupted,running, and still needs attention
   ok            the command exited with 0
   failed        the command exited with another code, or could not be started
   interrupted   run was killed or lost its lock, for example because its host died
@@ -56,7 +59,7 @@ To retire a job, remove its file.`,
 		if *showsOutput && (len(args) == 0 || *showsHistory || *isCheck || *isQuiet || *asJSON) {
 			return exit.Usagef("jobs", "--output needs the PATH of one job, and no other option")
 		}
-		m, path, err := control.Find("jobs", firstArgument(args))
+		m, path, err := findTreePath("jobs", firstArgument(args))
 		if err != nil {
 			return err
 		}
@@ -68,12 +71,27 @@ To retire a job, remove its file.`,
 			return err
 		}
 		if *showsOutput {
-			return printJobOutput(cmd, m.PathInMount(path))
+			err := printJobOutput(cmd, m.PathInMount(path))
+			if fault != "" {
+				exit.Report(cmd.ErrOrStderr(), err)
+				return exit.Status(exit.Lost)
+			}
+			return err
 		}
 
-		jobs, omittedUIDs, err := m.Jobs("jobs", path)
+		list, err := m.Jobs("jobs", path)
 		if err != nil {
 			return err
+		}
+		if list.Hidden > 0 {
+			output.Linef(cmd.ErrOrStderr(), "lockfs: jobs: %s; ask as root, or pass the directory of your own jobs", describeHiddenJobs(list.Hidden))
+		}
+		jobs := list.Jobs
+		ownJob := findEnclosingJob()
+		needsAttention := func(j control.Fields) bool {
+			// A check that runs as a job must ignore its own last failure, or it would fail forever.
+			isRetrying := j.Get("previous-failure") != "" && j.Get("path") != ownJob
+			return isRetrying || job.State(j.Get("state")).NeedsAttention()
 		}
 		if *isQuiet {
 			jobs = slices.DeleteFunc(jobs, func(j control.Fields) bool { return !needsAttention(j) })
@@ -92,12 +110,12 @@ To retire a job, remove its file.`,
 		switch {
 		case err != nil:
 			return err
-		case *isCheck && slices.ContainsFunc(jobs, needsAttention):
+		case *isCheck && (list.Hidden > 0 || slices.ContainsFunc(jobs, needsAttention)):
 			return exit.Status(exit.Busy)
-		case *isCheck && fault != "": // a job may have failed elsewhere since contact was lost
+		case (*isCheck || *showsHistory) && fault != "": // a job may have failed elsewhere since contact was lost
 			return exit.Status(exit.Lost)
-		case omittedUIDs != nil:
-			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + omittedUIDs[0] + " owns too many jobs",
+		case list.OmittedUIDs != nil:
+			return &exit.Error{Op: "jobs", What: "the list is incomplete, because the user " + list.OmittedUIDs[0] + " owns too many jobs",
 				Do: "remove the files of retired jobs", Code: exit.Refused}
 		}
 		return nil
@@ -105,7 +123,23 @@ To retire a job, remove its file.`,
 	return cmd
 }
 
-func needsAttention(j control.Fields) bool { return job.State(j.Get("state")).NeedsAttention() }
+// findEnclosingJob returns the listed path of the lock under which `lockfs run` has started this
+// process, or "" if there is none.
+func findEnclosingJob() string {
+	if file := os.Getenv("LOCKFS_PATH"); file != "" {
+		if _, path, err := control.Locate("jobs", file); err == nil {
+			return "/" + path
+		}
+	}
+	return ""
+}
+
+func describeHiddenJobs(count int) string {
+	if count == 1 {
+		return "1 job that you may not read needs attention"
+	}
+	return fmt.Sprintf("%d jobs that you may not read need attention", count)
+}
 
 // checkJobsVisible returns an error if path does not exist, or if the user lacks permission to see
 // the jobs there. Otherwise `lockfs jobs --check` would see no jobs, and would report success even
@@ -132,6 +166,8 @@ func printJobs(w io.Writer, jobs []control.Fields, now time.Time) error {
 		state := j.Get("state")
 		if state == string(job.Overdue) && j.Get("last-run") == string(job.Running) {
 			state += "," + string(job.Running) // one word, for awk(1)
+		} else if failure := j.Get("previous-failure"); failure != "" {
+			state = failure + "," + state
 		}
 		rows = append(rows, []string{j.Get("path"), state, cmp.Or(j.Get("host"), "-"), formatDay(now, control.ParseTime(j.Get("started"))),
 			formatElapsed(j.Get("took-seconds")), cmp.Or(j.Get("exit"), "-"), formatDay(now, control.ParseTime(j.Get("last-success")))})

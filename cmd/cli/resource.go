@@ -24,12 +24,7 @@ type resource struct {
 // findResource resolves a command-line path. The path may be inside a mount, or be relative to the
 // root of the tree as `lockfs ls` prints it. DIR/.lock refers to the directory DIR.
 func findResource(op, path string) (r resource, err error) {
-	r.mount, r.path, err = control.Find(op, path)
-	if errors.Is(err, lockfile.ErrNotMounted) {
-		if inMount, exists := findListedPath(op, path); exists {
-			r.mount, r.path, err = control.Find(op, inMount)
-		}
-	}
+	r.mount, r.path, err = findTreePath(op, path)
 	if err != nil {
 		return r, err
 	}
@@ -41,6 +36,17 @@ func findResource(op, path string) (r resource, err error) {
 		r.path, r.isDir = strings.TrimPrefix(filepath.Dir("/"+r.path), "/"), true
 	}
 	return r, nil
+}
+
+// findTreePath is like control.Find, but also accepts a path as the listings print it.
+func findTreePath(op, path string) (control.Mount, string, error) {
+	m, rel, err := control.Find(op, path)
+	if errors.Is(err, lockfile.ErrNotMounted) {
+		if inMount, exists := findListedPath(op, path); exists {
+			return control.Find(op, inMount)
+		}
+	}
+	return m, rel, err
 }
 
 // findListedPath takes a path relative to the root of the tree, as `lockfs ls` prints it, and
@@ -58,7 +64,8 @@ func findListedPath(op, path string) (inMount string, exists bool) {
 	}
 	for _, name := range names {
 		rel := filepath.Clean(name)[1:]
-		if _, err := m.IsDir(rel); err == nil || errors.Is(err, unix.EACCES) {
+		// Without permission or a lease, assume that it exists, so that the caller reports that cause.
+		if _, err := m.IsDir(rel); err == nil || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EIO) {
 			return m.PathInMount(rel), true
 		}
 	}

@@ -153,6 +153,8 @@ func (j Job) describeProblem() string {
 		return fmt.Sprintf("Job %s failed on %s with exit code %d.", j.Text, j.Host, *j.ExitCode)
 	case j.State == job.Interrupted:
 		return fmt.Sprintf("Job %s was interrupted on %s.", j.Text, j.Host)
+	case j.State == job.Running:
+		return fmt.Sprintf("Job %s is running again after a failure.", j.Text)
 	case j.State == job.Overdue:
 		return fmt.Sprintf("Job %s is overdue.", j.Text)
 	}

@@ -123,7 +123,7 @@ func compareJobs(a, b Job) int {
 func newJob(v *state.View, n *state.Node, now time.Time) Job {
 	s := job.StatusOf(v, n)
 	last := Run{State: s.State(now), Host: output.Printable(s.Host), Started: s.StartTime, Took: wholeSeconds(s.Duration(now)), ExitCode: s.ExitCode}
-	return Job{Run: last, NeedsAttention: last.State.NeedsAttention(), Running: s.Outcome == job.Running, Period: output.Printable(s.Period),
+	return Job{Run: last, NeedsAttention: s.NeedsAttention(now), Running: s.Outcome == job.Running, Period: output.Printable(s.Period),
 		LastSuccess: s.LastSuccess, Overdue: encodableTime(s.Overdue), file: n}
 }
 

@@ -78,6 +78,9 @@ type Record struct {
 	// from later ones, even if they start in the same second. Version 0.6 does not record it.
 	Token  uint64 `json:"token,omitempty"`
 	NoFork bool   `json:"no-fork,omitempty"` // the run uses -F, so it records no end
+	// PreviousFailure is the outcome of the run before this one, if that was Failed or Interrupted.
+	// Version 0.7 does not record it.
+	PreviousFailure State `json:"previous-failure,omitempty"`
 
 	End      time.Time `json:"ended,omitzero"`
 	ExitCode *int      `json:"exit,omitempty"` // nil if End is zero

@@ -117,6 +117,15 @@ func (s Status) State(now time.Time) State {
 	return s.Outcome
 }
 
+// IsRetrying reports whether the job is running again after a run that failed or was interrupted.
+func (s Status) IsRetrying() bool { return s.Outcome == Running && s.PreviousFailure.IsFailure() }
+
+// NeedsAttention is like [State.NeedsAttention], but a failure counts until the next run has ended.
+// Otherwise a job whose attempts follow each other closely would almost never be reported.
+func (s Status) NeedsAttention(now time.Time) bool {
+	return s.State(now).NeedsAttention() || s.IsRetrying()
+}
+
 // Duration returns how long the last run took, or has taken so far.
 func (s Status) Duration(now time.Time) (d time.Duration, isKnown bool) {
 	return s.Run(s.Outcome).Duration(now)
@@ -127,6 +136,10 @@ func (f File) NextRecord(period string, start Start, overdueAfter time.Duration)
 	last := f.Status()
 	previous, _ := ParseValue(f.Value) // the caller has already rejected unparsable values
 	countedFrom := cmp.Or(last.CountedFrom, start.StartTime)
-	return Record{Period: period, Start: start, Previous: &previous.StartTime, LastSuccess: last.LastSuccess,
+	next := Record{Period: period, Start: start, Previous: &previous.StartTime, LastSuccess: last.LastSuccess,
 		CountedFrom: countedFrom, Overdue: countedFrom.Add(overdueAfter)}
+	if last.Outcome.IsFailure() {
+		next.PreviousFailure = last.Outcome
+	}
+	return next
 }

@@ -9,26 +9,34 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 )
 
-// Jobs reads .lockfs/jobs and returns the jobs at or below a tree path, sorted by path. omittedUIDs
-// identifies the users who own too many jobs for the daemon to list them all.
-func (m Mount) Jobs(op, path string) (jobs []Fields, omittedUIDs []string, err error) {
+// A JobList describes the scheduled jobs in a part of the tree.
+type JobList struct {
+	Jobs        []Fields // sorted by path
+	OmittedUIDs []string // the users who own too many jobs for the daemon to list them all
+	Hidden      int      // how many jobs need attention, but may not be read by the caller
+}
+
+// Jobs reads .lockfs/jobs and returns the jobs at or below a tree path.
+func (m Mount) Jobs(op, path string) (list JobList, err error) {
 	text, err := os.ReadFile(m.ControlPath("jobs"))
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, nil, &exit.Error{Op: op, Path: m.Point, What: "the daemon is too old to list jobs",
+		return list, &exit.Error{Op: op, Path: m.Point, What: "the daemon is too old to list jobs",
 			Do: "switch it to this version with lockfs reload, or ask on another host", Code: exit.Unavailable}
 	} else if err != nil {
-		return nil, nil, exit.Of(op, m.Point, err)
+		return list, exit.Of(op, m.Point, err)
 	}
 
 	prefix := strings.TrimSuffix("/"+path, "/") + "/"
 	for line := range strings.Lines(string(text)) {
 		switch kind, fields := ParseWords(line); {
 		case kind == "job" && strings.HasPrefix(fields.Get("path")+"/", prefix):
-			jobs = append(jobs, fields)
+			list.Jobs = append(list.Jobs, fields)
+		case kind == "hidden" && strings.HasPrefix(fields.Get("directory")+"/", prefix):
+			list.Hidden++
 		case kind == "omitted":
-			omittedUIDs = append(omittedUIDs, fields.Get("uid"))
+			list.OmittedUIDs = append(list.OmittedUIDs, fields.Get("uid"))
 		}
 	}
-	slices.SortFunc(jobs, func(a, b Fields) int { return strings.Compare(a.Get("path"), b.Get("path")) })
-	return jobs, omittedUIDs, nil
+	slices.SortFunc(list.Jobs, func(a, b Fields) int { return strings.Compare(a.Get("path"), b.Get("path")) })
+	return list, nil
 }

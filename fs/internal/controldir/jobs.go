@@ -5,6 +5,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/job"
@@ -13,7 +14,8 @@ import (
 
 // jobsFile is .lockfs/jobs. It has a `job` line for each scheduled job, provided that the caller
 // has permission to read the job's file. Each file owner gets at most maxJobsText bytes of these
-// lines. If an owner has more jobs than fit, an `omitted` line says so.
+// lines. If an owner has more jobs than fit, an `omitted` line says so. Any other job that
+// needs attention gets a `hidden` line.
 type jobsFile struct{ publicFile }
 
 // maxJobsText limits how many bytes of .lockfs/jobs can describe one user's scheduled jobs, so that
@@ -42,7 +44,42 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 		}
 		text = append(append(text, line...), '\n')
 	}
-	return &virtualfile.Text{Bytes: text}, 0
+	return &virtualfile.Text{Bytes: append(text, hiddenJobLines(v, reader, now)...)}, 0
+}
+
+// hiddenJobCost is what examining a hidden job counts toward its owner's maxJobsText. It is about
+// the length of a `job` line, so that hidden jobs cannot cause more work than visible ones.
+const hiddenJobCost = 200
+
+// hiddenJobLines returns a line for each job that needs attention, but that the reader may not
+// read. The line names only the closest directory that the reader can see, so that a check of one
+// directory can ignore the jobs of others.
+func hiddenJobLines(v *state.View, reader permission.Visibility, now time.Time) (text []byte) {
+	costByOwner := map[uint32]int{}
+	for n := range v.JobFiles() {
+		if costByOwner[n.UID] > maxJobsText || reader.CanRead(n) {
+			continue
+		}
+		costByOwner[n.UID] += hiddenJobCost
+		if !job.StatusOf(v, n).NeedsAttention(now) {
+			continue
+		}
+
+		visible := n.Parent
+		for dir := v.Node(n.Parent); dir != nil; dir = v.Node(dir.Parent) {
+			if !reader.User.MaySearch(dir) {
+				visible = dir.Ino
+			}
+			if dir.Ino == state.Root {
+				break
+			}
+		}
+		line := keyValueWords("hidden")
+		line.add("directory", v.Path(visible))
+		costByOwner[n.UID] += len(line)
+		text = append(append(text, line...), '\n')
+	}
+	return text
 }
 
 func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
@@ -69,6 +106,9 @@ func jobLine(v *state.View, n *state.Node, now time.Time) keyValueWords {
 	addTime("overdue", s.Overdue)
 	if s.LastRun.Outcome != s.State(now) {
 		w.add("last-run", string(s.LastRun.Outcome))
+	}
+	if s.IsRetrying() {
+		w.add("previous-failure", string(s.PreviousFailure))
 	}
 	return w
 }
