@@ -141,6 +141,10 @@ test-ansible: ## run the Ansible playbook on four Debian machines, then the rest
 test-workers: ## cycle 200 transient hosts through 20 names; each must get a lock within 5 s and be removed later; needs root and 12 minutes
 	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/e2e/cluster
 
+.PHONY: test-servers
+test-servers: ## run the Python package in gunicorn, uWSGI and Celery through a reload, a restart and a partition; needs root
+	@tests/system/servers/run.sh
+
 .PHONY: test-lvm
 test-lvm: ## test the shared LVM recipe with Debian's lvmlockd on three hosts and a loop device; needs root
 	@tests/system/lvm/run.sh

@@ -135,6 +135,7 @@ class MountedFile:
         _open_files.remove(self._fd)
         with suppress(OSError):  # It repeats an error that has been reported.
             close_descriptor(self._fd)
+        self._watcher.settle_before_fork()
 
     def check_events(self) -> None:
         if self._lease is None:

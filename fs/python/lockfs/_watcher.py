@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import select
+import sys
 from typing import Protocol
 
 from ._threads import Doorbell, Job, PerProcess, sleep, unpatched
@@ -57,6 +59,18 @@ class Watcher:
         self._held.discard(file)
         if self._polled.pop(fd, None):
             self._epoll.unregister(fd)
+
+    def settle_before_fork(self) -> None:
+        """Let the timers of our threads run out, if this is a uWSGI master without enable-threads.
+
+        That master keeps the GIL for good once it has loaded the application. If a thread then asks
+        for the GIL, every worker that is forked later hangs, trying to hand it to that thread.
+        """
+        uwsgi = sys.modules.get("uwsgi")
+        if uwsgi is None or getattr(uwsgi, "has_threads", True):
+            return
+        if uwsgi.masterpid() == os.getpid() and not self._held:
+            sleep(3 * _TICK)
 
     def _dispatch_events(self) -> None:
         while True:
