@@ -3,9 +3,14 @@
 /** A non-empty string. An integer is the same key as its decimal digits. */
 export type Key = string | number | bigint;
 
+/** An array or another collection of keys, but not a string. */
+export type Keys = Iterable<Key> & object;
+
 export interface LocksOptions {
 	/** Keep each key's file and value. By default, they are deleted with the key's last lock. */
 	keepValues?: boolean | undefined;
+	/** Leave the check of the mount to the first lock, so that a server can start without it. */
+	lazy?: boolean | undefined;
 }
 
 export interface LeadOptions {
@@ -34,11 +39,25 @@ export interface Lock {
 	setValue(value: string | Uint8Array): Promise<void>;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;
+	/** The same as release, for `await using`. */
+	[Symbol.asyncDispose](): Promise<void>;
+}
+
+/** The locks of several keys, which were taken together. */
+export interface LockSet {
+	/** Aborted with a LostError when any of the locks is lost. The others stay held. */
+	readonly signal: AbortSignal;
+	/** Returns the lock of one of the keys, with its own token and value. */
+	get(key: Key): Lock;
+	/** Releases all locks, and rejects with a LostError if any was lost. */
+	release(): Promise<void>;
+	/** The same as release, for `await using`. */
+	[Symbol.asyncDispose](): Promise<void>;
 }
 
 /** A directory with one lock per key. Locks are not reentrant. */
 export class Locks {
-	/** Creates the directory if it is missing. It blocks, so call it at start-up. */
+	/** Creates the directory if it is missing. Unless `lazy` is set, it blocks, so call it early. */
 	constructor(directory: string, options?: LocksOptions);
 
 	/** Holds the key's lock while `work` runs. Rejects with a LostError if the lock was lost. */
@@ -48,10 +67,24 @@ export class Locks {
 	/** Takes the key's lock. It keeps the process alive until you release it. */
 	acquire(key: Key, options?: LockOptions): Promise<Lock>;
 
+	/** Holds the locks of several keys while `work` runs; see acquireAll. */
+	usingAll<T>(keys: Keys, work: (locks: LockSet) => T | Promise<T>): Promise<T>;
+	usingAll<T>(
+		keys: Keys,
+		options: LockOptions,
+		work: (locks: LockSet) => T | Promise<T>,
+	): Promise<T>;
+
+	/**
+	 * Takes the locks of several keys under one timeout, all or none. Two such calls cannot deadlock,
+	 * whatever the order of their keys. Duplicates count once.
+	 */
+	acquireAll(keys: Keys, options?: LockOptions): Promise<LockSet>;
+
 	/**
 	 * Calls `work` once this process is the leader, and returns its result. `work` must stop when
-	 * the lock's signal aborts. After a loss, the process campaigns again, also through a partition
-	 * or a daemon restart, and calls `work` again when it is elected.
+	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
+	 * again, also through a partition or a daemon restart, and calls `work` when it is elected.
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;

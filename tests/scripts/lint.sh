@@ -51,6 +51,11 @@ lint_js() {
 		mkdir -p "$tools/js" && cp tests/scripts/linters/package{,-lock}.json "$tools/js" &&
 			(cd "$tools/js" && npm ci --loglevel=error --ignore-scripts --no-audit --no-fund && cp package-lock.json installed.json) || return
 	fi
+	# The program of the package's threads is a string, which the linters need as a file.
+	node -e 'process.stdout.write(require("./fs/node/lib/thread-source.js").threadSource)' >"$tools/js/thread.js" || return
+	files+=("$tools/js/thread.js")
+	"$modules/.bin/prettier" --check --log-level warn --config tests/scripts/linters/prettier.json --ignore-path /dev/null \
+		'{fs,tests/e2e/apps}/node/**/*.{js,mjs,ts,mts}' "$tools/js/thread.js" || status=1
 	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
 	"$modules/.bin/tsc" --project tests/scripts/linters && return $status
 }

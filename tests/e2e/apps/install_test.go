@@ -53,7 +53,7 @@ func TestNodePackageInstalls(t *testing.T) {
 	shell := installShell(t)
 	shell.MustRun("export npm_config_offline=true npm_config_audit=false npm_config_update_notifier=false npm_config_cache=$PWD/cache")
 	shell.MustRun(`echo {} >package.json && npm install "$(npm pack ./lockfs/fs/node)" && rm -rf lockfs`)
-	if got, want := shell.MustRun("echo $(ls node_modules/lockfs)"), "LICENSE README.md index.d.ts lockfs.js package.json\n"; got != want {
+	if got, want := shell.MustRun("echo $(ls node_modules/lockfs)"), "LICENSE README.md index.d.ts lib lockfs.js package.json\n"; got != want {
 		t.Errorf("the package contains %q, want %q", got, want)
 	}
 	const use = `new Locks(process.env.M + "/orders").using("a", ({ token }) => console.log(token > 0n))`

@@ -12,28 +12,36 @@ async function waitForFile(path, signal) {
 const commands = {
 	async lock(locks, key, timeout, start, end) {
 		await waitForFile(start);
-		await locks.using(key, { timeout: timeout === "inf" ? Infinity : timeout * 1000 }, async ({ signal }) => {
-			console.log("held");
-			await waitForFile(end, signal);
-		});
+		await locks.using(
+			key,
+			{ timeout: timeout === "inf" ? Infinity : timeout * 1000 },
+			async ({ signal }) => {
+				console.log("held");
+				await waitForFile(end, signal);
+			},
+		);
 		console.log("released");
 	},
 
-	lead: (locks, key) => locks.lead(key, async ({ signal }) => {
-		console.log("leader");
-		await once(signal, "abort");
-		console.log("deposed");
-	}),
+	lead: (locks, key) =>
+		locks.lead(key, async ({ signal }) => {
+			console.log("leader");
+			await once(signal, "abort");
+			console.log("deposed");
+		}),
 
-	contend: (locks, vectors, logs, rounds) => Promise.all(JSON.parse(readFileSync(vectors)).map(async ({ key }, i) => {
-		for (let round = 0; round < rounds; round++) {
-			await locks.using(key, async ({ token }) => {
-				appendFileSync(`${logs}/${i}`, `${token}\n`);
-				await sleep(2);
-				appendFileSync(`${logs}/${i}`, `${token}\n`);
-			});
-		}
-	})),
+	contend: (locks, vectors, logs, rounds) =>
+		Promise.all(
+			JSON.parse(readFileSync(vectors)).map(async ({ key }, i) => {
+				for (let round = 0; round < rounds; round++) {
+					await locks.using(key, async ({ token }) => {
+						appendFileSync(`${logs}/${i}`, `${token}\n`);
+						await sleep(2);
+						appendFileSync(`${logs}/${i}`, `${token}\n`);
+					});
+				}
+			}),
+		),
 };
 
 const [command, directory, ...rest] = process.argv.slice(2);

@@ -1,15 +1,29 @@
 // Tests of fs/node. tests/e2e/apps runs them with the mount point in $M. The tests in contract() run on
 // the mount and on FakeLocks, so that the two cannot drift apart.
 import assert from "node:assert/strict";
+import { createHook } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import fs from "node:fs";
 import { test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { Worker } from "node:worker_threads";
 
-import { BusyError, FakeLocks, keyName, LockError, Locks, LockTimeoutError, LostError } from "../../../../fs/node/lockfs.js";
+import {
+	BusyError,
+	FakeLocks,
+	keyName,
+	LockError,
+	Locks,
+	LockTimeoutError,
+	LostError,
+	NotMountedError,
+} from "../../../../fs/node/lockfs.js";
 
 process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
+
+const packagePath = fileURLToPath(new URL("../../../../fs/node", import.meta.url));
 
 async function eventually(condition) {
 	while (!condition()) await sleep(5); // The Go test has the time limit.
@@ -17,37 +31,54 @@ async function eventually(condition) {
 
 const aborted = (signal) => signal.aborted || once(signal, "abort");
 
-const isFree = (locks, key, options) => locks.using(key, { timeout: 0, ...options }, () => true).catch((error) => {
-	assert.ok(error instanceof BusyError, error);
-	return false;
-});
+const isFree = (locks, key, options) =>
+	locks
+		.using(key, { timeout: 0, ...options }, () => true)
+		.catch((error) => {
+			assert.ok(error instanceof BusyError, error);
+			return false;
+		});
 
 test("keys match the vectors", () => {
-	const vectors = JSON.parse(fs.readFileSync(new URL("../../../../fs/client/testdata/keys.json", import.meta.url)));
-	assert.deepEqual(vectors.map((v) => keyName(v.key)), vectors.map((v) => v.name));
+	const vectors = JSON.parse(
+		fs.readFileSync(new URL("../../../../fs/client/testdata/keys.json", import.meta.url)),
+	);
+	assert.deepEqual(
+		vectors.map((v) => keyName(v.key)),
+		vectors.map((v) => v.name),
+	);
 	assert.deepEqual([keyName(-1234), keyName(1234n)], ["-1234", "1234"]);
 });
 
 test("bad keys are refused", () => {
-	for (const key of [undefined, null, {}, true, 1.5, 2 ** 53]) assert.throws(() => keyName(key), TypeError);
+	for (const key of [undefined, null, {}, true, 1.5, 2 ** 53])
+		assert.throws(() => keyName(key), TypeError);
 	for (const key of ["", "\ud800"]) assert.throws(() => keyName(key), RangeError);
 });
 
 function contract(it) {
 	it("an exclusive lock excludes only its key", async ({ locks }) => {
 		const lock = await locks.acquire("a");
-		assert.deepEqual([await isFree(locks, "a"), await isFree(locks, "a", { shared: true }), await isFree(locks, "b")], [false, false, true]);
+		assert.deepEqual(
+			[
+				await isFree(locks, "a"),
+				await isFree(locks, "a", { shared: true }),
+				await isFree(locks, "b"),
+			],
+			[false, false, true],
+		);
 		await Promise.all([lock.release(), lock.release()]);
 		assert.ok(await isFree(locks, "a"));
 	});
 
-	it("shared locks exclude only writers", ({ locks }) => locks.using("a", { shared: true }, async () => {
-		await locks.using("a", { shared: true }, async (lock) => {
-			assert.equal(await isFree(locks, "a"), false);
-			assert.equal(lock.token, 0n);
-			await assert.rejects(lock.setValue("x"), /shared/);
-		});
-	}));
+	it("shared locks exclude only writers", ({ locks }) =>
+		locks.using("a", { shared: true }, async () => {
+			await locks.using("a", { shared: true }, async (lock) => {
+				assert.equal(await isFree(locks, "a"), false);
+				assert.equal(lock.token, 0n);
+				await assert.rejects(lock.setValue("x"), /shared/);
+			});
+		}));
 
 	it("a timeout also applies behind another waiter", async ({ locks }) => {
 		const lock = await locks.acquire("a");
@@ -59,17 +90,29 @@ function contract(it) {
 	});
 
 	it("bad arguments are refused", async ({ locks }) => {
-		for (const options of [{ timeout: -1 }, { timeout: NaN }, { timeout: "5" }, { timeout: 2 ** 31 }, { ttl: 0 }]) {
+		for (const options of [
+			{ timeout: -1 },
+			{ timeout: NaN },
+			{ timeout: "5" },
+			{ timeout: 2 ** 31 },
+			{ ttl: 0 },
+		]) {
 			await assert.rejects(locks.acquire("a", options), RangeError);
 		}
 		await assert.rejects(locks.using("a", {}), TypeError);
 		for (const options of [300, { retryCount: 0 }]) {
-			await assert.rejects(locks.using("a", options, () => {}), /TypeError: the options can be/);
+			await assert.rejects(
+				locks.using("a", options, () => {}),
+				/TypeError: the options can be/,
+			);
 		}
 	});
 
 	it("an error of the callback releases the lock", async ({ locks }) => {
-		await assert.rejects(locks.using("a", () => Promise.reject(new URIError())), URIError);
+		await assert.rejects(
+			locks.using("a", () => Promise.reject(new URIError())),
+			URIError,
+		);
 		assert.ok(await isFree(locks, "a"));
 	});
 
@@ -98,21 +141,26 @@ function contract(it) {
 
 	it("a loss has the callback's error as its cause", async ({ locks, revoke }) => {
 		const cause = new URIError();
-		await assert.rejects(locks.using("a", () => {
-			revoke("a");
-			throw cause;
-		}), { name: "LostError", cause });
+		await assert.rejects(
+			locks.using("a", () => {
+				revoke("a");
+				throw cause;
+			}),
+			{ name: "LostError", cause },
+		);
 	});
 
 	it("200 requests wait for one key, and leave the thread pool free", async ({ locks }) => {
 		const { signal } = new AbortController();
 		const tokens = [];
 		const first = await locks.acquire("a");
-		const all = Array.from({ length: 200 }, () => locks.using("a", { signal }, async ({ token }) => {
-			const seen = tokens.length;
-			await fs.promises.stat("/");
-			tokens[seen] = token;
-		}));
+		const all = Array.from({ length: 200 }, () =>
+			locks.using("a", { signal }, async ({ token }) => {
+				const seen = tokens.length;
+				await fs.promises.stat("/");
+				tokens[seen] = token;
+			}),
+		);
 		await locks.using("b", (lock) => lock.setValue("x"));
 		assert.equal(tokens.length, 0);
 		await first.release();
@@ -130,7 +178,9 @@ function contract(it) {
 	});
 
 	it("cancellation at any moment leaves no lock", async ({ locks }) => {
-		await assert.rejects(locks.acquire("a", { signal: AbortSignal.abort() }), { name: "AbortError" });
+		await assert.rejects(locks.acquire("a", { signal: AbortSignal.abort() }), {
+			name: "AbortError",
+		});
 		for (let i = 0; i < 100; i++) {
 			const stop = new AbortController();
 			const work = locks.using("a", { signal: stop.signal }, async ({ signal }) => {
@@ -148,55 +198,127 @@ function contract(it) {
 
 	it("a leader campaigns again after a loss", async ({ locks, revoke }) => {
 		let terms = 0;
-		assert.equal(await locks.lead("a", async ({ signal }) => {
-			if (++terms > 1) return terms;
-			revoke("a");
-			await aborted(signal);
-		}), 2);
+		assert.equal(
+			await locks.lead("a", async ({ signal }) => {
+				if (++terms > 1) return terms;
+				revoke("a");
+				await aborted(signal);
+			}),
+			2,
+		);
 	});
 
 	it("a leader passes on the loss of another lock", ({ locks, revoke }) => {
-		return assert.rejects(locks.lead("a", () => locks.using("b", () => revoke("b"))), /b: the lock was lost/);
+		return assert.rejects(
+			locks.lead("a", () => locks.using("b", () => revoke("b"))),
+			/b: the lock was lost/,
+		);
 	});
 
-	it("a signal ends a campaign", ({ locks }) => locks.using("a", async () => {
-		await assert.rejects(locks.lead("a", { signal: AbortSignal.timeout(20) }, assert.fail), { name: "TimeoutError" });
-	}));
+	it("several keys are held together, each with its own token and value", async ({ keeper }) => {
+		const earlier = await keeper.using(7, ({ token }) => token);
+		await keeper.usingAll(["b", 7, "7"], async ({ get }) => {
+			assert.deepEqual([await isFree(keeper, 7), await isFree(keeper, "b")], [false, false]);
+			assert.ok(get(7).token > earlier);
+			const { setValue } = get("b");
+			await setValue("of b");
+			assert.throws(() => get("c"), RangeError);
+		});
+		const values = await keeper.usingAll([7, "b"], ({ get }) => [get(7).value, get("b").value]);
+		assert.deepEqual(values.map(String), ["", "of b"]);
+	});
+
+	it("several keys are taken all or none", async ({ locks }) => {
+		await assert.rejects(locks.acquireAll("ab"), TypeError);
+		await assert.rejects(locks.acquireAll([]), RangeError);
+		await assert.rejects(locks.acquireAll(["a", null]), TypeError);
+		await locks.using("b", async () => {
+			await assert.rejects(locks.acquireAll(["a", "b"], { timeout: 0 }), BusyError);
+			assert.ok(await isFree(locks, "a"));
+			await assert.rejects(locks.acquireAll(["a", "b"], { timeout: 50 }), LockTimeoutError);
+			await assert.rejects(locks.acquireAll(["a", "b"], { ttl: 50 }), LostError);
+			await locks.using("a", () => {});
+		});
+	});
+
+	it("opposite transfers do not deadlock", async ({ locks }) => {
+		const transfer = (from, to) => locks.usingAll([from, to], () => {});
+		await Promise.all([transfer("a", "b"), transfer("b", "a")]);
+	});
+
+	it("losing one key is a loss of the set", async ({ locks, revoke }) => {
+		const held = await locks.acquireAll(["a", "b"]);
+		revoke("b");
+		await aborted(held.signal);
+		assert.equal(await isFree(locks, "a"), false);
+		await assert.rejects(held.release(), /LostError.*b: the lock was lost/);
+		assert.ok(await isFree(locks, "a"));
+	});
+
+	it("locks can be disposed of, as by await using", async ({ locks }) => {
+		const dispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
+		await (await locks.acquire("a"))[dispose]();
+		await (await locks.acquireAll(["a", "b"], { timeout: 0 }))[dispose]();
+		assert.ok(await isFree(locks, "b"));
+	});
+
+	it("a signal ends a campaign", ({ locks }) =>
+		locks.using("a", async () => {
+			await assert.rejects(locks.lead("a", { signal: AbortSignal.timeout(20) }, assert.fail), {
+				name: "TimeoutError",
+			});
+		}));
 }
 
-contract((name, body) => test(`fake: ${name}`, () => {
-	const locks = new FakeLocks();
-	return body({ locks, keeper: new FakeLocks({ keepValues: true }), revoke: (key) => locks.revoke(key) });
-}));
+contract((name, body) =>
+	test(`fake: ${name}`, () => {
+		const locks = new FakeLocks();
+		return body({
+			locks,
+			keeper: new FakeLocks({ keepValues: true }),
+			revoke: (key) => locks.revoke(key),
+		});
+	}),
+);
 
-function descriptorsBelow(dir) {
+function descriptorsOf(prefix) {
 	return fs.readdirSync("/proc/self/fd").filter((fd) => {
 		try {
-			return fs.readlinkSync(`/proc/self/fd/${fd}`).startsWith(dir);
+			return fs.readlinkSync(`/proc/self/fd/${fd}`).startsWith(prefix);
 		} catch {
 			return false; // closed meanwhile
 		}
 	});
 }
 
-const mounted = (name, body) => test(`mounted: ${name}`, async () => {
-	const top = fs.mkdtempSync(`${process.env.M}/node`);
-	const dir = `${top}/new/orders`;
-	const revoke = (key) => execFileSync(process.env.BIN, ["revoke", `${dir}/${key}`]);
-	await body({ dir, locks: new Locks(dir), keeper: new Locks(`${top}/kept`, { keepValues: true }), revoke });
-	await eventually(() => descriptorsBelow(top).length === 0 && fs.readdirSync(dir).length === 0);
-});
+const mounted = (name, body) =>
+	test(`mounted: ${name}`, async () => {
+		const top = fs.mkdtempSync(`${process.env.M}/node`);
+		const dir = `${top}/new/orders`;
+		const revoke = (key) => execFileSync(process.env.BIN, ["revoke", `${dir}/${key}`]);
+		await body({
+			dir,
+			locks: new Locks(dir),
+			keeper: new Locks(`${top}/kept`, { keepValues: true }),
+			revoke,
+		});
+		await eventually(() => fs.readdirSync(dir).length === 0);
+	});
 
 contract(mounted);
 
-mounted("cancellation withdraws the request", ({ locks, dir }) => locks.using("a", async () => {
-	const stop = new AbortController();
-	const rejected = assert.rejects(locks.acquire("a", { signal: stop.signal }), { name: "AbortError" });
-	await eventually(() => descriptorsBelow(dir).length === 2);
-	stop.abort();
-	await rejected;
-	await eventually(() => descriptorsBelow(dir).length === 1);
-}));
+mounted("cancellation withdraws the request", ({ locks, dir }) =>
+	locks.using("a", async () => {
+		const stop = new AbortController();
+		const rejected = assert.rejects(locks.acquire("a", { signal: stop.signal }), {
+			name: "AbortError",
+		});
+		await eventually(() => descriptorsOf(`${dir}/a@`).length === 2);
+		stop.abort();
+		await rejected;
+		await eventually(() => descriptorsOf(`${dir}/a@`).length === 1);
+	}),
+);
 
 mounted("a removed directory is created again", async ({ locks, dir }) => {
 	fs.rmdirSync(dir);
@@ -210,3 +332,53 @@ mounted("a failed commit keeps the old value", async ({ keeper }) => {
 	});
 	assert.equal(await keeper.using("a", ({ value }) => value.toString()), "old value");
 });
+
+mounted("a lazy directory is prepared by its first lock", async ({ dir }) => {
+	const nowhere = new Locks("/proc/no-mount", { lazy: true });
+	await assert.rejects(nowhere.acquire("a"), NotMountedError);
+
+	const existing = `${dir}-existing`;
+	fs.mkdirSync(existing);
+	await new Locks(existing, { lazy: true }).using("a", () => {});
+	assert.throws(() => new Locks(existing, { keepValues: true }), /it is ephemeral/);
+});
+
+mounted("locks make no asynchronous file calls", async ({ keeper }) => {
+	// Those would depend on libuv's threads and on io_uring.
+	const resources = new Set();
+	const hook = createHook({ init: (_, type) => resources.add(type) }).enable();
+	const write = () => keeper.using("a", (lock) => lock.setValue("x"));
+	await Promise.all([write(), write()]);
+	hook.disable();
+	assert.deepEqual(
+		[...resources].filter((type) => /FSREQ|FILEHANDLE/.test(type)),
+		[],
+	);
+});
+
+mounted("requests proceed while the event loop is blocked", async ({ locks, dir }) => {
+	await locks.using("first", async () => {
+		const requests = Array.from({ length: 10 }, (_, key) => locks.acquire(key));
+		await new Promise(setImmediate);
+		const never = new Int32Array(new SharedArrayBuffer(4));
+		while (fs.readdirSync(dir).length <= requests.length) Atomics.wait(never, 0, 0, 5);
+		for (const lock of await Promise.all(requests)) await lock.release();
+	});
+});
+
+mounted("terminating a Worker releases its locks", async ({ locks, dir }) => {
+	const source = `
+		const { parentPort, workerData } = require("node:worker_threads");
+		const locks = new (require(workerData.packagePath).Locks)(workerData.dir);
+		locks.using("a", () => {})
+			.then(() => locks.acquire("a"))
+			.then(() => parentPort.postMessage("held"));`;
+	const worker = new Worker(source, { eval: true, workerData: { packagePath, dir } });
+	await once(worker, "message");
+	assert.equal(await isFree(locks, "a"), false);
+	await worker.terminate();
+	await locks.using("a", () => {});
+});
+
+test("no descriptor stays open on the mount", () =>
+	eventually(() => descriptorsOf(process.env.M).length === 0));

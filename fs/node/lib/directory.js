@@ -1,0 +1,152 @@
+// A directory of keys on a mount. It decides which failures of a request get another attempt.
+"use strict";
+
+const fs = require("node:fs");
+const { dirname, resolve } = require("node:path");
+const { compileFunction } = require("node:vm");
+
+const {
+	codeOf,
+	directoryErrors,
+	explain,
+	LostError,
+	NotMountedError,
+	systemError,
+} = require("./errors.js");
+const { Feed } = require("./feed.js");
+const { LockFile } = require("./lock-file.js");
+const { prepareSource } = require("./thread-source.js");
+const { pools, startThreads } = require("./threads.js");
+const { now, outagePause, pause } = require("./waiting.js");
+
+/** @import { LockSource, RequestOptions } from "./types.js" */
+
+/** The limit for errors that more attempts might never get past. */
+const maxAttempts = 3;
+
+/** The mount or the directory is gone, or another daemon serves it. */
+const outdatedCodes = ["ENOENT", "EINVAL", "ENXIO"];
+
+/** @implements {LockSource} */
+class Directory {
+	#keepValues;
+	/** @type {Promise<number> | undefined} the mount's device number, once the directory is prepared */
+	#device;
+
+	/**
+	 * @param {string} path
+	 * @param {{keepValues: boolean, lazy: boolean}} options
+	 */
+	constructor(path, { keepValues, lazy }) {
+		this.path = resolve(path);
+		this.#keepValues = keepValues;
+		if (!lazy) this.#device = Promise.resolve(this.#prepareSync());
+	}
+
+	start() {
+		checkPlatform();
+		return startThreads();
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {RequestOptions} options
+	 * @param {AbortSignal} signal
+	 */
+	async request(path, options, signal) {
+		const isTryLock = options.timeout === 0;
+		let staleCount = 0;
+		let outdatedCount = 0;
+		for (;;) {
+			try {
+				return await this.#attempt(path, options, signal);
+			} catch (error) {
+				signal.throwIfAborted();
+				const code = codeOf(error);
+				if (code === "ESTALE") {
+					// Another holder has come and gone, and its release deleted the file.
+					staleCount++;
+					if (isTryLock && staleCount === maxAttempts) throw systemError("EAGAIN", path);
+				} else if (outdatedCodes.includes(code)) {
+					outdatedCount++;
+					if (outdatedCount === maxAttempts) throw error;
+					this.#device = undefined;
+				} else if (code === "EIO" && !isTryLock) {
+					await pause(outagePause, signal);
+				} else {
+					throw error;
+				}
+			}
+		}
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {RequestOptions} options
+	 * @param {AbortSignal} signal
+	 */
+	async #attempt(path, options, signal) {
+		this.#device ??= this.#prepare();
+		const feed = await Feed.of(this.path, await this.#device);
+		signal.throwIfAborted();
+
+		const beganAt = now();
+		const file = new LockFile(path, options, feed);
+		try {
+			await file.lock(signal);
+			return file;
+		} catch (error) {
+			await file.close();
+			const code = codeOf(error);
+			const mayHaveExpired = file.wasOpened && now() - beganAt >= options.ttl;
+			if (code === "ENXIO" || code === "EINVAL") {
+				feed.retire(); // The daemon does not know this feed, or has no feeds.
+			} else if (code === "EAGAIN") {
+				await this.#checkLease(feed); // A try-lock is also refused for lack of a lease.
+			} else if (code === "EIO" && mayHaveExpired) {
+				await this.#checkLease(feed);
+				throw new LostError(`${path}: the TTL was too short`);
+			}
+			throw error;
+		}
+	}
+
+	/**
+	 * Fails with EIO if the host has no lease.
+	 * @param {Feed} feed
+	 */
+	async #checkLease(feed) {
+		if (!feed.hasLease) await pools.requests.run("readFile", `${this.path}/.lock`);
+	}
+
+	/** @returns {Promise<number>} */
+	async #prepare() {
+		try {
+			return await pools.requests.run("prepare", this.path, this.#keepValues);
+		} catch (error) {
+			this.#device = undefined;
+			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
+			throw explain(error, this.path, directoryErrors);
+		}
+	}
+
+	/** @returns {number} */
+	#prepareSync() {
+		checkPlatform();
+		const load = compileFunction(`${prepareSource} return prepare;`, ["fs", "dirname"]);
+		const prepare = load(fs, dirname);
+		try {
+			return prepare(this.path, this.#keepValues);
+		} catch (error) {
+			throw explain(error, this.path, directoryErrors);
+		}
+	}
+}
+
+function checkPlatform() {
+	if (process.platform !== "linux") {
+		throw new NotMountedError("lockfs needs Linux; use FakeLocks in unit tests");
+	}
+}
+
+module.exports = { Directory };

@@ -1,0 +1,96 @@
+// The package's errors, and the errnos that they stand for.
+"use strict";
+
+const { constants } = require("node:os");
+
+// The names are spelled out, because a minifier renames classes.
+class LockError extends Error {
+	name = "LockError";
+}
+class BusyError extends LockError {
+	name = "BusyError";
+}
+class LockTimeoutError extends LockError {
+	name = "LockTimeoutError";
+}
+class LostError extends LockError {
+	name = "LostError";
+}
+class NotMountedError extends LockError {
+	name = "NotMountedError";
+}
+class DisconnectedError extends LockError {
+	name = "DisconnectedError";
+}
+
+/** @typedef {Record<string, [typeof LockError, string]>} Explanations */
+
+/** @type {Explanations} */
+const requestErrors = {
+	EAGAIN: [BusyError, "the lock is busy"],
+	ETIMEDOUT: [LockTimeoutError, "timed out waiting for the lock"],
+	EIO: [DisconnectedError, "this host cannot reach its cluster"],
+	ENOLCK: [DisconnectedError, "the daemon is shutting down, or a lock limit was reached"],
+	ENOTCONN: [DisconnectedError, "the lockfs daemon has exited"],
+	ECONNABORTED: [DisconnectedError, "the lockfs daemon has exited"],
+};
+
+const noMount = "not on a lockfs mount with the lock view; is the daemon running?";
+
+/** @type {Explanations} */
+const directoryErrors = {
+	...requestErrors,
+	ENOENT: [NotMountedError, noMount],
+	ENOTSUP: [NotMountedError, noMount],
+	EINVAL: [LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"],
+	EPERM: [LockError, "only the directory's owner can make it ephemeral; chown it"],
+	ENOTEMPTY: [LockError, "it has files to keep; use a new directory, or keepValues: true"],
+	EEXIST: [LockError, "it is ephemeral and cannot keep values; use a new directory"],
+};
+
+/**
+ * Returns the name of an error's errno, or "". Its `code` won't do, because libuv has no name for
+ * ENOLCK and ESTALE.
+ * @param {unknown} error
+ */
+function codeOf(error) {
+	const { errno = 0 } = /** @type {NodeJS.ErrnoException} */ (error ?? {});
+	const entry = Object.entries(constants.errno).find(([, number]) => number === -errno);
+	return entry?.[0] ?? "";
+}
+
+/**
+ * Returns an error like those of node:fs.
+ * @param {keyof typeof constants.errno | number} reason an errno, or its name
+ * @param {string} path
+ */
+function systemError(reason, path) {
+	const errno = typeof reason === "number" ? -reason : -constants.errno[reason];
+	const code = codeOf({ errno });
+	return Object.assign(new Error(`${code}: cannot lock '${path}'`), { code, errno, path });
+}
+
+/**
+ * Translates an error of node:fs into one of this package, if there is one for it.
+ * @param {unknown} error
+ * @param {string} path
+ */
+function explain(error, path, explanations = requestErrors) {
+	const explanation = explanations[codeOf(error)];
+	if (!explanation) return error;
+	const [ErrorClass, text] = explanation;
+	return new ErrorClass(`${path}: ${text}`);
+}
+
+module.exports = {
+	LockError,
+	BusyError,
+	LockTimeoutError,
+	LostError,
+	NotMountedError,
+	DisconnectedError,
+	codeOf,
+	directoryErrors,
+	explain,
+	systemError,
+};

@@ -1,0 +1,142 @@
+// The in-memory directory behind FakeLocks.
+"use strict";
+
+const { systemError } = require("./errors.js");
+const { onAbort } = require("./waiting.js");
+
+/** @import { Grant, LockSource, RequestOptions } from "./types.js" */
+
+/** @implements {LockSource} */
+class FakeDirectory {
+	path = "";
+	/** @type {Map<string, Buffer>} */
+	values = new Map();
+	/** @type {Map<string, FakeFile[]>} each key's holders, and then its waiters */
+	#queues = new Map();
+	#lastToken = 0n;
+	#keepValues;
+
+	/** @param {boolean} keepValues */
+	constructor(keepValues) {
+		this.#keepValues = keepValues;
+	}
+
+	start() {
+		return undefined;
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {RequestOptions} options
+	 * @param {AbortSignal} signal
+	 * @returns {Promise<Grant>}
+	 */
+	request(path, options, signal) {
+		return new Promise((resolve, reject) => {
+			const file = new FakeFile(this, path, options);
+			file.onGrant = () => resolve(file);
+			this.#setQueue(path, [...this.#queueOf(path), file]);
+
+			/** @param {unknown} reason */
+			const withdraw = (reason) => {
+				if (file.isGranted) return;
+				this.remove(file);
+				reject(reason);
+			};
+			if (options.timeout === 0) withdraw(systemError("EAGAIN", path));
+			onAbort(signal, () => withdraw(signal.reason));
+		});
+	}
+
+	/** @param {string} path */
+	revoke(path) {
+		const holders = this.#queueOf(path).filter((file) => file.isGranted);
+		for (const file of holders) file.lose();
+	}
+
+	/** @param {FakeFile} file */
+	remove(file) {
+		const others = this.#queueOf(file.path).filter((other) => other !== file);
+		this.#setQueue(file.path, others);
+	}
+
+	/** @param {string} path */
+	#queueOf(path) {
+		return this.#queues.get(path) ?? [];
+	}
+
+	/**
+	 * Replaces a key's queue, and grants the requests at its front.
+	 * @param {string} path
+	 * @param {FakeFile[]} queue
+	 */
+	#setQueue(path, queue) {
+		const [first] = queue;
+		if (!first) {
+			this.#queues.delete(path);
+			if (!this.#keepValues) this.values.delete(path);
+			return;
+		}
+		this.#queues.set(path, queue);
+		for (const file of queue) {
+			const isCompatible = file.options.shared && first.options.shared;
+			if (file !== first && !isCompatible) break;
+			if (!file.isGranted) file.grant(++this.#lastToken);
+		}
+	}
+}
+
+/** @implements {Grant} */
+class FakeFile {
+	token = 0n;
+	value = Buffer.alloc(0);
+	isGranted = false;
+	isLost = false;
+	mustStepDown = false;
+	onGrant = () => {};
+	onChange = () => {};
+	#directory;
+	/** @type {NodeJS.Timeout | undefined} */
+	#expiry;
+
+	/**
+	 * @param {FakeDirectory} directory
+	 * @param {string} path
+	 * @param {RequestOptions} options
+	 */
+	constructor(directory, path, options) {
+		this.#directory = directory;
+		this.path = path;
+		this.options = options;
+	}
+
+	/** @param {bigint} token */
+	grant(token) {
+		this.isGranted = true;
+		this.token = token;
+		this.value = Buffer.from(this.#directory.values.get(this.path) ?? "");
+		if (this.options.ttl < Infinity) {
+			this.#expiry = setTimeout(() => this.lose(), this.options.ttl);
+		}
+		this.onGrant();
+	}
+
+	lose() {
+		this.isLost = true;
+		// As on a mount, a leader's successor waits for it, and the news does not arrive at once.
+		if (!this.options.isLeader) void this.close();
+		void Promise.resolve().then(() => this.onChange());
+	}
+
+	/** @param {Buffer} value */
+	async commit(value) {
+		this.#directory.values.set(this.path, Buffer.from(value));
+	}
+
+	async close() {
+		clearTimeout(this.#expiry);
+		this.#directory.remove(this);
+	}
+}
+
+module.exports = { FakeDirectory };

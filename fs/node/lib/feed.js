@@ -1,0 +1,171 @@
+// A feed is the one file on which the daemon reports its lease, and the grants and losses of all of
+// this process's requests on a mount. A thread blocks on it. See "Feeds" in the manual's reference.
+"use strict";
+
+const { randomInt } = require("node:crypto");
+const { setTimeout } = require("node:timers");
+
+const { codeOf } = require("./errors.js");
+const { pools, sharedNumber } = require("./threads.js");
+const { Deadline } = require("./waiting.js");
+
+/** @import { FeedMember, FeedReport } from "./types.js" */
+
+// An unused feed is closed, because it keeps the mount busy. A daemon that has no feeds is asked
+// again after the same time, because it may have been upgraded.
+const maxIdleTime = 1000; // ms
+
+// These are shares of the session TTL, as in the Go package fs/lease.
+const safetyMargin = 1 / 40;
+const timeToAnswer = 1 / 10;
+
+/** @type {Map<number, Feed>} the feed for new requests, by the device number of its mount */
+const currentFeeds = new Map();
+
+class Feed {
+	id = randomInt(1, 2 ** 48);
+	isOpen = false;
+	#device;
+	#directory;
+	#opened;
+	#shouldStop = sharedNumber();
+	#lastTag = 0;
+	/** @type {Map<number, FeedMember>} */
+	#members = new Map();
+	/** @type {Map<FeedMember, {token: bigint, size: number}>} */
+	#undeliveredGrants = new Map();
+	#deadline = new Deadline(() => this.#members.forEach((member) => member.noteSilence()));
+	/** @type {NodeJS.Timeout | undefined} */
+	#idleTimer;
+
+	/**
+	 * Returns the feed of a directory's mount. It is not open if the daemon has no feeds.
+	 * @param {string} directory
+	 * @param {number} device
+	 */
+	static async of(directory, device) {
+		for (;;) {
+			const feed = currentFeeds.get(device) ?? new Feed(directory, device);
+			currentFeeds.set(device, feed);
+			try {
+				await feed.#opened;
+				return feed;
+			} catch (error) {
+				feed.retire();
+				// What is wrong with another directory need not be wrong with this one.
+				if (feed.#directory === directory) throw error;
+			}
+		}
+	}
+
+	/**
+	 * @param {string} directory
+	 * @param {number} device
+	 */
+	constructor(directory, device) {
+		this.#directory = directory;
+		this.#device = device;
+		this.#opened = this.#open();
+	}
+
+	/** If this is false, the host may have a lease that was not reported yet. */
+	get hasLease() {
+		return this.isOpen && !this.#deadline.hasPassed;
+	}
+
+	/**
+	 * Returns the tag for a new request.
+	 * @param {FeedMember} member
+	 */
+	join(member) {
+		this.#lastTag++;
+		this.#members.set(this.#lastTag, member);
+		return this.#lastTag;
+	}
+
+	/** @param {number} tag */
+	leave(tag) {
+		this.#members.delete(tag);
+		if (this.#members.size === 0) this.#idleTimer?.refresh();
+	}
+
+	/** Makes later requests open a new feed. This one keeps serving its members. */
+	retire() {
+		if (currentFeeds.get(this.#device) === this) currentFeeds.delete(this.#device);
+	}
+
+	async #open() {
+		const path = `${this.#directory}/.lock@events,feed=${this.id}`;
+		try {
+			await new Promise((resolve, reject) => {
+				pools.feeds.submit({
+					call: ["readFeed", path, this.#shouldStop],
+					onReport: (report) => {
+						if (!this.isOpen) resolve(undefined);
+						this.isOpen = true;
+						this.#receive(report);
+					},
+					resolve: () => this.#end(),
+					reject: (error) => (this.isOpen ? this.#end() : reject(error)),
+				});
+			});
+		} catch (error) {
+			const isUnsupported = codeOf(error) === "EINVAL";
+			if (!isUnsupported) throw error;
+		}
+		this.#idleTimer = setTimeout(() => this.#closeIfUnused(), maxIdleTime).unref();
+	}
+
+	#closeIfUnused() {
+		if (this.#members.size > 0) return;
+		this.retire();
+		Atomics.store(this.#shouldStop, 0, 1);
+	}
+
+	#end() {
+		this.isOpen = false;
+		this.retire();
+		this.#deadline.stop();
+		this.#members.forEach((member) => member.noteFeedEnd());
+	}
+
+	/** @param {FeedReport} report */
+	#receive({ text, askedAt }) {
+		for (const line of text.split("\n")) {
+			const [kind, ...words] = line.split(" ");
+			const fields = Object.fromEntries(words.map((word) => word.split("=")));
+			const member = this.#members.get(Number(fields.tag));
+			if (kind === "lease") {
+				this.#noteLease(fields, askedAt);
+			} else if (kind === "granted" && member) {
+				const grant = { token: BigInt(fields.token), size: Number(fields.size) };
+				this.#undeliveredGrants.set(member, grant);
+			} else if (kind === "failed") {
+				member?.noteFailure(Number(fields.errno));
+			} else if (kind === "lost") {
+				member?.noteLoss();
+			}
+		}
+
+		// If this process or the daemon was stopped, a grant may be out of date. A later report then
+		// brings either its loss or a valid lease.
+		if (this.#deadline.hasPassed) return;
+		for (const [member, { token, size }] of this.#undeliveredGrants) {
+			member.noteGrant(token, size);
+		}
+		this.#undeliveredGrants.clear();
+	}
+
+	/**
+	 * @param {Record<string, string>} fields
+	 * @param {number} askedAt
+	 */
+	#noteLease(fields, askedAt) {
+		const ttl = Number(fields.ttl);
+		const leaseEnd = askedAt + Number(fields.left);
+		this.#deadline.extend(leaseEnd - ttl * safetyMargin, ttl * timeToAnswer);
+		if (fields.draining === "1") this.#members.forEach((member) => member.noteDrain());
+	}
+}
+
+module.exports = { Feed };

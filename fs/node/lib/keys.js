@@ -1,0 +1,46 @@
+// Turns keys into file names, in the same way as the packages for other languages.
+"use strict";
+
+const { createHash } = require("node:crypto");
+
+/** @import { Key } from "../index.js" */
+
+const maxNameLength = 200;
+const hashedPrefixLength = 128;
+
+/** @param {Key} key */
+function keyName(key) {
+	if (typeof key !== "string" && typeof key !== "bigint" && !Number.isSafeInteger(key)) {
+		throw new TypeError("a key must be a string or an integer");
+	}
+	if (key === "" || /\p{Surrogate}/u.test(String(key))) {
+		throw new RangeError("a key must be non-empty, well-formed Unicode");
+	}
+	const bytes = Buffer.from(String(key));
+	const name = bytes.toString("latin1").replace(/^\.|[^\w.-]/g, escapeByte);
+	if (name.length <= maxNameLength) return name;
+
+	const hash = createHash("sha256").update(bytes).digest("hex");
+	return `${name.slice(0, hashedPrefixLength)}~${hash}`;
+}
+
+/** @param {string} byte */
+function escapeByte(byte) {
+	return `%${byte.charCodeAt(0).toString(16).toUpperCase().padStart(2, "0")}`;
+}
+
+/**
+ * Returns the file names of several keys in the order in which every program takes them, so that
+ * two sets cannot deadlock.
+ * @param {Iterable<Key>} keys
+ */
+function sortedNames(keys) {
+	if (typeof keys !== "object" || !keys?.[Symbol.iterator]) {
+		throw new TypeError("the keys must be an array or another iterable, not a single key");
+	}
+	const names = new Set(Array.from(keys, keyName));
+	if (names.size === 0) throw new RangeError("there must be at least one key");
+	return [...names].sort();
+}
+
+module.exports = { keyName, sortedNames };

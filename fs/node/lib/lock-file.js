@@ -1,0 +1,245 @@
+// The descriptor of one request, and then of its lock.
+//
+// The file is opened with `async`, so that no thread waits for the holder, and a feed reports what
+// becomes of it. Daemons of version 0.7 have no feeds, so there the descriptor is polled instead.
+"use strict";
+
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { codeOf, systemError } = require("./errors.js");
+const { Descriptor, pools } = require("./threads.js");
+const { Deadline, now, onAbort, pause } = require("./waiting.js");
+
+/** @import { Feed } from "./feed.js" */
+/** @import { FeedMember, Grant, RequestOptions } from "./types.js" */
+
+const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
+const leaderGrace = "2s";
+
+// These apply only without a feed.
+const maxGrantPoll = 50; // ms; a waiter polls sooner at first
+const lossPoll = 100; // ms
+const maxSilence = 5000; // ms; half the default session TTL, because the lease is unknown
+
+/**
+ * @implements {Grant}
+ * @implements {FeedMember}
+ */
+class LockFile {
+	/** @type {bigint | undefined} */
+	token;
+	value = Buffer.alloc(0);
+	isLost = false;
+	mustStepDown = false;
+	onChange = () => {};
+
+	#options;
+	#feed;
+	#tag = 0;
+	/** @type {Descriptor | undefined} */
+	#descriptor;
+	/** @type {"waiting" | "held" | "committing" | "closing"} */
+	#phase = "waiting";
+	/** @type {number | undefined} set once the feed has reported the grant */
+	#valueSize;
+	/** @type {Error | undefined} */
+	#failure;
+	#isDaemonSilent = false;
+	/** Resumes the method that is waiting for one of the fields above to change. */
+	#wake = () => {};
+	/** @type {Promise<void> | undefined} the latest poll for a loss */
+	#poll;
+
+	/**
+	 * @param {string} path
+	 * @param {RequestOptions} options
+	 * @param {Feed} feed
+	 */
+	constructor(path, options, feed) {
+		this.path = path;
+		this.#options = options;
+		this.#feed = feed;
+	}
+
+	get wasOpened() {
+		return this.#descriptor !== undefined;
+	}
+
+	/**
+	 * Opens the file and waits for its lock. The caller must close it even if this fails.
+	 * @param {AbortSignal} signal
+	 */
+	async lock(signal) {
+		const { shared, timeout } = this.#options;
+		if (this.#feed.isOpen) this.#tag = this.#feed.join(this);
+		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
+		const flags = shared ? "r" : "r+";
+		this.#descriptor = await Descriptor.open(pool, { path: this.#alias(), flags, signal });
+
+		await this.#awaitOutcome(signal);
+		if (this.#failure) throw this.#failure;
+		if (this.#valueSize === undefined) {
+			await this.#pollForGrant(signal);
+		} else if (this.#valueSize > 0) {
+			await this.#readValue();
+		}
+		if (this.isLost) throw this.#failure;
+
+		this.#phase = "held";
+		if (!this.#feed.isOpen) void this.#pollForLoss();
+	}
+
+	/** @param {Buffer} value */
+	async commit(value) {
+		this.#phase = "committing";
+		try {
+			await this.#poll;
+			await pools.commits.run("commit", this.#fd, value);
+		} catch (error) {
+			await this.#check("checkHeld");
+			throw error;
+		} finally {
+			this.#phase = "held";
+		}
+	}
+
+	/** It does not wait for a frozen daemon beyond the end of the lease. */
+	close() {
+		this.#phase = "closing";
+		return new Promise((/** @type {(result: void) => void} */ resolve, reject) => {
+			this.#release().then(resolve, reject);
+			this.#wake = () => {
+				if (this.#isDaemonSilent) resolve();
+			};
+			this.#wake();
+		});
+	}
+
+	/**
+	 * @param {bigint} token
+	 * @param {number} valueSize
+	 */
+	noteGrant(token, valueSize) {
+		this.token = token;
+		this.#valueSize = valueSize;
+		this.#wake();
+	}
+
+	/** @param {number} errno */
+	noteFailure(errno) {
+		this.#failure = systemError(errno, this.path);
+		this.#wake();
+	}
+
+	noteLoss() {
+		this.isLost = true;
+		this.#failure ??= systemError("EIO", this.path);
+		this.#wake();
+		this.onChange();
+	}
+
+	noteSilence() {
+		const isQueued = this.#phase === "waiting" && this.#valueSize === undefined;
+		if (isQueued) return;
+		this.#isDaemonSilent = true;
+		this.noteLoss();
+	}
+
+	noteDrain() {
+		if (!this.#options.isLeader || this.#phase === "closing") return;
+		this.mustStepDown = true;
+		this.onChange();
+	}
+
+	noteFeedEnd() {
+		if (this.#phase === "waiting") {
+			this.#wake();
+		} else {
+			void this.#pollForLoss();
+		}
+	}
+
+	get #fd() {
+		if (!this.#descriptor) throw new Error(`${this.path} is not open`);
+		return this.#descriptor.fd;
+	}
+
+	#alias() {
+		const { shared, timeout, ttl, isLeader } = this.#options;
+		let alias = `${this.path}@${shared ? "pr" : "ex"},create,async,nodlckwt`;
+		// In a partition, the open lasts for all of wait=, and the process cannot exit meanwhile. So a
+		// long timeout is left to the caller, who closes the file.
+		if (timeout <= maxOpenTime) alias += `,wait=${Math.ceil(timeout)}ms`;
+		if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
+		if (this.#feed.isOpen) {
+			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
+			if (isLeader) alias += `,grace=${leaderGrace}`;
+		}
+		return alias;
+	}
+
+	/**
+	 * Waits until the feed has reported a grant or a failure, or has ended.
+	 * @param {AbortSignal} signal
+	 */
+	async #awaitOutcome(signal) {
+		if (this.#feed.isOpen && this.#valueSize === undefined && !this.#failure) {
+			await new Promise((/** @type {(result: void) => void} */ resolve) => {
+				this.#wake = resolve;
+				onAbort(signal, resolve);
+			});
+		}
+		signal.throwIfAborted();
+	}
+
+	async #readValue() {
+		this.value = Buffer.from(await pools.requests.run("readValue", this.#fd));
+	}
+
+	async #release() {
+		try {
+			await this.#poll; // Once closed, the descriptor's number may belong to another file.
+			const isIntact = await this.#descriptor?.release();
+			if (!isIntact) this.noteLoss();
+		} finally {
+			if (this.#tag !== 0) this.#feed.leave(this.#tag);
+		}
+	}
+
+	/** @param {AbortSignal} signal */
+	async #pollForGrant(signal) {
+		const beganAt = now();
+		for (;;) {
+			try {
+				await this.#readValue();
+				break;
+			} catch (error) {
+				const isWaiting = codeOf(error) === "EAGAIN" && this.#options.timeout > 0;
+				if (!isWaiting) throw error;
+			}
+			await pause(Math.min((now() - beganAt) / 8, maxGrantPoll), signal);
+		}
+		if (!this.#options.shared) {
+			this.token = await pools.requests.run("readToken", this.#fd, this.path);
+		}
+	}
+
+	async #pollForLoss() {
+		const deadline = new Deadline(() => this.noteSilence());
+		while (this.#phase !== "closing" && !this.isLost) {
+			deadline.extend(now() + maxSilence, maxSilence / 5);
+			// checkHeld calls fsync(2), which would commit a value that is half written.
+			this.#poll = this.#check(this.#phase === "committing" ? "readByte" : "checkHeld");
+			await this.#poll;
+			deadline.stop();
+			await sleep(lossPoll, undefined, { ref: false });
+		}
+	}
+
+	/** @param {"checkHeld" | "readByte"} call */
+	#check(call) {
+		return pools.local.run(call, this.#fd).catch(() => this.noteLoss());
+	}
+}
+
+module.exports = { LockFile };

@@ -1,0 +1,147 @@
+// What an application holds: one lock, or a set of them.
+"use strict";
+
+const { explain, LockError, LostError } = require("./errors.js");
+const { keyName } = require("./keys.js");
+const { keepAlive, onAbort } = require("./waiting.js");
+
+/** @import * as api from "../index.js" */
+/** @import { Grant } from "./types.js" */
+
+/**
+ * Node.js has this symbol from version 20.4 on. Before that, compilers use the registered one.
+ * @type {typeof Symbol.asyncDispose}
+ */
+const asyncDispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
+
+/** @implements {api.Lock} */
+class Lock {
+	#grant;
+	#isShared;
+	#value;
+	#controller = new AbortController();
+	signal = this.#controller.signal;
+	#stopListening;
+	#allowExit = keepAlive();
+	/** @type {LostError | undefined} */
+	#loss;
+	/** @type {Promise<unknown>} resolves once all commits so far have ended */
+	#commits = Promise.resolve();
+	/** @type {Promise<void> | undefined} */
+	#released;
+
+	/**
+	 * @param {Grant} grant
+	 * @param {api.LockOptions} options
+	 */
+	constructor(grant, { shared, signal }) {
+		this.#grant = grant;
+		this.#isShared = shared;
+		this.#value = grant.value;
+		this.#stopListening = onAbort(signal, () => this.#controller.abort(signal?.reason));
+		grant.onChange = () => this.#signalLoss();
+		this.#signalLoss();
+	}
+
+	get token() {
+		const { path, token } = this.#grant;
+		if (this.#isShared) return 0n;
+		if (token === undefined) {
+			throw new LockError(
+				`${path}: the token needs a daemon in the host's PID namespace, or lockfs 0.8`,
+			);
+		}
+		return token;
+	}
+
+	get value() {
+		return this.#value;
+	}
+
+	// The methods are bound, because applications take them apart: ({ setValue }) => …
+
+	/** @param {string | Uint8Array} value */
+	setValue = async (value) => {
+		const bytes = Buffer.from(value);
+		if (this.#isShared || this.#released) {
+			throw new LockError(`${this.#grant.path}: the lock is shared or was released`);
+		}
+		const committed = this.#commits.then(() => this.#commit(bytes));
+		this.#commits = committed.catch(() => {});
+		await committed;
+	};
+
+	release = () => {
+		this.#released ??= this.#commits.then(() => this.#close());
+		return this.#released;
+	};
+
+	[asyncDispose]() {
+		return this.release();
+	}
+
+	/** @param {Buffer} value */
+	async #commit(value) {
+		this.#signalLoss();
+		if (this.#grant.isLost) throw this.#loss;
+		try {
+			await this.#grant.commit(value);
+		} catch (error) {
+			throw this.#grant.isLost ? this.#loss : explain(error, this.#grant.path);
+		}
+		this.#value = value;
+	}
+
+	async #close() {
+		this.#stopListening();
+		try {
+			await this.#grant.close();
+		} finally {
+			this.#allowExit();
+		}
+		if (this.#loss) throw this.#loss;
+	}
+
+	#signalLoss() {
+		const { path, isLost, mustStepDown } = this.#grant;
+		if (!isLost && !mustStepDown) return;
+		const reason = isLost ? "the lock was lost" : "the daemon is shutting down";
+		this.#loss ??= new LostError(`${path}: ${reason}`);
+		this.#controller.abort(this.#loss);
+	}
+}
+
+/** @implements {api.LockSet} */
+class LockSet {
+	#locks;
+
+	/** @param {Map<string, Lock>} locks by file name */
+	constructor(locks) {
+		const controller = new AbortController();
+		for (const { signal } of locks.values()) {
+			onAbort(signal, () => controller.abort(signal.reason));
+		}
+		this.signal = controller.signal;
+		this.#locks = locks;
+	}
+
+	/** @param {api.Key} key */
+	get = (key) => {
+		const lock = this.#locks.get(keyName(key));
+		if (!lock) throw new RangeError(`${key} is not one of the locked keys`);
+		return lock;
+	};
+
+	release = async () => {
+		const releases = Array.from(this.#locks.values(), (lock) => lock.release());
+		for (const result of await Promise.allSettled(releases)) {
+			if (result.status === "rejected") throw result.reason;
+		}
+	};
+
+	[asyncDispose]() {
+		return this.release();
+	}
+}
+
+module.exports = { Lock, LockSet };

@@ -1,0 +1,210 @@
+// The program that the package's threads run; see threads.js.
+//
+// It is a string, because nothing else gets through every bundler and test runner unchanged: they
+// leave a separate file behind, and add calls to their own helpers to a function. The linters check
+// it all the same; see tests/scripts/lint.sh.
+"use strict";
+
+/** The part that the constructor of Locks also runs, on the application's thread. */
+const prepareSource = `
+/**
+ * Creates a directory for keys, and returns the device number of its mount.
+ * @param {string} path
+ * @param {boolean} keepValues
+ */
+function prepare(path, keepValues) {
+	makeDirectory(path);
+	const setting = keepValues ? "ephemeral=0" : "ephemeral=1";
+	fs.closeSync(fs.openSync(path + "/.lock@nl,async," + setting, "r"));
+	return fs.statSync(path).dev;
+}
+
+/**
+ * Is mkdir -p, but only on lockfs. Node's own version reports a partition as ENOENT.
+ * @param {string} path
+ */
+function makeDirectory(path) {
+	if (!fs.statSync(path, { throwIfNoEntry: false })) {
+		makeDirectory(dirname(path));
+		try {
+			fs.mkdirSync(path);
+		} catch (/** @type {any} */ error) {
+			if (error.code !== "EEXIST") throw error;
+		}
+	}
+	fs.statSync(path + "/.lock@nl,nodlckwt"); // Only lockfs 0.7 and later has this name.
+}
+`;
+
+const threadSource = `"use strict";
+
+const fs = require("node:fs");
+const { dirname } = require("node:path");
+const { parentPort, workerData } = require("node:worker_threads");
+
+const { isExiting, writerCount } = workerData;
+const buffer = Buffer.alloc(64 * 1024);
+${prepareSource}
+/**
+ * Fails with EAGAIN while a request waits, and with EIO once its lock is lost.
+ * @param {number} fd
+ */
+function readByte(fd) {
+	fs.readSync(fd, buffer, 0, 1, 0);
+}
+
+/**
+ * Fails if a lock was lost. A read alone would also fail during a short outage, if the mount is
+ * linearizable. fsync(2) alone would repeat the error of a failed commit.
+ * @param {number} fd
+ */
+function checkHeld(fd) {
+	try {
+		fs.fsyncSync(fd);
+	} catch {
+		readByte(fd);
+	}
+}
+
+/**
+ * Reads a value to its end. readFileSync would trust a size from before the grant.
+ * @param {number} fd
+ */
+function readValue(fd) {
+	let value = Buffer.alloc(0);
+	for (;;) {
+		const length = fs.readSync(fd, buffer, 0, buffer.length, value.length);
+		if (length === 0) return new Uint8Array(value);
+		value = Buffer.concat([value, buffer.subarray(0, length)]);
+	}
+}
+
+/**
+ * Returns a lock's token without a feed, or undefined if the daemon cannot see this process.
+ * @param {number} fd
+ * @param {string} path
+ */
+function readToken(fd, path) {
+	try {
+		return BigInt(fs.readFileSync(path + "@token", "utf8"));
+	} catch (/** @type {any} */ error) {
+		if (error.code !== "EINVAL") throw error;
+		return undefined;
+	} finally {
+		// The alias answers for the process, so after a loss it may describe another descriptor.
+		checkHeld(fd);
+	}
+}
+
+/**
+ * Replaces a value. That takes two calls, and a close between them would commit a mixture, so an
+ * exiting process waits for writerCount to drop to 0.
+ * @param {number} fd
+ * @param {Uint8Array} value
+ */
+function commit(fd, value) {
+	Atomics.add(writerCount, 0, 1);
+	try {
+		if (Atomics.load(isExiting, 0)) throw new Error("the process is exiting");
+		fs.ftruncateSync(fd, value.length);
+		writeOrDiscard(fd, value);
+	} finally {
+		Atomics.sub(writerCount, 0, 1);
+		Atomics.notify(writerCount, 0);
+	}
+	fs.fsyncSync(fd);
+}
+
+/**
+ * @param {number} fd
+ * @param {Uint8Array} value
+ */
+function writeOrDiscard(fd, value) {
+	try {
+		let written = 0;
+		while (written < value.length) {
+			written += fs.writeSync(fd, value, written, value.length - written, written);
+		}
+	} catch (error) {
+		try {
+			fs.ftruncateSync(fd, 2 ** 31 - 1);
+		} catch {
+			// The daemon refuses that size, and discards the uncommitted value as it does so.
+		}
+		throw error;
+	}
+}
+
+/**
+ * Closes a descriptor, and reports whether its lock was intact until then.
+ * @param {number} fd
+ */
+function release(fd) {
+	let isIntact = true;
+	try {
+		checkHeld(fd);
+	} catch {
+		isIntact = false;
+	}
+	try {
+		fs.closeSync(fd);
+	} catch {
+		// It is closed all the same.
+	}
+	return isIntact;
+}
+
+/**
+ * Passes on what a feed reports, until it ends or shouldStop is set. The first report is empty, and
+ * means that the feed is open.
+ * @param {string} path
+ * @param {Int32Array} shouldStop
+ */
+function readFeed(path, shouldStop) {
+	const fd = fs.openSync(path, "r");
+	try {
+		parentPort?.postMessage({ report: { text: "", askedAt: 0 } });
+		while (!Atomics.load(shouldStop, 0)) {
+			const askedAt = Number(process.hrtime.bigint()) / 1e6;
+			const length = fs.readSync(fd, buffer);
+			if (length === 0) return;
+			const text = buffer.toString("latin1", 0, length);
+			parentPort?.postMessage({ report: { text, askedAt } });
+		}
+	} finally {
+		fs.closeSync(fd);
+	}
+}
+
+/** @type {Record<string, Function>} */
+const calls = {
+	checkHeld,
+	commit,
+	open: fs.openSync,
+	ping() {},
+	prepare,
+	readByte,
+	readFeed,
+	readFile: fs.readFileSync,
+	readToken,
+	readValue,
+	release,
+};
+
+parentPort?.on("message", ([name, ...args]) => {
+	for (;;) {
+		try {
+			parentPort?.postMessage({ result: calls[name]?.(...args) });
+			return;
+		} catch (/** @type {any} */ error) {
+			if (error.code === "EINTR") continue;
+			// An Error would lose its errno on the way.
+			parentPort?.postMessage({ error: { ...error, message: error.message } });
+			return;
+		}
+	}
+});
+parentPort?.postMessage({ isReady: true });
+`;
+
+module.exports = { prepareSource, threadSource };

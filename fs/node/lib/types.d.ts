@@ -1,0 +1,64 @@
+// The types that the package's modules share. The public ones are in ../index.d.ts.
+
+/** The options of a request. Times are in milliseconds, and Infinity means no limit. */
+export interface RequestOptions {
+	shared: boolean;
+	timeout: number;
+	ttl: number;
+	isLeader: boolean;
+}
+
+/** Where locks come from: a directory on a mount, or its stand-in. */
+export interface LockSource {
+	readonly path: string;
+	/** Does the one-time work that should not count toward a timeout. */
+	start(): Promise<unknown> | undefined;
+	/** Waits for a lock. After an abort, it may take a while to reject, or may still succeed. */
+	request(path: string, options: RequestOptions, signal: AbortSignal): Promise<Grant>;
+}
+
+/** A lock that a LockSource has granted. Calls to commit and close must not overlap. */
+export interface Grant {
+	readonly path: string;
+	/** It is undefined if the daemon cannot tell. */
+	readonly token: bigint | undefined;
+	readonly value: Buffer;
+	readonly isLost: boolean;
+	/** The holder is a leader, and its daemon is shutting down. */
+	readonly mustStepDown: boolean;
+	/** Called when isLost or mustStepDown is set. */
+	onChange: () => void;
+	/** If it rejects, isLost is up to date. */
+	commit(value: Buffer): Promise<void>;
+	/** Releases the lock, and brings isLost up to date. */
+	close(): Promise<void>;
+}
+
+/** A function of thread-source.js, and its arguments. */
+export type Call =
+	| [name: "checkHeld" | "readByte" | "readValue" | "release", fd: number]
+	| [name: "commit", fd: number, value: Uint8Array]
+	| [name: "open", path: string, flags: string]
+	| [name: "ping"]
+	| [name: "prepare", path: string, keepValues: boolean]
+	| [name: "readFeed", path: string, shouldStop: Int32Array]
+	| [name: "readFile", path: string]
+	| [name: "readToken", fd: number, path: string];
+
+/** The result of one read of a feed, and when that read began. */
+export interface FeedReport {
+	text: string;
+	askedAt: number;
+}
+
+/** A request that a feed reports on. Any of these calls may be repeated. */
+export interface FeedMember {
+	noteGrant(token: bigint, valueSize: number): void;
+	noteFailure(errno: number): void;
+	noteLoss(): void;
+	/** The lease has run out without a word from the daemon. */
+	noteSilence(): void;
+	noteDrain(): void;
+	/** The daemon has exited, or was downgraded to a version without feeds. */
+	noteFeedEnd(): void;
+}

@@ -1,0 +1,135 @@
+// Signals, and timers that stay correct when the event loop is busy.
+"use strict";
+
+const { setMaxListeners } = require("node:events");
+const timers = require("node:timers");
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const maxDelay = 2 ** 31 - 1; // ms; the limit of setTimeout
+const outagePause = 200; // ms between two attempts during an outage
+
+/** Returns the time in milliseconds, on a monotonic clock that all threads share. */
+function now() {
+	return Number(process.hrtime.bigint()) / 1e6;
+}
+
+/**
+ * Calls `listener` when a signal aborts, and returns a function that stops listening.
+ * @param {AbortSignal | undefined} signal
+ * @param {() => void} listener
+ */
+function onAbort(signal, listener) {
+	if (!signal) return () => {};
+	if (signal.aborted) listener();
+	setMaxListeners(0, signal); // One signal may cancel all requests of a server.
+	signal.addEventListener("abort", listener);
+	return () => signal.removeEventListener("abort", listener);
+}
+
+/**
+ * Sleeps, or rejects with the signal's reason.
+ * @param {number} ms
+ * @param {AbortSignal | undefined} signal
+ */
+function pause(ms, signal) {
+	return sleep(ms, undefined, { signal }).catch(() => signal?.throwIfAborted());
+}
+
+/** Keeps the process alive until the returned function is called. */
+function keepAlive() {
+	const timer = timers.setInterval(() => {}, maxDelay);
+	return () => timers.clearInterval(timer);
+}
+
+/**
+ * Calls `expire` after a request's timeout, and returns a function that cancels that.
+ *
+ * If the event loop was blocked, the timer runs before the answers that have arrived meanwhile. A
+ * late timer therefore allows a few more turns of the loop, which is all that a free key needs.
+ * @param {number} ms
+ * @param {() => void} expire
+ */
+function startTimeout(ms, expire) {
+	const turn = 10; // ms
+	const dueAt = now() + ms;
+	let extraTurns = 5;
+	let timer = setTimeout(check, ms);
+
+	function check() {
+		const isLate = now() > dueAt + turn;
+		if (isLate && extraTurns > 0) {
+			extraTurns--;
+			timer = setTimeout(check, turn);
+		} else {
+			expire();
+		}
+	}
+	return () => clearTimeout(timer);
+}
+
+/**
+ * The time until which locks are certain to be held. A frozen daemon reports no loss, although other
+ * hosts get its locks, so this process has to notice the silence.
+ *
+ * If the process itself was stopped, it has not heard from a healthy daemon either. A ticking timer
+ * tells the two apart: after a late tick, the daemon gets one more tick to answer.
+ */
+class Deadline {
+	#expire;
+	#time = -Infinity;
+	#tick = 0;
+	#mayGrantExtraTick = true;
+	/** @type {NodeJS.Timeout | undefined} */
+	#timer;
+
+	/** @param {() => void} expire */
+	constructor(expire) {
+		this.#expire = expire;
+	}
+
+	get hasPassed() {
+		return now() >= this.#time;
+	}
+
+	/**
+	 * @param {number} time ignored if the deadline is later already
+	 * @param {number} tick in ms; enough for a healthy daemon to answer
+	 */
+	extend(time, tick) {
+		if (time <= this.#time) return;
+		this.#time = time;
+		this.#tick = tick;
+		this.#mayGrantExtraTick = true;
+		if (!this.hasPassed) this.#checkAfter(Math.min(tick, time - now()));
+	}
+
+	stop() {
+		timers.clearTimeout(this.#timer);
+	}
+
+	/** @param {number} ms */
+	#checkAfter(ms) {
+		const dueAt = now() + ms;
+		this.stop();
+		this.#timer = timers.setTimeout(() => this.#check(dueAt), Math.max(ms, 1)).unref();
+	}
+
+	/** @param {number} dueAt */
+	#check(dueAt) {
+		const isLate = now() > dueAt + this.#tick;
+		const left = this.#time - now();
+		if (left < this.#tick && isLate && this.#mayGrantExtraTick) {
+			this.#mayGrantExtraTick = false;
+			this.#checkAfter(this.#tick);
+		} else if (left > 0) {
+			this.#checkAfter(Math.min(this.#tick, left));
+		} else {
+			// Answers that have already arrived are delivered before an immediate.
+			timers.setImmediate(() => {
+				if (this.hasPassed) this.#expire();
+			});
+		}
+	}
+}
+
+module.exports = { Deadline, keepAlive, maxDelay, now, onAbort, outagePause, pause, startTimeout };

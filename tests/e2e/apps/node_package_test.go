@@ -1,0 +1,104 @@
+package apps
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+// startNode starts the Node.js client in the background; see language for its commands.
+func startNode(t *testing.T, d *harness.Daemon, command string) clients {
+	t.Helper()
+	fixture.NeedPrograms(t, "node")
+	log := t.TempDir() + "/log"
+	writeFile(t, log, "")
+	d.Shell(t).MustRun(fmt.Sprintf("node %s/tests/e2e/apps/node/client.mjs %s >>%s 2>&1 & true", top, command, log))
+	return clients{t: t, logs: map[string]string{"node": log}}
+}
+
+// TestNodeSuiteWithoutFeeds covers the polling that the package falls back to.
+func TestNodeSuiteWithoutFeeds(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "node")
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
+	d.Start()
+	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/locks.test.mjs")
+}
+
+func TestNodeHearsOfGrantsAndLossesAcrossVersions(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	old := released.V07.BuildProgram(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: old})
+	d.Start()
+	shell := d.Shell(t)
+
+	const current = ""
+	for _, program := range []string{current, old} {
+		holder := startNode(t, d, "lock $M/orders a 600 / /never")
+		holder.expect("ready", "held")
+		waiter := startNode(t, d, "lock $M/orders a 600 / /")
+		shell.WaitUntil(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/orders/a 2>/dev/null)" = 1 ]`)
+
+		d.SetProgram(program)
+		d.TakeOver()
+		startNode(t, d, "lock $M/orders a 0 / /").expect("ready", "BusyError")
+		shell.MustRun("$BIN revoke $M/orders/a")
+		holder.expect("ready", "held", "LostError")
+		waiter.expect("ready", "held", "released")
+	}
+}
+
+// TestFeedSurvivesReload reads the feed itself, because the package would hide its end by polling.
+func TestFeedSurvivesReload(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	shell := d.Shell(t)
+	shell.MustRun("exec 7<$M/.lock@events,feed=1 8<$M/a@ex,create,async,feed=1,tag=1")
+	shell.MustRun("exec 9<$M/a@ex,async,nodlckwt,feed=1,tag=2,grace=2")
+
+	d.TakeOver()
+	shell.MustRun("grep -q '^granted tag=1 ' <&7")
+	shell.MustRun("exec 8<&-")
+	shell.MustRun("grep -q '^granted tag=2 ' <&7")
+
+	// The promise of a grace period keeps the revoked lock from others until it is closed.
+	shell.MustRun("$BIN revoke $M/a 7<&- 9<&- >/dev/null 2>&1 & true")
+	shell.MustRun("grep -q '^lost tag=2' <&7")
+	shell.MustExit(1, "cat $M/a@ex,wait=0 9<&-")
+	shell.MustRun("exec 7<&- 9<&-")
+	shell.MustRun("cat $M/a@ex")
+}
+
+func TestNodeKeepsItsLockThroughAnOutageWhenLinearizable(t *testing.T) {
+	t.Parallel()
+	args := func(int, string) []string { return []string{"--linearizable"} }
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Args: args})
+	holder := startNode(t, c.Hosts[1], "lock $M/orders a 600 / $T/end")
+	holder.expect("ready", "held")
+
+	c.Hosts[0].Pause(t)
+	defer c.Hosts[0].Continue()
+	c.Hosts[1].MustRunScript(t, "touch $T/end")
+	holder.expect("ready", "held", "released")
+}
+
+// TestTryLockWithAFeedDoesNotWaitInOpen checks that try-locks on a silent host's keys occupy none of
+// the package's threads: the open succeeds, and the refusal comes through the feed.
+func TestTryLockWithAFeedDoesNotWaitInOpen(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
+	holder := c.Hosts[1].Shell(t)
+	holder.MustRun("exec 9<$M/a@ex,create")
+	c.Hosts[1].Pause(t)
+
+	shell := c.Hosts[0].Shell(t)
+	shell.MustRun("exec 8<$M/.lock@events,feed=1 9<$M/a@ex,create,async,wait=0,feed=1,tag=1")
+	shell.MustRun(fmt.Sprintf("grep -qx 'failed tag=1 errno=%d' <&8", int(syscall.EAGAIN)))
+	c.Hosts[1].Continue()
+}
