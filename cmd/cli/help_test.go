@@ -95,6 +95,20 @@ func TestHelpStartsWithUsageAndExamples(t *testing.T) {
 	}
 }
 
+func TestGroupedHelpLeavesNothingUngrouped(t *testing.T) {
+	texts := helpTexts(t)
+	for name := range commandsByTask {
+		if _, rest, found := strings.Cut(texts[name], "\nCommands:\n"); found {
+			t.Errorf("%s has commands that commandsByTask does not list:\n%s", name, rest)
+		}
+	}
+	for name := range flagsByTask {
+		if _, rest, found := strings.Cut(texts[name], "\nFlags:\n"); found {
+			t.Errorf("%s has flags that flagsByTask does not list:\n%s", name, rest)
+		}
+	}
+}
+
 func TestHelpFitsTheWidth(t *testing.T) {
 	for name, text := range helpTexts(t) {
 		for line := range strings.SplitSeq(text, "\n") {

@@ -22,6 +22,8 @@ one per line. For each file, the holders come first, then the requests in queue 
 files that you can stat, and only root and a process's owner see its command line. If this host is
 partitioned from its cluster, ls warns on standard error and lists the last known locks.
 
+The same locks appear as files in .lockfs/held and .lockfs/waiting, at the root of the mount.
+
 A lock in the "orphan" state has outlived its process; the line shows that process and how long the
 lock has been an orphan. The state is "hold" for a lock taken with lockfs hold, and "kept" for a
 lock that is reserved until a command under lockfs run --max-outage reconnects.
@@ -30,7 +32,8 @@ Some columns appear only when needed. SUDO shows who took a hold with sudo, and 
 owner. FENCE shows how the holder of a fenced lock is stopped if the lock is lost: kill or reset.
 ENDS is the time until the lock expires, and NOTE is its note.`,
 		Example: `  lockfs ls
-  lockfs ls --json /locks/db`,
+  lockfs ls --json /locks/db
+  ls /locks/.lockfs/held/db/orders`,
 		Args: argumentCount(0, 1, "PATH"),
 		Annotations: exitCodes("0   success, even if the list is empty", "64  PATH is required because there are several mounts", "65  no permission to see the locks on PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running"),

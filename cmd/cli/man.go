@@ -70,16 +70,17 @@ func manPage(c *cobra.Command, section int) []byte {
 
 	if c.HasAvailableSubCommands() && c.Name() != "completion" {
 		b.WriteString(".SH COMMANDS\n")
-		for _, sub := range c.Commands() {
-			if sub.IsAvailableCommand() {
-				fmt.Fprintf(b, ".TP\n.BR %s (1)\n%s\n", escapeRoff(title+"-"+sub.Name()), escapeRoff(sub.Short))
+		writeManGroups(b, groupedCommands(c), func(sub *cobra.Command) string {
+			if !sub.IsAvailableCommand() { // help has no man page
+				return ""
 			}
-		}
+			return fmt.Sprintf(".TP\n.BR %s (1)\n%s\n", escapeRoff(title+"-"+sub.Name()), escapeRoff(sub.Short))
+		})
 	}
 
 	if c.HasAvailableLocalFlags() {
 		b.WriteString(".SH OPTIONS\n")
-		c.LocalFlags().VisitAll(func(f *pflag.Flag) { b.WriteString(manOption(f)) })
+		writeManGroups(b, groupedFlags(c), manOption)
 	}
 
 	if codes := c.Annotations["exit"]; codes != "" {
@@ -106,11 +107,20 @@ func manPage(c *cobra.Command, section int) []byte {
 	return []byte(b.String())
 }
 
-// manOption renders a flag's entry in the OPTIONS section, or returns "" for a hidden flag.
-func manOption(f *pflag.Flag) string {
-	if f.Hidden {
-		return ""
+// writeManGroups writes the entries of a section, with subheadings if there are several groups.
+func writeManGroups[T any](b *strings.Builder, groups []helpGroup[T], render func(T) string) {
+	for _, group := range groups {
+		if len(groups) > 1 {
+			fmt.Fprintf(b, ".SS %s\n", escapeRoff(group.title))
+		}
+		for _, item := range group.items {
+			b.WriteString(render(item))
+		}
 	}
+}
+
+// manOption renders a flag's entry in the OPTIONS section.
+func manOption(f *pflag.Flag) string {
 	what, usage := pflag.UnquoteUsage(f)
 	head := ""
 	if f.Shorthand != "" {

@@ -79,18 +79,13 @@ func newRoot(commands ...*cobra.Command) *cobra.Command {
 writing locks it on every host until the file is closed. The file's contents are its value, which is
 replicated to all hosts.
 
-On a single host, starting the daemon is all the setup you need. To form a cluster, start the
-lockfs service on one host, run lockfs invite there, and lockfs join on the others: see
-lockfs help cluster. lockfs help tutorial shows a failover.
-
-Commands that show locks locate the daemon through the path you pass or through LOCKFS_MOUNT.
-Failing that, they use the only daemon running. FD is the number of a file descriptor that is open
-in the calling shell.`,
+One host needs nothing but a running daemon. To add hosts, see lockfs help cluster.`,
 		Example: `  lockfs mount --mkdir /locks &           # start the daemon
   lockfs run /locks/nightly -- ./job.sh   # wait for the lock, and hold it while the job runs
   exec 9<>/locks/orders || exit           # take a lock in a script
   cat /locks/orders                       # read the value; this never blocks
   lockfs why /locks/orders                # see which process holds the lock
+  ls /locks/.lockfs/held/orders           # list its holders as files
 
   # in every host's crontab, this runs the job once a day across the cluster:
   0 3 * * *  lockfs run --once-per 1d /locks/backup -- /usr/local/bin/backup`,
@@ -194,13 +189,7 @@ const helpTemplate = `Usage:
 Examples:
 {{.Example}}{{end}}
 
-{{or .Long .Short | trimTrailingWhitespaces}}{{if .HasAvailableSubCommands}}
-
-Commands:{{range .Commands}}{{if or .IsAvailableCommand (eq .Name "help")}}
-  {{rpad .Name .NamePadding }} {{.Short}}{{end}}{{end}}{{end}}{{if .HasAvailableLocalFlags}}
-
-Flags:
-{{.LocalFlags.FlagUsagesWrapped 100 | trimTrailingWhitespaces}}{{end}}{{with index .Annotations "exit"}}
+{{or .Long .Short | trimTrailingWhitespaces}}{{listCommands .}}{{listFlags .}}{{with index .Annotations "exit"}}
 
 Exit codes:
 {{.}}{{end}}{{with index .Annotations "more"}}

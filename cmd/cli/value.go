@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"io"
+	"strconv"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,10 @@ func valueCommand() *cobra.Command {
 		Long: `value prints the whole value of a file that is open in the calling shell, regardless of the file
 offset. --set replaces the value and commits it immediately, which requires a PW or EX lock. VALUE
 is stored exactly as given, with no newline added; pass - to read it from standard input. If the
-last writer died, the value is marked invalid and is printed with a warning.`,
+last writer died, the value is marked invalid and is printed with a warning.
+
+To use a path instead, read with cat PATH and write with echo VALUE >PATH. If you already hold the
+lock, write to PATH@pw,held.`,
 		Example: `  exec 9<>/locks/a || exit
   lockfs value 9 --set v42
   lockfs value 9`,
@@ -36,6 +40,9 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 	asJSON := jsonFlag(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if _, err := strconv.Atoi(args[0]); err != nil && args[0] != "" {
+			return pathGivenError(args[0], cmd.Flags().Changed("set"))
+		}
 		fd, _, err := control.Descriptor("value", args[0])
 		if err != nil {
 			return err
@@ -58,6 +65,15 @@ last writer died, the value is marked invalid and is printed with a warning.`,
 		return err
 	}
 	return cmd
+}
+
+// pathGivenError tells a user who passed a path instead of a descriptor what to type instead.
+func pathGivenError(path string, isWrite bool) error {
+	advice := fmt.Sprintf("to read the value, run cat %q", path)
+	if isWrite {
+		advice = fmt.Sprintf("run echo VALUE >%q, or echo VALUE >%q if you already hold the lock", path, path+"@pw,held")
+	}
+	return &exit.Error{Op: "value", Path: path, What: "expected the number of a descriptor, not a path", Do: advice, Code: exit.Usage}
 }
 
 // valueObject returns the JSON form of a value: text if it is valid UTF-8, and base64 otherwise.

@@ -18,7 +18,7 @@ import (
 func Descriptor(op, arg string) (fd int, info ioc.Info, err error) {
 	fd, err = strconv.Atoi(arg)
 	if err != nil || fd < 0 {
-		return 0, info, exit.Usagef(op, "%q is not the number of a descriptor", arg)
+		return 0, info, exit.Usagef(op, "%q is not the number of a descriptor; open the file first, as in exec 9<>FILE, and pass 9", arg)
 	}
 	if info, err = ioc.InfoOf(fd); err != nil {
 		if errors.Is(err, unix.EOPNOTSUPP) { // a directory
