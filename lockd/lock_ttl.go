@@ -40,7 +40,7 @@ func (h *Host) revokeExpired(l *Lock) {
 		return
 	}
 	if h.proposer.commitCounts[l] == 0 {
-		h.revokeLock(l, "its time to live is over")
+		h.revokeLock(l, "its TTL expired")
 	}
 }
 

@@ -85,7 +85,7 @@ func (h *Health) addHosts(hosts []Host) {
 	add := h.Warn
 	switch {
 	case h.Tolerance == nil:
-		h.ToleranceText = "This host knows no leader, so this page may be out of date."
+		h.ToleranceText = "This host has no known leader, so this page may be out of date."
 	case *h.Tolerance > 0:
 		h.ToleranceText = "The cluster can tolerate " + countOf(*h.Tolerance, "voter failure.", "voter failures.")
 	case isVoterDown:

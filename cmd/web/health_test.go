@@ -31,7 +31,7 @@ func TestSummary(t *testing.T) {
 		{"unread jobs are not called fine", voters + "c voter alive", new(1), Page{JobCounts: JobCounts{More: true}},
 			"warn: 1 problem | The cluster can tolerate 1 voter failure. | There are too many jobs to check here. Run lockfs jobs --check."},
 		{"no leader", "a voter alive", nil, Page{NotReady: "no session"},
-			"bad: Not ready | This host knows no leader, so this page may be out of date. | This host is not ready: no session."},
+			"bad: Not ready | This host has no known leader, so this page may be out of date. | This host is not ready: no session."},
 	} {
 		p := c.page
 		for text := range strings.SplitSeq(c.hosts, ", ") {

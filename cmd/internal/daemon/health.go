@@ -55,7 +55,7 @@ func (d *daemon) Ready() error {
 	case s.Session == 0:
 		return errors.New("no session: the cluster does not answer, or this host has not joined it yet" + missing)
 	case s.Jeopardy:
-		return errors.New("in jeopardy: the session was not renewed for half of its time to live" + missing)
+		return errors.New("in jeopardy: the session was not renewed for half of its TTL" + missing)
 	case s.Leader == "":
 		return errors.New("the cluster has no leader" + missing)
 	case !a.mounted:

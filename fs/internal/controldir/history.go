@@ -107,7 +107,7 @@ func missingHistory(a *lockd.HostHistory, since time.Time) string {
 	case a.Oldest.IsZero():
 		return fmt.Sprintf("%s has no history\n", host)
 	case a.Oldest.After(since):
-		return fmt.Sprintf("%s knows nothing from before %s\n", host, a.Oldest.UTC().Format(time.RFC3339))
+		return fmt.Sprintf("%s has no history before %s\n", host, a.Oldest.UTC().Format(time.RFC3339))
 	}
 	return ""
 }

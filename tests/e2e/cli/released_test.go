@@ -27,6 +27,9 @@ var corrections = []correction{
 	{"/db/orders is awaited EX by …\n    held up by", "… waits for EX on /db/orders …\n    blocked by", "The wording of `lockfs why`"},
 	{"it has another generation than --if says", "the value has changed: its generation does not match --if", "Many messages were reworded"},
 	{"It has the log of this host to its end: entry … of term …. Without a majority the", "It contains this host's entire log: entry … of term …. Without a majority, the", "Many messages were reworded"},
+	{"its time to live is over", "its TTL expired", "Many messages were reworded"},
+	{" was ended; see lockfs status", " was terminated; see lockfs status", "Many messages were reworded"},
+	{"knows nothing from before", "has no history before", "Many messages were reworded"},
 	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // a plain wait also waits for the daemon, in every version
 	// The surviving host logs its lost session after one TTL, during whichever step is running.
 	{"rm -r data1 data2\n```", "rm -r data1 data2\n… level=ERROR msg=\"session lost, and all its locks with it\" …\n```", ""},

@@ -178,7 +178,7 @@ func testNoticeKinds(t *testing.T, c *harness.Cluster, a, b *actor.Actor) {
 	third.Kill()
 	sees("invalid by=c path=/d/y", "released mode=EX "+C+"y")
 	b.MustReturn("ok", "open f rdonly d/y", "request f EX 200")
-	sees("granted mode=EX "+B+"y", "lost mode=EX "+B+`y reason=its\040time\040to\040live\040is\040over`)
+	sees("granted mode=EX "+B+"y", "lost mode=EX "+B+`y reason=its\040TTL\040expired`)
 	b.MustReturn("ok", "close f")
 	a.MustReturn("ok", "unlink d/y")
 	sees("removed by=a path=/d/y")

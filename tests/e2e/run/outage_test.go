@@ -114,7 +114,7 @@ func TestLongOutageTerminatesTheCommandFirst(t *testing.T) {
 				next.MustRun(nextHolder(n) + " &")
 			}
 			begin(t, c, first)
-			next.MustRun("wait; await grep -q 'has lasted longer than --max-outage; setsid was ended' plain.out")
+			next.MustRun("wait; await grep -q 'has lasted longer than --max-outage; setsid was terminated' plain.out")
 			for n := range harms {
 				s.mustNotOverlap(n)
 			}

@@ -60,7 +60,7 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 			// The holders must report the loss without waiting for a stopped daemon.
 			next.MustRun(`for n in plain go-lost go-context; do await grep -q 'the lock was lost' $n.out; done`)
 			if name != "daemon killed" {
-				mustContain(t, next.MustRun("cat plain.out"), "the session was not renewed in time; bash was ended")
+				mustContain(t, next.MustRun("cat plain.out"), "the session was not renewed in time; bash was terminated")
 			}
 		})
 	}
@@ -112,7 +112,7 @@ func TestNextHolderWaitsForTheGrace(t *testing.T) {
 	for n, c := range map[string]struct{ flags, first, harm, reason string }{
 		"revoked": {flags: "-o", harm: "$BIN revoke $M/$n", reason: "revoked"},
 		"stopped": {harm: "kill -STOP $job; $BIN revoke $M/$n; await test ! -d /proc/$(cat $n.pid); kill -CONT $job", reason: "revoked"},
-		"expired": {first: "(until [ -e expire ]; do sleep 0.02; done; $BIN run --ttl 1ms $LOCKFS_FD) &", harm: "touch expire", reason: "time to live"},
+		"expired": {first: "(until [ -e expire ]; do sleep 0.02; done; $BIN run --ttl 1ms $LOCKFS_FD) &", harm: "touch expire", reason: "TTL expired"},
 	} {
 		sh.MustRun(fmt.Sprintf(`export n=%s; $BIN run --grace 500ms %s $M/$n -c 'echo $$ >$n.pid; %s %s; :' 2>$n.out & job=$!; await test -s $n`,
 			n, c.flags, c.first, writer))
@@ -120,7 +120,7 @@ func TestNextHolderWaitsForTheGrace(t *testing.T) {
 		sh.MustExit(74, c.harm+"; wait $job")
 		sh.MustRun("wait $next")
 		s.mustNotOverlap(n)
-		mustContain(t, sh.MustRun("cat $n.out"), c.reason, "was ended")
+		mustContain(t, sh.MustRun("cat $n.out"), c.reason, "was terminated")
 	}
 }
 
@@ -153,7 +153,7 @@ func TestProcessOfAnotherUser(t *testing.T) {
 	sh.MustRun(`export job='setsid setpriv --reuid 65534 sleep 1000 & echo $! >pid; until grep -qx sleep /proc/$!/comm; do :; done
 		$BIN revoke $M/a >/dev/null; wait'; run="setpriv --bounding-set -kill $BIN run -o --grace 0 $M/a sh -c"`)
 	out := sh.MustExit(74, `unshare -m sh -c 'mount -t tmpfs none /sys/fs/cgroup 2>/dev/null; exec "$@"' sh $run "$job"`)
-	mustContain(t, out, "sh was not ended completely", sh.MustRun(`printf "cannot signal them: $(cat pid) (sleep)"; kill $(cat pid)`))
+	mustContain(t, out, "sh could not be terminated completely", sh.MustRun(`printf "cannot signal them: $(cat pid) (sleep)"; kill $(cat pid)`))
 
 	if sh.Run(`own=$(findmnt -nfo TARGET -t cgroup2)$(sed -n 's/^0:://p' /proc/self/cgroup)
 		[[ $own = /sys/fs/cgroup* ]] && cgroup=$(mktemp -d -p $own) && { test -e $cgroup/cgroup.kill || ! rmdir $cgroup; }`).Code != 0 {
@@ -161,6 +161,6 @@ func TestProcessOfAnotherUser(t *testing.T) {
 	}
 	defer sh.MustRun(`find $cgroup -depth -type d -delete`)
 	out = sh.MustExit(74, `sh -c 'echo $$ >$0/cgroup.procs; exec "$@"' $cgroup $run "$job"`)
-	mustContain(t, out, "sh was ended")
+	mustContain(t, out, "sh was terminated")
 	sh.WaitUntil(`test ! -d /proc/$(cat pid)`)
 }

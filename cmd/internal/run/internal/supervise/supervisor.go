@@ -354,9 +354,9 @@ func (s *supervisor) describeLoss(cause lossCause) string {
 // it waits briefly for the reaper (the command's parent process) to exit. The message comes first,
 // because that exit closes the lock's descriptor and so can block on a suspended daemon.
 func (s *supervisor) reportLoss(survivors []kill.Survivor) error {
-	outcome := " was ended"
+	outcome := " was terminated"
 	if survivors != nil {
-		outcome = " was not ended completely"
+		outcome = " could not be terminated completely"
 	}
 	exit.Report(Stderr, &exit.Error{Op: "run", Path: s.job.Path, What: s.describeLoss(cmp.Or(s.loss.cause, lossReported)),
 		Do: s.job.Argv[0] + outcome + "; see lockfs status", Code: exit.Lost})
