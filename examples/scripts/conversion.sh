@@ -12,7 +12,9 @@ echo "a reader while EX is held: $status"
 test "$status" = 1
 
 lockfs convert 9 pr                       # allow readers, but no writers
-echo "a reader while PR is held: $(flock -n -s catalog cat catalog 9<&-)"
+seen=$(flock -n -s catalog cat catalog 9<&-)
+echo "a reader while PR is held: $seen"
+test "$seen" = rebuilt
 status=0; flock -n -x catalog true 9<&- || status=$?
 test "$status" = 1
 

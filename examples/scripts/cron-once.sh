@@ -11,7 +11,8 @@ a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; 
 runs=$(for mount in "$a" "$b" "$c"; do lockfs run --once-per month "$mount/report" -- echo the job runs & done; wait)
 echo "$runs"
 test "$runs" = "the job runs"
-test -z "$(lockfs run --once-per month "$c/report" -- echo the job runs)"     # a host whose clock is behind
+runs=$(lockfs run --once-per month "$c/report" -- echo the job runs)     # a host whose clock is behind
+test -z "$runs"
 flock -s "$a/report" cat "$a/report"
 
 until rm "$a/report" 2>/dev/null; do sleep 0.05; done        # succeeds once all hosts know that it is free

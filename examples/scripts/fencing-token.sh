@@ -19,13 +19,14 @@ new=$(lockfs run leader -- sh -c 'echo $LOCKFS_TOKEN')
 test "$new" -gt "$old"
 
 write "$new" "from the holder"
-! write "$old" "from an earlier holder"
+if write "$old" "from an earlier holder"; then exit 1; fi
 
 # Alternatively, the external system can check a sequencer, which is valid while the lock is held.
 exec 9<>leader
 sequencer=$(lockfs token 9 --sequencer)
-echo "sequencer $sequencer: $(lockfs check --mount . "$sequencer")"
+verdict=$(lockfs check --mount . "$sequencer")
+echo "sequencer $sequencer: $verdict"
 exec 9>&-
-! lockfs check --mount . "$sequencer"
+if lockfs check --mount . "$sequencer"; then exit 1; fi
 
 rm leader

@@ -8,7 +8,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 restart() { # MOUNT SERVER: the command on each host
-	lockfs run -q --slots 2 "$1/restart" -- sh -c '
+	lockfs run -q --slots 2 "$1/restart" -- sh -ec '
 		mkdir "$2/down.$LOCKFS_SLOT"                       # fails if this slot is in use
 		echo "slot $LOCKFS_SLOT: $1 down, $(echo "$2"/down.* | wc -w) in all" >>"$2/log"
 		sleep 0.1                                          # stop the server, start it, wait until it answers

@@ -121,11 +121,11 @@ func (d *daemon) kill() {
 	}
 }
 
-// shell runs a script, which must succeed, and returns its output. $M is the lock view's mount
-// point.
+// shell runs a script under set -e, and returns its output. The script must succeed. $M is the lock
+// view's mount point.
 func (d *daemon) shell(t *testing.T, script string) string {
 	t.Helper()
-	cmd := exec.Command("timeout", "-s", "KILL", "60", "bash", "-c", script)
+	cmd := exec.Command("timeout", "-s", "KILL", "60", "bash", "-ec", script)
 	cmd.Env = append(os.Environ(), "PATH="+d.path, "M="+d.point("lock"))
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -138,7 +138,7 @@ func (d *daemon) shell(t *testing.T, script string) string {
 // locks until release is called or the test ends.
 func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	t.Helper()
-	cmd := exec.Command("bash", "-c", script+"; echo there; read -r")
+	cmd := exec.Command("bash", "-ec", script+"; echo there; read -r")
 	cmd.Env = append(os.Environ(), "PATH="+d.path, "M="+d.point("lock"))
 	in, err := cmd.StdinPipe()
 	if err != nil {

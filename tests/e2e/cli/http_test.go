@@ -210,7 +210,7 @@ func TestHTTPOnPublicAddressHidesNames(t *testing.T) {
 	d, a := startHTTP(t, "--http", "0.0.0.0:0")
 	d.shell(t, "mkdir $M/open; touch $M/open/seen")
 	d.runHolder(t, "exec 9<>$M/open/seen")
-	d.shell(t, "flock -n $M/open/seen true; test $? = 1; until ls $M/.lockfs/held/open/seen | grep -q .; do sleep 0.02; done")
+	d.shell(t, "code=0; flock -n $M/open/seen true || code=$?; test $code = 1; until ls $M/.lockfs/held/open/seen | grep -q .; do sleep 0.02; done")
 	said := a.get("/") + a.get("/status.json") + a.get("/metrics") + a.get("/healthz") + a.get("/readyz")
 	d.shell(t, "umount -l "+d.point("posix"))
 	a.awaitAnswer("/readyz", http.StatusServiceUnavailable, "a mount with the posix view is gone")

@@ -66,7 +66,7 @@ func startService(t *testing.T) (d *daemon, config string, await func(prefix str
 func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, finish func()) {
 	t.Helper()
 	lock := filepath.Join(d.data(), "lock")
-	release := d.runHolder(t, fmt.Sprintf("rm %s && umask 077 && exec 9>%[1]s && flock 9", lock))
+	release := d.runHolder(t, fmt.Sprintf("rm %s; umask 077; exec 9>%[1]s; flock 9", lock))
 	reloading := exec.Command("bash", "-c", "lockfs reload --data-dir "+d.data())
 	reloading.Env = append(os.Environ(), "PATH="+d.path)
 	if err := reloading.Start(); err != nil {
@@ -97,7 +97,7 @@ func beginReload(t *testing.T, d *daemon, await func(string) string) (next int, 
 // and that `lockfs reload` exits with the right code when a reload fails.
 func TestNewDaemonIsNotAChildOfTheOldOne(t *testing.T) {
 	d, config, await := startService(t)
-	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; lockfs reload --data-dir %s; test $? = 64 && : >%[1]s", config, d.data()))
+	d.shell(t, fmt.Sprintf("echo 'typo = 1' >%s; code=0; lockfs reload --data-dir %s || code=$?; test $code = 64; : >%[1]s", config, d.data()))
 	next, finish := beginReload(t, d, await)
 	ancestors := d.shell(t, fmt.Sprintf(`p=%d; while p=$(ps -o ppid= -p $p) && [ $p != 0 ]; do echo "<$((p))>"; done`, next))
 	if strings.Contains(ancestors, fmt.Sprintf("<%d>", d.cmd.Process.Pid)) {
@@ -157,7 +157,7 @@ func TestServiceRefusesPrivateMountNamespace(t *testing.T) {
 	bin := publicBinary(t)
 	listenAsManager(t, bin)
 	d := &daemon{dir: t.TempDir(), mounts: bin, path: bin + ":" + os.Getenv("PATH")}
-	out := d.shell(t, "unshare --mount --propagation slave lockfs mount --mkdir --bind 127.0.0.1:0 --data-dir "+d.data()+" $M; echo code $?")
+	out := d.shell(t, "unshare --mount --propagation slave lockfs mount --mkdir --bind 127.0.0.1:0 --data-dir "+d.data()+" $M || echo code $?")
 	if !strings.Contains(out, "no other program would see the mount") || !strings.HasSuffix(out, "code 66\n") {
 		t.Errorf("want exit code 66 and an error that no other program would see the mount, got:\n%s", out)
 	}

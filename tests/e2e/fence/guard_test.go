@@ -59,7 +59,7 @@ func TestThreadedCgroupIsFencedAndChildrenOutsideItAreNot(t *testing.T) {
 func TestShellThatUnlocksAfterItsSubshellDiedLives(t *testing.T) {
 	t.Parallel()
 	_, sh := startHost(t, withArgs())
-	sh.MustRun(`bash -c 'exec 9>$0; (flock 9; while :; do echo line; done) | head -n 1; flock -u 9; flock $0 true; :' $P/kill/a`)
+	sh.MustRun(`bash -c 'exec 9>$0; (flock 9; while :; do echo line; done) | head -n 1; flock -u 9 && flock $0 true && :' $P/kill/a`)
 }
 
 func TestValueOfAHolderThatIsEndedIsInvalid(t *testing.T) {

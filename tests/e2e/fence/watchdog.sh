@@ -52,6 +52,10 @@ judge() {
 	tr -d '\r' | awk '
 		$1 == "deadline" { deadline = $2; next }
 		$1 == "clock" { if ($2 > clock) clock = $2; next }
+		/^boot / && deadline && !clock {
+			print "FAIL  the machine was reset before the step was complete"
+			failed++; deadline = 0
+		}
 		/^boot / && deadline {
 			printf "%s  the machine was last seen %.2f s before the end of its lease\n", clock < deadline ? "ok  " : "FAIL", deadline - clock
 			failed += clock >= deadline; deadline = clock = 0

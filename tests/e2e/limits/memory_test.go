@@ -28,7 +28,7 @@ func TestUserMemoryLimitDoesNotAffectOtherUsers(t *testing.T) {
 		if x.errno != c.errno || x.count > c.most || x.count < c.most/4 {
 			t.Errorf("%s: %s after %d, want %s after at most %d", c.thing, x.errno, x.count, c.errno, c.most)
 		}
-		d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups sh -c 'echo x >$M/other; cat $M/large@pr >/dev/null'`, userB))
+		d.MustRunScript(t, fmt.Sprintf(`setpriv --reuid %d --regid %[1]d --clear-groups sh -ec 'echo x >$M/other; cat $M/large@pr >/dev/null'`, userB))
 
 		if c.thing == "writes" {
 			before := usage(d, userA, "client-memory")

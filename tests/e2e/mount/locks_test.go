@@ -338,7 +338,7 @@ func TestPermissions(t *testing.T) {
 	root.MustExit(65, other+"--groups 77 bash -c 'exec 9<$M/s; flock -n -x 9'")
 
 	// Permission checks also work for a process in another PID namespace.
-	root.MustRun("unshare -pf bash -c 'exec 9<>$M/a; echo x >&9; exec 9>&-; flock -n $M/a true'")
+	root.MustRun("unshare -pf bash -ec 'exec 9<>$M/a; echo x >&9; exec 9>&-; flock -n $M/a true'")
 }
 
 // TestTryLockAfterCloseSucceeds closes a locked file and immediately try-locks it, thousands of

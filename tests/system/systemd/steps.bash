@@ -13,7 +13,11 @@ run_steps() {
 }
 
 # type_from PAGE START runs, on the machine, the first command in PAGE that starts with START.
-type_from() { on bash -c "$(on_page "$1" "$2")"; }
+type_from() {
+	local command
+	command=$(on_page "$1" "$2") || exit # not return, which would satisfy `fails type_from`
+	on bash -c "$command"
+}
 
 # install_version NAME installs the package in /NAME, as the manual says.
 install_version() { on bash -c "cd /$1 && $(on_page $install_page 'apt install') --allow-downgrades --reinstall"; }
@@ -538,11 +542,12 @@ test_changed_address() {
 # test_once_per has cron, a timer and the peer all request the same job. It must run exactly once in
 # each of two minutes. The crontab line comes from the README, with a shorter period.
 test_once_per() {
-	local job=/usr/local/bin/backup
+	local job=/usr/local/bin/backup output
 	printf '#!/bin/sh\necho "$1 $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
 	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2 cron/p' README.md | grep . | on crontab -
 	await prints cron on cat /run/backups
-	[ -z "$(on_peer run --once-per 1m /run/host2/backup echo twice)" ]
+	output=$(on_peer run --once-per 1m /run/host2/backup echo twice)
+	[ -z "$output" ]
 	on crontab -r
 	on systemd-run --unit backup --on-calendar '*:*:0/5' --timer-property AccuracySec=1 lockfs run --once-per 1m /locks/backup -- $job timer
 	await prints timer on cat /run/backups

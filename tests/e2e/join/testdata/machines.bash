@@ -48,7 +48,7 @@ describe() {
 changes_nothing() {
 	local before
 	before=$(describe "$1")
-	"${@:2}"
+	"${@:2}" || return # set -e is off if the caller tests the result
 	diff <(echo "$before") <(describe "$1")
 }
 

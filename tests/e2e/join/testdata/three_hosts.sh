@@ -2,7 +2,11 @@
 boot 1 2 3 4
 
 # type_line N types the Nth line of the page on its host.
-type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster.md" | head -n 1 | grep .)"; }
+type_line() {
+	local line
+	line=$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster.md" | head -n 1 | grep .) || return
+	ssh "host$1" "$line"
+}
 
 type_line 1
 ssh host1 'echo kept >/run/locks/value'

@@ -7,7 +7,7 @@ refuses 64 'a transient host does not vote' host2 "$join_line --witness"
 ssh host2 "$join_line" >out
 grep '^host2  *nonvoter .* transient ' out
 changes_nothing host2 ssh host2 "$join_line"
-refuses 69 'add a permanent host' host1 'lockfs leave'
+refuses 65 'add a permanent host' host1 'lockfs leave'
 id=$(ssh host1 grep ^id= /run/locks/.lockfs/hosts/host2)
 
 echo "- the machine is replaced"

@@ -3,7 +3,11 @@ boot 1 2 3
 ssh host3 mount --bind /dev/null /dev/fuse
 
 # type_line N types the last line of the page for host N. For host3 that is the line of a witness.
-type_line() { ssh "host$1" "$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster.md" | tail -n 1 | grep .)"; }
+type_line() {
+	local line
+	line=$(sed -n "s/^host$1\\$ //p" "$top/cmd/manual/cluster.md" | tail -n 1 | grep .) || return
+	ssh "host$1" "$line"
+}
 
 type_line 1
 type_line 2

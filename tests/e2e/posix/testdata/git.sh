@@ -29,7 +29,8 @@ for w in 1 2 3 4; do
 done
 git fsck --full --strict --no-dangling
 git reset -q
-test -z "$(git status --porcelain)"
+changes=$(git status --porcelain)
+test -z "$changes"
 git gc -q
 git fsck --full --strict --no-dangling
 git clone -q . ../clone
