@@ -347,3 +347,17 @@ func TestFencesSurviveAReload(t *testing.T) {
 		next.mustEnd(nil)
 	})
 }
+
+// A guard outlives its daemon, and must not mistake the next daemon's holder for one that it knows.
+func TestHolderIDsAreNotReusedAfterARestart(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		r.lockOnce(r.h, r.file).mustEnd(nil)
+		r.must(r.h.Close())
+		time.Sleep(time.Second)
+		restarted, _ := r.start(lockd.Config{Name: r.h.Name(), Guard: r.g})
+		r.lockOnce(restarted, r.file).mustEnd(nil)
+		if len(r.g.holders) != 2 {
+			t.Errorf("the guard's holders = %+v, want two with different IDs", r.g.holders)
+		}
+	})
+}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -88,5 +89,24 @@ func TestHoldsLockWaitsForClosedDescriptors(t *testing.T) {
 		if held, err := h.HoldsLock(t.Context(), lockd.LockRef{Ino: 1, Mode: queue.EX}); held || !errors.Is(err, settled) {
 			t.Errorf("HoldsLock with a pending close = %v, %v; want false and the timeout", held, err)
 		}
+	})
+}
+
+// TestUnclaimedGrantDoesNotConfirmAReleasedLock grants PR to an interrupted request. Readers share
+// a token, so that grant has the sequencer of an earlier reader, although no program holds it.
+func TestUnclaimedGrantDoesNotConfirmAReleasedLock(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		holder := r.lock(ino, queue.EX, 1)
+		request := lockd.Request{Ino: ino, Mode: queue.PR, ResumeWithin: time.Second}
+		reader := r.request(2, request).mustWait()
+		reader.interrupted()
+		r.must(r.h.Convert(call(1), holder, lockd.Request{Mode: queue.PR}))
+		ref := lockd.LockRef{Ino: ino, Mode: queue.PR, Token: holder.Token()}
+		r.h.Release(holder)
+		r.confirm(r.h, ref, false, nil)
+
+		r.must(r.h.Lock(call(2), reader.l, request))
+		r.confirm(r.h, ref, true, nil)
 	})
 }

@@ -46,7 +46,7 @@ install_node() {
 # install_test_programs installs what the tests need, and prepares FUSE.
 install_test_programs() {
 	apt_install make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
-		inotify-tools util-linux iproute2 procps perl ruby dash bindfs curl jq \
+		inotify-tools util-linux iproute2 procps perl ruby dash bindfs curl jq strace \
 		python3 python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet || return
 	[ "$(id -u)" != 0 ] || prepare_fuse
 	install_node || return
