@@ -161,9 +161,15 @@ func TestNotifyRecipe(t *testing.T) {
 		t.Errorf("the message of a check that cannot list the jobs lacks the error:\n%s", text)
 	}
 
+	cluster.Hosts[1].Kill()
+	first.WaitUntil(`grep -qx failure-tolerance=0 $M/.lockfs/status`)
+	first.MustRun(`check-jobs $M`)
+	if text := server.takeMessage(t); !strings.Contains(text, "The voter "+harness.HostName(1)+" is down") {
+		t.Errorf("the message does not name the dead voter:\n%s", text)
+	}
+
 	// Without a quorum the pings stop, which is what triggers the dead man's switch.
 	first.MustRun(`true >$M/check-jobs`)
-	cluster.Hosts[1].Kill()
 	cluster.Hosts[2].Kill()
 	first.MustRun(`! ` + mustReplace(t, line, "--retry-failed", "--retry-failed -w 1"))
 	if got := server.take(); len(got) != 0 {
@@ -174,6 +180,8 @@ func TestNotifyRecipe(t *testing.T) {
 	// out of date.
 	first.WaitUntil(`grep -q ^contact-lost= $M/.lockfs/status`)
 	first.MustExit(74, `lockfs jobs --check $M/good`)
+	first.MustExit(74, `lockfs jobs --history $M/good`)
+	first.MustExit(74, `lockfs jobs --output $M/good`)
 	first.MustRun(`check-jobs $M/good`)
 	if text := server.takeMessage(t); !strings.Contains(text, "no contact") {
 		t.Errorf("the message of a host without contact does not say so:\n%s", text)
