@@ -1,7 +1,7 @@
 # Sets up a cluster on the hosts in the lockfs group, which must have the package installed. The
 # playbook is idempotent. Rerun it to add hosts or change settings; programs keep their locks. It
-# also works with --limit, and while some hosts are down. Before the first run, open TCP port 7420,
-# and TCP and UDP port 7421, between all hosts.
+# also works with --limit, and while some hosts are down, but the first run must reach every host.
+# Before that run, open TCP port 7420, and TCP and UDP port 7421, between all hosts.
 #
 #   lockfs keygen lockfs.secret     # once, in this directory; keep it out of version control
 #   ansible-playbook --inventory INVENTORY lockfs.yml
@@ -44,6 +44,13 @@
       (?im)^.*{{ mark }}\s*$\n?|^[ \t]*"?({{ managed_settings | join('|') | replace('-', '[-_]') }})"?[ \t]*=[ \t]*(\[("[^"]*"|'[^']*'|#.*\n|[^]"'#])*\])?.*\n?
     previous_settings: "{{ previous.results[0].content | default('') | b64decode | regex_replace('^\ufeff', '') }}"
     other_lines: "{{ previous_settings | regex_replace(managed_lines, '') | trim }}"
+    statuses: >-
+      {{ groups.lockfs | map('extract', hostvars) | selectattr('lockfs_status', 'defined')
+      | map(attribute='lockfs_status') | list }}
+    clusters: "{{ statuses | map(attribute='cluster', default='') | select | unique | list }}"
+    silent_hosts: >-
+      {{ groups.lockfs | map('extract', hostvars) | rejectattr('lockfs_status', 'defined')
+      | map(attribute='inventory_hostname') | list }}
   tasks:
     - name: Look up the addresses of hosts that --limit excludes
       ansible.builtin.setup:
@@ -114,15 +121,47 @@
           ansible.builtin.fail:
             msg: "{{ ansible_failed_result.stderr | default(ansible_failed_result.msg) }}"
 
-    # A new host that cannot reach the others would create a second cluster. So unless this run
-    # covers most of the permanent hosts, it only waits to join.
-    - name: Create the cluster, or join it
+    # A daemon knows its cluster from its data directory, even if it cannot reach any other host.
+    - name: Ask the daemon for its cluster
+      ansible.builtin.command: lockfs status --json --config /etc/lockfs/lockfs.toml
+      register: status
+      until: status.rc == 0
+      retries: 60
+      delay: 1
+      changed_when: false
+
+    - name: Note the answer
+      ansible.builtin.set_fact:
+        lockfs_status: "{{ status.stdout | from_json }}"
+      when: status is not skipped
+
+    - name: Refuse hosts that are in different clusters
+      ansible.builtin.fail:
+        msg: >-
+          The hosts are in different clusters ({{ clusters | join(', ') }}), which grant the same
+          locks. Compare lockfs status on each, and move the stray hosts with lockfs join --reset.
+      when: clusters | length > 1
+
+    # lockfs init cannot tell a firewall from a host that is down, and would create a second cluster
+    # behind one. So only one host runs it, and only if every host has said that it has no cluster.
+    - name: Create the cluster
       ansible.builtin.command: lockfs init
       when:
-        - inventory_hostname in permanent_hosts
-        - permanent_hosts | intersect(ansible_play_hosts) | length > permanent_hosts | length / 2
+        - inventory_hostname in permanent_hosts[:1]
+        - silent_hosts | length == 0
+        - clusters | length == 0
       register: init
       changed_when: "'nothing changed' not in init.stdout"
+
+    - name: Explain why no cluster was created
+      ansible.builtin.debug:
+        msg: >-
+          This run has no answer from {{ silent_hosts | join(', ') }}, where a cluster may exist, so
+          it only waits to join one. To create a cluster, run the playbook on all hosts.
+      when:
+        - silent_hosts | length > 0
+        - clusters | length == 0
+      run_once: true
 
     - name: Wait until locks are available
       ansible.builtin.command: lockfs ready

@@ -55,16 +55,28 @@ inside() {
 		run_machine "$1" $n >"$dir/console$n.log" 2>&1 &
 	done
 	trap 'for n in $hosts; do on $n journalctl --no-pager --output short-unix >"$dir/journal$n.log" 2>&1; done' EXIT
-	for name in ${STEPS:-first_boot first_run second_run new_setting bad_setting host_down waiting_host timers restore invite missed_host}; do
+	for name in ${STEPS:-first_boot first_run second_run new_setting bad_setting host_down waiting_host firewall timers restore invite missed_host}; do
 		step $name eval "set -x; test_$name"
 	done
 }
 
 # play [FLAG…] runs the playbook, and keeps its output.
 play() {
-	on 2 env --chdir=/root/ansible LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook --inventory hosts "$@" lockfs.yml </dev/null 2>&1 |
+	on 2 env --chdir=/root/ansible LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook --inventory hosts "$@" "${playbook:-lockfs.yml}" </dev/null 2>&1 |
 		tee $shared/play
 	[ "${PIPESTATUS[0]}" = 0 ]
+}
+
+# play_without_waiting [FLAG…] is like play, but gives up at once on a host that is not ready.
+play_without_waiting() {
+	on 2 sh -c "cd /root/ansible && sed '/until: ready/{n; s/60/1/}' lockfs.yml >impatient.yml"
+	playbook=impatient.yml play "$@"
+}
+
+has_no_cluster() {
+	local status
+	status=$(on "$1" lockfs status)
+	fails grep -E '^cluster +[0-9a-f]' <<<"$status"
 }
 
 # changed COUNT checks that COUNT tasks reported a change on each host.
@@ -91,7 +103,14 @@ test_first_boot() {
 test_first_run() {
 	{ echo '[lockfs]'; printf '10.77.0.%s ansible_become=false\n' $hosts; } | sed '$s/$/ lockfs_transient=true/' | on 2 tee /root/ansible/hosts
 	on 2 lockfs keygen /root/ansible/lockfs.secret
+
+	# The host that this run leaves out might have a cluster.
+	fails play_without_waiting --extra-vars lockfs_session_ttl=20s --limit '!10.77.0.4'
+	grep 'no answer from 10.77.0.4,' $shared/play
+	has_no_cluster 2
+
 	play --extra-vars lockfs_session_ttl=20s
+	[ "$(grep -A 4 'Create the cluster' $shared/play | grep -c ^skipping)" = 3 ]
 	await is_one_cluster
 	is_listed 5 transient
 	prints 'join = ["10.77.0.2", "10.77.0.3", "10.77.0.4"] ' on 5 cat /etc/lockfs/lockfs.toml
@@ -139,7 +158,7 @@ test_host_down() {
 	on 5 sh -c 'systemctl stop lockfs && rm -r /var/lib/lockfs /etc/lockfs/*'
 	play --extra-vars lockfs_session_ttl=20s --limit 10.77.0.3,10.77.0.5
 	grep '^10.77.0.3 .* changed=0 ' $shared/play
-	grep -A 2 'Create the cluster' $shared/play | grep 'skipping: .10.77.0.3' # the selected hosts are a minority
+	grep -A 2 'Create the cluster' $shared/play | grep 'skipping: .10.77.0.3'
 	ip link set port4 up
 	await is_one_cluster
 	await is_held
@@ -155,6 +174,22 @@ test_waiting_host() {
 	await prints 'found none of the hosts' on 4 lockfs status
 	exits 124 on 4 timeout 5 systemctl reload lockfs # as the manual warns
 	play --extra-vars lockfs_session_ttl=20s
+	await is_one_cluster
+	is_held
+}
+
+# The first host of the inventory is reinstalled behind a firewall that lets only ssh through.
+test_firewall() {
+	local direction
+	on 2 systemctl stop lockfs
+	await on 3 lockfs leave --force host2
+	on 2 rm -r /var/lib/lockfs
+	for direction in sport dport; do ip -n host2 rule add $direction 7420-7421 blackhole; done
+	fails play_without_waiting --extra-vars lockfs_session_ttl=20s
+	grep '^10.77.0.2 .* failed=1 ' $shared/play
+	[ "$(grep -A 4 'Create the cluster' $shared/play | grep -c ^skipping)" = 4 ]
+	has_no_cluster 2
+	for direction in sport dport; do ip -n host2 rule del $direction 7420-7421 blackhole; done
 	await is_one_cluster
 	is_held
 }
