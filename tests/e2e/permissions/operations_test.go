@@ -96,6 +96,25 @@ func command(args ...string) step {
 	}
 }
 
+func writeUnderOwnLock(a *attempt) error    { return lockAndWrite(a, "job@ex") }
+func writeUnderSharedLock(a *attempt) error { return lockAndWrite(a, "job@pr") }
+
+func lockAndWrite(a *attempt, alias string) error {
+	if err := open(alias, read)(a); err != nil {
+		return err
+	}
+	return open("job@pw,held", write, writeValue, unix.Fsync)(a)
+}
+
+// writeUnderRootsLock acts like a service that takes its lock and then drops its privileges.
+func writeUnderRootsLock(a *attempt) (err error) {
+	a.asRoot(func() { err = open("job@ex", read)(a) })
+	if err != nil {
+		return err
+	}
+	return open("job@pw,held", write, writeValue, unix.Fsync)(a)
+}
+
 func truncatePath(a *attempt) error { return unix.Truncate(a.path("job"), 1) }
 func listXattrs(a *attempt) error   { return errorOf(unix.Listxattr(a.path("job"), nil)) }
 

@@ -105,6 +105,9 @@ var operations = []operation{
 	// Values.
 	{"write", writers, all, changes, nil, open("job", write, writeValue)},
 	{"write by an alias", writers, aliasViews, changes, nil, open("job@pr", readWrite, flock(unix.LOCK_EX), writeValue)},
+	{"write under one's own lock", writers, aliasViews, changes, nil, writeUnderOwnLock},
+	{"write under a shared lock", nobody, aliasViews, changes, nil, writeUnderSharedLock},
+	{"write under a lock that root opened", writers, "lock", changes, nil, writeUnderRootsLock},
 	{"truncate by an alias", writers, "lock", changes, nil, open("job@nl", readWrite, flock(unix.LOCK_EX), truncate)},
 	{"read by an alias", lockers, aliasViews, keeps, nil, open("job@cr", read, readValue)},
 	{"read by ioctl", readers, notDlmfs, keeps, nil, open("job", read, getValue)},
@@ -115,6 +118,7 @@ var operations = []operation{
 	// Changing the value clears the set-user-ID and set-group-ID bits.
 	{"set-ID: write", writers, all, changes, addSetID, dropsSetID(open("job", write, writeValue))},
 	{"set-ID: write by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, writeValue))},
+	{"set-ID: write under one's own lock", writers, "lock", changes, addSetID, dropsSetID(writeUnderOwnLock)},
 	{"set-ID: O_TRUNC", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write|unix.O_TRUNC))},
 	{"set-ID: ftruncate", writers, notDlmfs, changes, addSetID, dropsSetID(open("job", write, truncate))},
 	{"set-ID: ftruncate by an alias", writers, "lock", changes, addSetID, dropsSetID(open("job@ex", write, truncate))},

@@ -66,6 +66,10 @@ func TestWriterInAnotherPIDNamespace(t *testing.T) {
 		}
 	}
 
+	if r := s.Run(`flock $M/a sh -c "echo x >$M/a@pw,held"`); !strings.Contains(r.Out, "No locks available") {
+		t.Errorf("writing under a lock whose holder the daemon cannot see: %q, want ENOLCK", r.Out)
+	}
+
 	// The dlmfs view shows an invalid value as empty, so it treats a value from an unknown process
 	// as valid.
 	s.MustRun(`echo one > $D/domain/a`)

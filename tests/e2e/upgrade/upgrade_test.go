@@ -13,11 +13,12 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/actor"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
 
-func TestMain(m *testing.M) { harness.Main(m, nil) }
+func TestMain(m *testing.M) { harness.Main(m, map[string]harness.Program{"actor": actor.Program}) }
 
 // exitTime is how long a test waits for a daemon to exit. It assumes that no process holds a lock,
 // since the daemon would wait for that lock to be released.
