@@ -7,7 +7,7 @@ journal=$dir/shared/journal/workers
 run_chart() {
 	step nodes add_three_nodes
 	run_steps helm_install examples monitor failed_job journal helm_upgrade helm_rollback bad_values rotation \
-		replace_nodes lost_volume agent_crash dead_node restore reinstall uninstall new_cluster
+		replace_nodes lost_volume agent_crash dead_node restore reinstall lost_quorum uninstall new_cluster
 }
 
 follow() { type_section README.md "$1"; }
@@ -31,12 +31,19 @@ await_progress() { await journal_exceeds $(($(wc -l <"$journal") + 10)); }
 
 # check_journal fails unless each worker finished before the next started, with a higher token.
 check_journal() {
+	local - event token last_event=finished last_token=0
 	await_progress
-	awk '
-		$1 == "started" && !is_held && $4 > token { is_held = 1; token = $4; next }
-		$1 == "finished" && is_held && $4 == token { is_held = 0; next }
-		{ print "line " NR " is out of order: " $0; exit 1 }
-		END { print int(NR / 2), "locks" }' "$journal"
+	set +x
+	while read -r event _ _ token; do # not awk, whose numbers cannot hold a token
+		case "$last_event $event" in
+		'finished started') [ "$token" -gt "$last_token" ] ;;
+		'started finished') [ "$token" = "$last_token" ] ;;
+		*) false ;;
+		esac || { echo "$token $event after $last_token $last_event"; return 1; }
+		last_event=$event
+		last_token=$token
+	done <"$journal"
+	echo "$(grep -c finished "$journal") locks"
 }
 
 # holding_on NODES COMMAND… checks that a process on each of the nodes keeps a lock during COMMAND.
@@ -239,6 +246,14 @@ test_reinstall() {
 	[ "$(in_worker cat $shop/value)" = kept ]
 }
 
+# test_lost_quorum saves the backup that test_new_cluster restores.
+test_lost_quorum() {
+	in_worker sh -c "echo rescued >$shop/value"
+	in_lockfs delete {pvc/data-,pod/}lockfs-voter-{1,2}
+	in_lockfs wait --for=condition=Ready=false --timeout=5m pod/lockfs-voter-0
+	follow 'Back up'
+}
+
 test_uninstall() {
 	follow Uninstall
 	exits 1 at node6 grep fuse.lockfs /proc/mounts
@@ -257,5 +272,5 @@ test_new_cluster() {
 	at control bash -ec "$(sed -n '/^kubectl create namespace shop/,/^helm .* install/p' examples/kubernetes/README.md)"
 	follow Restore
 	await_healthy
-	[ "$(at node6 cat $shop/value)" = kept ]
+	[ "$(at node6 cat $shop/value)" = rescued ]
 }

@@ -22,7 +22,7 @@ imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
 
 {{/* The argument is .Values.voters or .Values.agents. */}}
 {{- define "lockfs.placement" -}}
-priorityClassName: {{ quote .priorityClassName }}
+priorityClassName: {{ .priorityClassName | default "" | quote }}
 nodeSelector: {{ toJson .nodeSelector }}
 tolerations: {{ toJson .tolerations }}
 affinity:

@@ -4,7 +4,15 @@ metadata:
     {{- include "lockfs.labels" "directories" | nindent 4 }}
 spec:
   {{- include "lockfs.pod" . | nindent 2 }}
-  {{- include "lockfs.placement" .Values.agents | nindent 2 }}
+  {{- /* This pod needs an agent's node. If it tolerated every taint too, it could get a dead one. */}}
+  {{- $tolerations := list }}
+  {{- range concat (.Values.agents.tolerations | default list) (.Values.voters.tolerations | default list) }}
+    {{- if .key }}
+      {{- $tolerations = append $tolerations . }}
+    {{- end }}
+  {{- end }}
+  {{- $placement := pick .Values.agents "nodeSelector" "nodeAffinity" }}
+  {{- include "lockfs.placement" (set $placement "tolerations" $tolerations) | nindent 2 }}
   restartPolicy: OnFailure
   terminationGracePeriodSeconds: 1
   containers:
