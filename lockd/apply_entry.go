@@ -23,6 +23,7 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 	// The OnChange callbacks have already run, so they see a change before the code below wakes the
 	// caller that made it.
 	h.mu.Lock()
+	h.noteUnlockedKeys(changes, view) // also before Start, for the keys of a daemon that was killed
 	if h.phase == phaseNew || h.phase == phaseClosed {
 		h.proposer.noteHandled(index)
 		h.mu.Unlock()
@@ -88,6 +89,11 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.notifier.remote.noteResult(c.Seq)
 		}
 		h.proposer.deliverResult(c)
+		if c.Session != h.session.id() {
+			h.updateReservation(c, at.view)
+		}
+	case state.NodeRemoved:
+		h.noteMissedKey(c, at.view)
 	case state.SeqGap:
 		h.proposer.resendAll(c.Session)
 	case state.SessionOpened:

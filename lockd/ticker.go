@@ -63,6 +63,8 @@ func (h *Host) runTicker() {
 		if h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing && now-h.session.openAttempt.sent >= int64(reopenAfter) {
 			h.session.open()
 		}
+		h.reservations.dropExpired(now)
+		h.sweepAbandonedKeys(now)
 		period := h.tickPeriod(now)
 		h.ticker.isSlow = period > fastTick
 		report := h.reporter.isDue(now)

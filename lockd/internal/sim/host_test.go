@@ -138,8 +138,9 @@ func (h *host) start() {
 
 func (h *host) newTable() {
 	h.table = table.New(table.Config{
-		MaxGrants: []uint8{0, 0, 1, 2, 0}[h.s.seed%5],
-		Tree:      h, CohortSize: h.s.cfg.cohort, MaxIdle: h.s.cfg.idleMax, IdleTimeout: 500 * time.Millisecond,
+		MaxGrants:  []uint8{0, 0, 1, 2, 0}[h.s.seed%5],
+		IsReserved: func(ino uint64) bool { return ino%3 == 0 }, // any answer must be safe
+		Tree:       h, CohortSize: h.s.cfg.cohort, MaxIdle: h.s.cfg.idleMax, IdleTimeout: 500 * time.Millisecond,
 		ShortIdleTimeout: []time.Duration{5, 50, 200, 400}[h.s.seed/4%4] * time.Millisecond, UnusedWriteTimeout: 100 * time.Millisecond,
 	})
 	h.table.Tick(h.localTime())

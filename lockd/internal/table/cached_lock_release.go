@@ -61,7 +61,8 @@ func (t *Table) cacheOrRelease(r *resource) {
 
 	has := r.host.effectiveMode()
 	// If nothing has been granted under the host lock yet, a process is about to take it.
-	if has != queue.None && t.isUncacheable(r) && r.host.grantCount > 0 {
+	wasUsed := has != queue.None && r.host.grantCount > 0
+	if wasUsed && t.isUncacheable(r) && !t.cfg.IsReserved(r.ino) {
 		t.proposeLower(r, queue.None)
 		has = queue.None
 	}

@@ -48,6 +48,9 @@ type Config struct {
 	// TryLockTimeout is how long a try-lock waits for other hosts to respond to its recall. The
 	// default is 1 s.
 	TryLockTimeout time.Duration
+	// IsReserved reports whether another host is about to request an ephemeral file. Its host lock
+	// is then cached for ShortIdleTimeout, so that the file still exists when the request arrives.
+	IsReserved func(ino uint64) bool
 }
 
 // LockLimit returns the limit on held and waiting locks combined.
@@ -86,5 +89,8 @@ func (c Config) withDefaults() Config {
 	orTime(&c.ShortIdleTimeout, time.Second)
 	orTime(&c.UnusedWriteTimeout, 3*time.Second)
 	orTime(&c.TryLockTimeout, time.Second)
+	if c.IsReserved == nil {
+		c.IsReserved = func(uint64) bool { return false }
+	}
 	return c
 }

@@ -75,8 +75,8 @@
 // If more than Config.MaxIdle host locks are idle, the least recently used ones are released. A
 // host lock stops being cached once it has been recalled three times, each time after only one
 // local use. Caching resumes when this host reacquires the lock and no other host has held it in
-// between. Files in an ephemeral directory are not cached, and neither is a file whose only use
-// committed a value.
+// between. Files in an ephemeral directory are not cached (but see Config.IsReserved), and neither
+// is a file whose only use committed a value.
 //
 // A recall for an unlink in the posix mount view has a third possible response, because locks in
 // that view survive the removal of their file's name; see removal_permission.go.

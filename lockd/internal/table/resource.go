@@ -29,6 +29,13 @@ type resource struct {
 func resourceLinks(r *resource) *intrusive.Links[resource] { return &r.links }
 func idleLinks(r *resource) *intrusive.Links[resource]     { return &r.idleLinks }
 
+// HasLocks reports whether a node has a local lock or request, including a request that is still
+// waiting at an ancestor.
+func (t *Table) HasLocks(ino uint64) bool {
+	r := t.resources[ino]
+	return r != nil && r.lockCount > 0
+}
+
 // findResource returns the resource of a node. It creates the resource and its ancestors if they
 // are missing, and returns nil if the node is not in the tree.
 func (t *Table) findResource(ino uint64) *resource {

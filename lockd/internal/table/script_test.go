@@ -62,6 +62,8 @@ type world struct {
 	tallies map[string]*ProcessIndex // by host and owner; nil: list own locks instead of indexing them
 	auto    bool
 	now     int64
+
+	reservedIno uint64 // see Config.IsReserved
 }
 
 type host struct {
@@ -375,6 +377,8 @@ func (w *world) runCommand(cmd string, args []string) {
 		h.execute(&statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
 			Ino: w.ino(args[0]), Name: []byte(state.XattrEphemeral), Value: []byte("1"),
 		}}})
+	case "reserve":
+		w.reservedIno = w.ino(args[0])
 	case "lock", "lock-posix":
 		w.lock(args, cmd == "lock-posix")
 	case "level":
@@ -462,6 +466,7 @@ func (w *world) runCommand(cmd string, args []string) {
 // [writefor=D] [maxlocks=N] [maxwaiters=N] [maxgrants=N]". Idle locks stay for an hour by default.
 func (w *world) newHost(args []string) {
 	cfg := Config{Tree: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
+	cfg.IsReserved = func(ino uint64) bool { return ino == w.reservedIno }
 	for _, a := range args[1:] {
 		key, val, _ := strings.Cut(a, "=")
 		switch key {
