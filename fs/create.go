@@ -43,14 +43,16 @@ type aliasTarget struct {
 // fallbackUmask is used for a caller whose umask the daemon cannot read.
 const fallbackUmask = 0o022
 
-// lookupCreatingAlias handles the LOOKUP of an alias with the create option.
-func (f *FS) lookupCreatingAlias(cancel <-chan struct{}, h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
-	if ino := f.findEphemeral(node.target.dir, node.target.name); ino != 0 {
-		if st := f.await(h, cancel, f.hostMounts.pendingOps.DoneOf(ino)); st != fuse.OK {
-			return st
-		}
-	}
-	if n := f.findTarget(h, node.target); n != nil && !n.Symlink {
+// maxTryLockAttempts limits how often a try-lock starts over because its file was deleted. A few
+// attempts are normal for a distant host; see lockd/key_reservations.go.
+const maxTryLockAttempts = 6
+
+// lookupCreatingAlias handles the LOOKUP of an alias with the create option. It treats a file that
+// is being deleted as missing. Waiting for the deletion is left to OPEN, which has a timeout.
+func (f *FS) lookupCreatingAlias(h *fuse.InHeader, name string, node aliasNode, out *fuse.EntryOut) fuse.Status {
+	ino := f.findEphemeral(node.target.dir, node.target.name)
+	isBeingDeleted := ino != 0 && f.hostMounts.pendingOps.DoneOf(ino) != nil && !f.host.IsHeld(ino)
+	if n := f.findTarget(h, node.target); n != nil && !n.Symlink && !isBeingDeleted {
 		node.node = n.Ino | lockBitOf(n)
 	}
 	return f.replyAlias(h, name, node, out)
@@ -82,7 +84,7 @@ func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
 
 // openCreatingAlias handles the OPEN of an alias with the create option. If the file is deleted
 // before the lock is granted, it starts over. This is not a busy loop, because each deletion means
-// that another process has held and released the lock.
+// that another process has held and released the lock. A try-lock eventually reports that as busy.
 func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	start := time.Now()
 	remaining := func() time.Duration {
@@ -92,7 +94,9 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 		return max(a.Wait-time.Since(start), time.Nanosecond)
 	}
 
-	for staleIno := uint64(0); ; {
+	isTryLock := a.Wait < 0 || in.Flags&syscall.O_NONBLOCK != 0
+	var staleIno uint64
+	for attempt := 1; ; attempt++ {
 		o := a.openRequest()
 		o.wait = remaining()
 		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, o)
@@ -116,6 +120,9 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 
 		f.staleCalls.Remove(in.Pid)() // we retry here, so the kernel won't
 		staleIno = ino
+		if isTryLock && attempt == maxTryLockAttempts {
+			return fuse.Status(f.rules.busyErrno)
+		}
 	}
 }
 
@@ -131,7 +138,10 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 	}
 
 	if n := f.findTarget(&in.InHeader, t); n != nil {
-		return n.Ino, false, 0
+		shouldReserve := dir.Ephemeral && f.host.ShouldReserveKey(t.dir, t.name)
+		if !shouldReserve || f.checkCreation(c, dir, t.name) != 0 {
+			return n.Ino, false, 0
+		}
 	}
 	if errno := f.checkCreation(c, dir, t.name); errno != 0 {
 		return 0, false, errno
@@ -227,6 +237,7 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 // has failed. This is needed if another host had locked a directory above the file: the file was
 // then created without a host lock, so no release would ever delete it. The function takes and
 // releases an NL lock, which deletes the file unless somebody else is using it by then.
+// Requests that fail after the OPEN has returned are left to lockd/abandoned_keys.go.
 func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return

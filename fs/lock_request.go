@@ -1,8 +1,12 @@
 package fs
 
 import (
+	"context"
 	"errors"
 	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/permission"
@@ -56,6 +60,29 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 			}
 		}
 	}
+}
+
+// waitWithin applies a lock request's timeout to a wait that precedes the request. The wait
+// function must return EINTR when its channel is closed. A timeout that is not positive is ignored.
+func waitWithin(timeout time.Duration, cancel <-chan struct{}, wait func(stop <-chan struct{}) fuse.Status) fuse.Status {
+	if timeout <= 0 {
+		return wait(cancel)
+	}
+	ctx, stop := context.WithTimeout(context.Background(), timeout)
+	defer stop()
+	go func() {
+		select {
+		case <-cancel:
+			stop()
+		case <-ctx.Done():
+		}
+	}()
+
+	st := wait(ctx.Done())
+	if st == fuse.EINTR && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return fuse.Status(syscall.ETIMEDOUT)
+	}
+	return st
 }
 
 // requestMode handles an ioctl lock request on a handle that has no lock, and sets h.ownMode on
