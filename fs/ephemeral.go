@@ -6,10 +6,12 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // A file in an ephemeral directory is deleted when its last lock is released. The deletion goes
@@ -53,15 +55,31 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 	switch {
 	case !wanted && (isDecided || f.options.Restrictions.ReadOnly):
 		return fuse.OK
-	case !wanted: // best effort: only the owner can record the setting
-		f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("0"))
+	case !wanted: // best effort: not every user can record the setting
+		f.setEphemeral(h, n, "0")
 		return fuse.OK
 	case isDecided:
 		return fuse.Status(syscall.ENOTEMPTY)
 	case f.options.Restrictions.ReadOnly:
 		return readOnlyStatus
 	}
-	return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte("1"))
+	return f.setEphemeral(h, n, "1")
+}
+
+// setEphemeral sets the attribute of an empty directory. Normally only its owner may do that. A
+// team's directory, which has the set-group-ID bit, often belongs to root. Its members may set the
+// attribute too, because they could delete any file in it anyway.
+func (f *FS) setEphemeral(h *fuse.InHeader, dir *state.Node, value string) fuse.Status {
+	c := f.call(h, nil)
+	isTeamDir := dir.Perm&syscall.S_ISGID != 0 && !permission.IsSticky(dir)
+	if !isTeamDir || !f.permissions.MayMakeFilesIn(c, dir) {
+		return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte(value))
+	}
+
+	c.Origin = nil // the kernel does not know that this OPEN changes the directory
+	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(state.XattrEphemeral), Value: []byte(value)}
+	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
+	return status(err, treeCall)
 }
 
 // isUnlockedEphemeral reports whether n is an ephemeral file that has never been locked, such as

@@ -82,7 +82,7 @@ func Open(path string, flags int) (int, error) {
 	if err := CheckCreation(path); err != nil {
 		return -1, err
 	}
-	fd, err = open(path, flags|unix.O_CREAT)
+	fd, err = create(path, flags)
 	// We are not allowed to create the file, but another process may have just created it.
 	if errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS) {
 		if fd, existing := OpenExisting(path, flags); existing == nil {
@@ -93,6 +93,42 @@ func Open(path string, flags int) (int, error) {
 		return -1, &fs.PathError{Op: "create", Path: path, Err: err}
 	}
 	return fd, nil
+}
+
+// create creates and opens a lock file.
+//
+// If root created a key's file in the usual way, the application that owns the directory would get
+// EACCES instead of waiting for the lock. The alias option create gives the file the directory's
+// owner and permissions. Its NL lock keeps an ephemeral file alive until the second open has pinned
+// it.
+func create(path string, flags int) (int, error) {
+	flags |= unix.O_CREAT
+	if os.Geteuid() != 0 || !IsKeyDirectory(filepath.Dir(path)) {
+		return open(path, flags)
+	}
+	alias, err := open(path+"@nl,create", unix.O_NONBLOCK)
+	if errors.Is(err, unix.EIO) {
+		return -1, err
+	}
+	if err != nil { // for example, the mount view has no aliases
+		return open(path, flags)
+	}
+
+	fd, err := open(path, flags)
+	unix.Close(alias)
+	// A daemon in another PID namespace pins nothing, so the close has deleted the file.
+	if err == nil && errors.Is(unix.Stat(path, new(unix.Stat_t)), unix.ENOENT) {
+		unix.Close(fd)
+		return open(path, flags)
+	}
+	return fd, err
+}
+
+// IsKeyDirectory reports whether a directory is set up as the packages for applications do it. They
+// set its ephemeral attribute, to 0 if they keep values.
+func IsKeyDirectory(dir string) bool {
+	_, err := unix.Getxattr(dir, "user.lockfs.ephemeral", nil)
+	return err == nil
 }
 
 // CheckCreation returns an error if path must not be created, because it is outside a lockfs mount
