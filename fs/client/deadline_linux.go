@@ -13,6 +13,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
+// watchDelay is how long Context waits before it starts to watch for a loss. Many locks are
+// released sooner, and a watch costs about as much as the lock itself.
+const watchDelay = 10 * time.Millisecond
+
 // Context returns a context, derived from parent, for the work done under the lock. The context is
 // canceled when the lock is lost or is about to be lost, with a cause that matches ErrLost. Unlock
 // also cancels it, with the cause ErrUnlocked.
@@ -22,15 +26,17 @@ import (
 // whichever is less. The context stays canceled even if the lease is then renewed.
 func (l *HeldLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(parent)
-	l.Lost()
+	watchTimer := time.AfterFunc(watchDelay, func() {
+		l.Lost()
+		context.AfterFunc(ctx, l.setAlarm(true, end))
+	})
 
 	stopLoss := context.AfterFunc(l.lostCtx, func() { end(context.Cause(l.lostCtx)) })
 	stopUnlock := context.AfterFunc(l.unlockedCtx, func() { end(ErrUnlocked) })
-	stopAlarm := l.setAlarm(true, end)
 	context.AfterFunc(ctx, func() {
 		stopLoss()
 		stopUnlock()
-		stopAlarm()
+		watchTimer.Stop()
 	})
 
 	// AfterFunc runs its function asynchronously. If the lock is already gone, cancel now, so that

@@ -16,6 +16,7 @@ var (
 	// ErrUnlocked means that a method was called after Unlock.
 	ErrUnlocked = errors.New("the lock was released")
 	// ErrDisconnected means that this host cannot reach its cluster, or that its daemon has exited.
+	// [Locks] also returns it if the daemon is shutting down or has reached a limit on locks.
 	ErrDisconnected = errors.New("this host has no contact with its cluster")
 	// ErrNotMounted means that the path is not in a lockfs mount.
 	ErrNotMounted = errNotMounted

@@ -123,6 +123,8 @@ func (l *fakeLock) end(cause error) {
 
 func (l *fakeLock) Unlock() { l.end(ErrUnlocked) }
 
+func (l *fakeLock) startTerm(context.CancelCauseFunc) error { return l.Err() }
+
 func (l *fakeLock) Token() uint64 { return l.token }
 
 func (l *fakeLock) Err() error {

@@ -121,10 +121,14 @@ func joinFlags(flags []ioc.Flags) (all ioc.Flags) {
 }
 
 func newHeldLock(fd int, path string, g grant) *HeldLock {
-	l := &HeldLock{path: path, fd: fd, grant: g, blocked: make(chan struct{}, 1)}
+	reading, _ := lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
+	return newHeldLockWithLease(fd, path, g, reading)
+}
+
+func newHeldLockWithLease(fd int, path string, g grant, reading lease.Reading) *HeldLock {
+	l := &HeldLock{path: path, fd: fd, grant: g, lease: reading, blocked: make(chan struct{}, 1)}
 	l.unlockedCtx, l.unlock = context.WithCancel(context.Background())
 	l.lostCtx, l.markLost = context.WithCancelCause(context.Background())
-	l.lease, _ = lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
 	return l
 }
 
@@ -152,9 +156,8 @@ func (l *HeldLock) close() {
 	l.mu.Unlock()
 	l.uses.Wait()
 
-	// Check for a loss while the descriptor is still open, so that Err can report it later.
-	l.checkLoss()
 	if l.isPersistent.Load() {
+		l.checkLoss() // first, because it knows the reason
 		if err := endPersistence(l.fd); err != nil {
 			l.markLost(fmt.Errorf("%w, and may stay as an orphan lock: %w", ErrLost, err))
 		}
@@ -166,12 +169,13 @@ func (l *HeldLock) close() {
 	}
 	l.watchMu.Unlock()
 
-	// If other processes share the descriptor, only drop our copy, so that they keep the lock.
-	if l.isShared.Load() {
-		unix.Close(l.fd)
-	} else {
-		release(l.fd)
+	// If other processes share the descriptor, only drop our copy, so that they keep the lock. A
+	// successful release proves that the lock was held until now. Otherwise, check for a loss while
+	// the descriptor is still open, so that Err can report it later.
+	if l.isShared.Load() || releaseLock(l.fd) != nil {
+		l.checkLoss()
 	}
+	unix.Close(l.fd)
 }
 
 // use keeps the lock's descriptor open until the returned function is called. It returns

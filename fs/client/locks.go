@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
-	"syscall"
 	"time"
 )
 
@@ -25,6 +24,9 @@ type LocksOptions struct {
 	// KeepValues keeps each key's file, and so its value, until you remove it. By default the
 	// directory is ephemeral: a file is deleted when its last lock is released.
 	KeepValues bool
+	// Lazy defers checking the mount and setting up the directory to the first request, so that a
+	// server can start while the daemon is down.
+	Lazy bool
 }
 
 // LockOptions describe a lock request. The zero value waits for an exclusive lock until the context
@@ -76,7 +78,11 @@ func (s *Locks) Do(ctx context.Context, key string, o LockOptions, work func(con
 	if err != nil {
 		return err
 	}
-	err, loss := l.runAndUnlock(ctx, work)
+	return joinLoss(runAndUnlock(ctx, l, work))
+}
+
+// joinLoss combines the results of runAndUnlock into one error.
+func joinLoss(err, loss error) error {
 	if loss == nil || errors.Is(err, loss) {
 		return err
 	}
@@ -90,14 +96,18 @@ const campaignPause = 200 * time.Millisecond
 // this caller is the leader. The function must return when its context is canceled. After a lost
 // lock or a daemon restart, Lead campaigns again. Lead returns once ctx is done, or once the
 // function has returned with the lock still held.
+//
+// The context is also canceled, with a cause that matches ErrLost, when the daemon starts to shut
+// down. The function should return within 2 seconds. After a shutdown or a revocation, the next
+// leader waits for it to return, for at most one session TTL.
 func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context, *KeyLock) error) error {
 	for {
 		l, err := s.Lock(ctx, key, LockOptions{})
 		if err == nil {
-			if err, loss := l.runAndUnlock(ctx, work); loss == nil {
+			if err, loss := l.serveTerm(ctx, work); loss == nil {
 				return err
 			}
-		} else if !errors.Is(err, ErrDisconnected) && !errors.Is(err, ErrNotMounted) && !errors.Is(err, syscall.ENOLCK) {
+		} else if !errors.Is(err, ErrDisconnected) && !errors.Is(err, ErrNotMounted) {
 			return err
 		}
 		select {
@@ -121,6 +131,9 @@ type heldKey interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Err() error
 	Unlock()
+	// startTerm promises the daemon that the holder stops soon after a loss, and arranges for
+	// stepDown to be called if the daemon starts to shut down. It fails if the lock is already lost.
+	startTerm(stepDown context.CancelCauseFunc) error
 }
 
 // Token returns the fencing token, which is higher than that of every earlier holder. It is 0 for a
@@ -154,11 +167,28 @@ func (l *KeyLock) Unlock() error {
 	return l.held.Err()
 }
 
+// serveTerm is runAndUnlock for a leader. Stepping down for a shutdown counts as a loss.
+func (l *KeyLock) serveTerm(ctx context.Context, work func(context.Context, *KeyLock) error) (err, loss error) {
+	ctx, stepDown := context.WithCancelCause(ctx)
+	defer stepDown(nil)
+	if loss := l.held.startTerm(stepDown); loss != nil {
+		l.held.Unlock()
+		return nil, loss
+	}
+	return runAndUnlock(ctx, l, work)
+}
+
+// lockOrSet is a *KeyLock or a *LockSet.
+type lockOrSet interface {
+	Context(context.Context) (context.Context, context.CancelFunc)
+	Unlock() error
+}
+
 // runAndUnlock calls the given function and then releases the lock. It returns the function's error
 // and, if the lock was lost, the reason for the loss. If the context was canceled because the lease
 // was about to expire, that counts as a loss too, because the function may have stopped early.
-func (l *KeyLock) runAndUnlock(ctx context.Context, work func(context.Context, *KeyLock) error) (err, loss error) {
-	defer l.held.Unlock() // also if work panics
+func runAndUnlock[L lockOrSet](ctx context.Context, l L, work func(context.Context, L) error) (err, loss error) {
+	defer func() { _ = l.Unlock() }() // also if work panics
 	ctx, cancel := l.Context(ctx)
 	defer cancel()
 	err = work(ctx, l)

@@ -7,22 +7,33 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/boottime"
 )
 
 // maxOpens limits how many open(2) calls a [Locks] value makes concurrently. Each call occupies a
 // thread until its file is created, which takes seconds while the cluster has no quorum.
 const maxOpens = 64
 
+// leaseReuseTime is how long new locks share one reading of the lease. That is safe, because an
+// older reading has an earlier deadline.
+const leaseReuseTime = 10 * time.Millisecond
+
 // A keyDirectory implements [Locks] on a real mount. It is a directory with one lock file per key.
 type keyDirectory struct {
 	path    string
 	options LocksOptions
 	opens   chan struct{} // semaphore for the opens in progress
+
+	isPrepared atomic.Bool
+	lastLease  atomic.Pointer[lease.Reading]
 }
 
 // OpenLocks returns a Locks that keeps its lock files in dir, creating the directory if necessary.
@@ -31,11 +42,11 @@ type keyDirectory struct {
 //
 // By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
 // if a non-ephemeral directory contains files or is set up to keep them. With KeepValues, the
-// directory must not be ephemeral.
+// directory must not be ephemeral. With Lazy, requests report these errors instead.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
 	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}
-	if err == nil {
+	if err == nil && !o.Lazy {
 		err = d.prepare()
 	}
 	if err != nil {
@@ -46,10 +57,30 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 
 var errNoLockView = fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
 
+// errNoLocks explains ENOLCK. It matches ErrDisconnected, whose own text would be misleading.
+var errNoLocks error = noLocksError{}
+
+type noLocksError struct{}
+
+func (noLocksError) Unwrap() error { return ErrDisconnected }
+
+func (noLocksError) Error() string {
+	return "the daemon is shutting down, or a lock limit was reached"
+}
+
+// errShortTTL wraps no EIO, so that the request is not retried as in an outage.
+var errShortTTL = fmt.Errorf("%w before it could be used, because its TTL is too short", ErrLost)
+
+// keyErrors maps the errnos of a request for a key to descriptive errors.
+var keyErrors = map[unix.Errno]error{
+	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
+	unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.ENOTTY: ErrNotMounted, unix.ENOLCK: errNoLocks,
+}
+
 // directoryErrors maps the errnos that keyDirectory.prepare can return to descriptive errors.
 var directoryErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
-	unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
+	unix.ENOLCK: errNoLocks, unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
 	unix.EPERM:     errors.New("only the directory's owner can make it ephemeral; chown it"),
 	unix.ENOTEMPTY: errors.New("it has files to keep; use a new directory, or set KeepValues"),
 	unix.EEXIST:    errors.New("it is ephemeral and cannot keep values; use a new directory"),
@@ -83,6 +114,7 @@ func (d *keyDirectory) prepare() error {
 	fd, err := lockfile.OpenExisting(d.path+setting, 0)
 	if err == nil {
 		release(fd)
+		d.isPrepared.Store(true)
 	}
 	return err
 }
@@ -91,32 +123,74 @@ func (d *keyDirectory) prepare() error {
 func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (heldKey, error) {
 	file := filepath.Join(d.path, name)
 	alias, flags := aliasOf(file, o)
-	if o.Try && errors.Is(lockfile.CheckMounted(d.path), unix.EIO) { // the open would wait for a quorum
-		return nil, explainErrno(unix.EIO, requestErrors)
+	if o.Try && !d.hasLease() { // the open would wait for a quorum
+		return nil, explainErrno(unix.EIO, keyErrors)
 	}
 
-	for {
-		fd, err := awaitQuorum(ctx, flags, func() (int, error) { return d.open(ctx, alias) })
-		if err != nil {
-			return nil, err
+	return awaitQuorum(ctx, flags, func() (heldKey, error) {
+		for {
+			start := time.Now()
+			fd, g, err := d.request(ctx, alias)
+			mayHaveExpired := o.TTL > 0 && time.Since(start) >= o.TTL
+			switch {
+			case err == nil:
+				return newHeldLockWithLease(fd, file, g, d.readLease(fd)), nil
+			case errors.Is(err, unix.ESTALE): // the previous holder's release deleted the file; retry
+			case errors.Is(err, unix.EIO) && mayHaveExpired && d.hasFreshLease():
+				return nil, errShortTTL
+			default:
+				return nil, err
+			}
 		}
-		g, err := readResult(fd, 0)
-		if errors.Is(err, errWaiting) {
-			g, err = awaitResult(ctx, fd, flags)
-		}
-		if err == nil {
-			return newHeldLock(fd, file, g), nil
-		}
+	})
+}
 
+// request opens an alias, and waits for the result of its lock request.
+func (d *keyDirectory) request(ctx context.Context, alias string) (int, grant, error) {
+	fd, err := d.open(ctx, alias)
+	if err != nil {
+		return -1, grant{}, err
+	}
+	// Most keys are free, and then one call is enough.
+	if t, err := ioc.TokenOf(fd); err == nil {
+		return fd, grant{mode: Mode(t.Mode), token: t.Token}, nil
+	}
+	g, err := awaitResult(ctx, fd, 0)
+	if err != nil {
 		release(fd)
-		switch {
-		case errors.Is(err, unix.ESTALE): // the previous holder's release deleted the file; retry
-		case errors.Is(err, unix.EIO) && o.TTL > 0:
-			return nil, fmt.Errorf("%w before it could be used (%w)", ErrLost, err)
-		default:
-			return nil, explainErrno(err, requestErrors)
-		}
+		return -1, grant{}, explainErrno(err, keyErrors)
 	}
+	return fd, g, nil
+}
+
+// hasLease returns false if the host's lease has expired.
+func (d *keyDirectory) hasLease() bool { return !errors.Is(lockfile.CheckMounted(d.path), unix.EIO) }
+
+// hasFreshLease reports whether the host is in contact with its cluster. Early in a partition, a
+// request can fail with EIO although the lease has not expired yet.
+func (d *keyDirectory) hasFreshLease() bool {
+	fd, err := lockfile.OpenExisting(d.path+"/.lock", 0)
+	if err != nil {
+		return false
+	}
+	defer unix.Close(fd)
+	reading, err := lease.Read(fd, 0)
+	return err == nil && isFresh(reading)
+}
+
+// isFresh reports whether more than half of the lease was left at the time of the reading.
+func isFresh(r lease.Reading) bool { return r.Deadline-r.PolledAt > r.SessionTTL/2 }
+
+// readLease returns a recent reading of the lease, for the lock that fd has just been granted.
+func (d *keyDirectory) readLease(fd int) lease.Reading {
+	if last := d.lastLease.Load(); last != nil && boottime.Now()-last.PolledAt < leaseReuseTime {
+		return *last
+	}
+	reading, err := lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
+	if err == nil && isFresh(reading) {
+		d.lastLease.Store(&reading)
+	}
+	return reading
 }
 
 // aliasOf returns the alias to open in order to create the file and request its lock in one call.
@@ -147,14 +221,17 @@ func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 	}
 	return callUnlessCanceled(ctx, func() (int, error) {
 		defer func() { <-d.opens }()
-		fd, err := lockfile.OpenExisting(alias, 0)
-		if errors.Is(err, unix.ENOENT) || errors.Is(err, unix.EINVAL) {
-			// The mount or the directory is gone, or the daemon was downgraded.
-			if err := d.prepare(); err != nil {
-				return -1, explainErrno(err, directoryErrors)
+		if d.isPrepared.Load() {
+			fd, err := lockfile.OpenExisting(alias, 0)
+			if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) {
+				return fd, explainErrno(err, keyErrors)
 			}
-			fd, err = lockfile.OpenExisting(alias, 0)
+			// The mount or the directory is gone, or the daemon was downgraded.
 		}
-		return fd, explainErrno(err, requestErrors)
+		if err := d.prepare(); err != nil {
+			return -1, explainErrno(err, directoryErrors)
+		}
+		fd, err := lockfile.OpenExisting(alias, 0)
+		return fd, explainErrno(err, keyErrors)
 	}, release)
 }

@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"context"
+	"fmt"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -8,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/tests/support/fixture"
@@ -65,4 +68,48 @@ func TestOpenLocksRefusesWrongDirectory(t *testing.T) {
 	must(t, err, syscall.EEXIST)
 	_, err = client.OpenLocks(filepath.Dir(ephemeral), client.LocksOptions{})
 	must(t, err, syscall.ENOTEMPTY)
+}
+
+func TestLazyLocksPrepareTheDirectoryAtTheFirstRequest(t *testing.T) {
+	link := t.TempDir() + "/orders"
+	locks, err := client.OpenLocks(link, client.LocksOptions{Lazy: true})
+	fixture.Must(t, err)
+	mustRefuseKey(t, locks, "k", client.LockOptions{}, client.ErrNotMounted)
+
+	dir, err := os.MkdirTemp(lockView, "lazy")
+	fixture.Must(t, err)
+	fixture.Must(t, os.Symlink(dir, link))
+	must(t, mustLockKey(t, locks, "k", client.LockOptions{}).Unlock(), nil)
+	_, err = os.Stat(dir + "/k")
+	must(t, err, fs.ErrNotExist)
+}
+
+func TestTTLThatEndsBeforeTheWorkIsALoss(t *testing.T) {
+	_, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	for _, isTry := range []bool{false, true} {
+		o := client.LockOptions{TTL: time.Nanosecond, Timeout: time.Minute, Try: isTry}
+		err := locks.Do(t.Context(), fmt.Sprint(isTry), o, func(ctx context.Context, _ *client.KeyLock) error {
+			<-ctx.Done()
+			return nil
+		})
+		must(t, err, client.ErrLost)
+	}
+}
+
+// The key "~" sorts after "a", but its file name sorts before it.
+func TestLockAllReportsALossDuringItsWait(t *testing.T) {
+	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	busy, err := client.Lock(t.Context(), dir+"/a", client.EX)
+	fixture.Must(t, err)
+	result := make(chan error, 1)
+	go func() {
+		_, err := locks.LockAll(t.Context(), []string{"a", "~"}, client.LockOptions{})
+		result <- err
+	}()
+
+	<-busy.Blocked()
+	fixture.Must(t, exec.Command(harness.Binary(), "revoke", dir+"/%7E").Run())
+	busy.Unlock()
+	must(t, <-result, client.ErrLost)
+	mustLockKey(t, locks, "a", client.LockOptions{Try: true})
 }

@@ -61,6 +61,10 @@ func (l *HeldLock) Err() error {
 
 // checkLoss asks the daemon whether the lock has been lost, and records the loss if so.
 func (l *HeldLock) checkLoss() {
+	// Unlike other calls, a lease query never waits in the daemon, even during a partition.
+	if reply, err := ioc.LeaseOf(l.fd, 0); err == nil && reply.State == ioc.Held {
+		return
+	}
 	_, err := retryInterrupted(func() (ioc.Token, error) { return ioc.TokenOf(l.fd) })
 	// ESTALE only means that the file was removed, which the posix view permits.
 	if err != nil && !errors.Is(err, unix.ESTALE) {

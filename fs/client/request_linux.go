@@ -56,9 +56,13 @@ func requestLock(ctx context.Context, file string, r ioc.Request) (int, grant, e
 // is not enough, because another goroutine may be starting a child process. The child has a copy of
 // the descriptor until it calls exec.
 func release(fd int) {
-	// If this call fails, the close releases the lock.
-	_, _ = retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
+	_ = releaseLock(fd) // if this fails, the close releases the lock
 	unix.Close(fd)
+}
+
+func releaseLock(fd int) error {
+	_, err := retryInterrupted(func() (any, error) { return nil, ioc.Release(fd) })
+	return err
 }
 
 // isStillAtPath reports whether a path still refers to the file that is open as fd. It may not,

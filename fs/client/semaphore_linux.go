@@ -23,8 +23,8 @@ import (
 // slot that is granted, withdraws the other requests and leaves the queue.
 //
 //	LockSlot ──► DIR/.queue EX ──► DIR/1 … DIR/N EX, asynchronous ──► one is granted:
-//	             first come,       exempt from deadlock detection,    release DIR/.queue and
-//	             first served      because any slot will do           withdraw the others
+//	             an ordinary       exempt from deadlock detection,    release DIR/.queue and
+//	             lock queue        because any slot will do           withdraw the others
 //
 // A free slot therefore wakes only one waiter, and N slots with W waiters cost N+W requests rather
 // than N·W. A try-lock cannot jump the queue, because the head is already waiting for every slot.
@@ -45,7 +45,8 @@ const (
 //
 // The first caller creates the directory and sets its number of slots; a call with a different n
 // gets a [SlotCountError]. A call that is already waiting adapts if the number is changed. Waiters
-// are served first come, first served. If ctx is done first, the request leaves nothing behind.
+// on one host are served in order of arrival. Hosts take turns, and each may serve a few of its
+// waiters in one turn. If ctx is done first, the request leaves nothing behind.
 //
 // With ioc.Persistent, the lock survives a reboot. A host can have only one persistent lock in the
 // directory. If it already has one, LockSlot adopts that lock, after waiting for any local process
