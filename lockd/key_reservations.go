@@ -63,16 +63,9 @@ func (h *Host) noteMissedKey(c *state.Change, v *state.View) {
 // updateReservation starts or ends a reservation, given the result of another host's command.
 func (h *Host) updateReservation(c *state.Change, v *state.View) {
 	reserved := h.reservations.reserved
-	if c.Code != state.Exists {
-		if len(reserved) == 0 {
-			return
-		}
-		if n := v.Node(c.Ino); n != nil { // the host has caught up with the file
-			delete(reserved[keyName{n.Parent, n.Name}], c.Session)
-		}
+	if c.Code == state.NotFound || (c.Code != state.Exists && len(reserved) == 0) {
 		return
 	}
-
 	n := v.Node(c.Ino)
 	if n == nil {
 		n, _ = v.DeletedNode(c.Ino)
@@ -80,10 +73,13 @@ func (h *Host) updateReservation(c *state.Change, v *state.View) {
 	if n == nil || !isEphemeralDir(v, n.Parent) {
 		return
 	}
-	if v.HostLock(n.Ino, c.Session) != queue.None { // two of its own processes have raced
+
+	key := keyName{n.Parent, n.Name}
+	hasCaughtUp := c.Code != state.Exists || v.HostLock(n.Ino, c.Session) != queue.None
+	if hasCaughtUp {
+		delete(reserved[key], c.Session)
 		return
 	}
-	key := keyName{n.Parent, n.Name}
 	if reserved[key] == nil {
 		reserved[key] = map[uint64]int64{}
 	}

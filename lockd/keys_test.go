@@ -2,9 +2,8 @@ package lockd_test
 
 import (
 	"errors"
-	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
@@ -23,55 +22,43 @@ func (r *rig) makeKey(h *lockd.Host, dir uint64, name string) uint64 {
 	return res.Ino
 }
 
-// The near hosts take turns without ever waiting for each other, so each release deletes the file.
+// Between any two steps of the distant host, the key passes to its next holder on a near host.
+// Those holders never wait for each other, so each release would delete the file.
 func TestDistantHostGetsAHotKey(t *testing.T) {
 	for _, nearHosts := range []int{1, 2} {
 		bubble(t, func(r *rig) {
 			hosts, members := r.hosts(3)
 			dir := r.makeEphemeralDir()
 			far := hosts[2]
-			members[2].SetDelay(200 * time.Millisecond)
-
-			var isDone atomic.Bool
-			var loop sync.WaitGroup
-			loop.Go(func() {
-				for turn := 0; !isDone.Load(); turn++ {
-					near := hosts[turn%nearHosts]
-					l, ino, err := lockKey(near, 1, dir, "key")
-					if err != nil {
-						r.Error(err)
-						return
-					}
-					time.Sleep(7 * time.Millisecond)
-					near.Release(l)
-					near.AwaitLazyReleases(call(1), ino)
-				}
-			})
-			time.Sleep(time.Second)
-
-			l := new(lockd.Lock)
-			var err error = state.NotFound
-			for attempt := 0; attempt < 4 && errors.Is(err, state.NotFound); attempt++ {
-				time.Sleep(time.Microsecond) // never exactly between a deletion and the next creation
-				request := lockd.Request{Mode: queue.EX}
-				if n := far.View().Lookup(dir, "key"); n != nil && !far.ShouldReserveKey(dir, "key") {
-					request.Ino = n.Ino
-				} else {
-					request.Ino = r.makeKey(far, dir, "key")
-				}
-				err = far.Lock(call(2), l, request)
+			turn := 0
+			held, first, err := lockKey(hosts[turn], 1, dir, "key")
+			r.must(err)
+			passKeyOn := func() {
+				synctest.Wait()
+				hosts[turn].Release(held)
+				time.Sleep(50 * time.Millisecond)
+				turn = (turn + 1) % nearHosts
+				held, _, err = lockKey(hosts[turn], 1, dir, "key")
+				r.must(err)
 			}
-			if err != nil {
-				r.Errorf("with %d near hosts, the last attempt returned %v, want the lock", nearHosts, err)
-			}
-			far.Release(l)
-			isDone.Store(true)
-			loop.Wait()
 
-			time.Sleep(5 * time.Second)
-			if r.log.View().HasChildren(dir) {
-				r.Error("the key's file was left behind")
+			synctest.Wait()
+			members[2].SetDeliveryPaused(true)
+			passKeyOn()
+			missed := r.requestOn(far, 2, lockd.Request{Ino: first, Mode: queue.EX})
+			members[2].SetDeliveryPaused(false)
+			missed.mustEnd(state.NotFound)
+			if !far.ShouldReserveKey(dir, "key") {
+				r.Fatal("the distant host did not notice its miss")
 			}
+
+			reserved := r.makeKey(far, dir, "key")
+			passKeyOn()
+			passKeyOn()
+			request := r.requestOn(far, 2, lockd.Request{Ino: reserved, Mode: queue.EX}).mustWait()
+			hosts[turn].Release(held)
+			far.Release(request.mustEnd(nil).l)
+			r.expectFileAfter(50*time.Millisecond, reserved, false)
 		})
 	}
 }
