@@ -97,7 +97,7 @@ func (f *FakeLocks) grantWaiters(file *fakeFile) {
 		l.token = f.lastToken
 		close(l.granted)
 		if l.options.TTL > 0 {
-			time.AfterFunc(l.options.TTL, func() { l.end(fmt.Errorf("%w: its time to live is over", ErrLost)) })
+			time.AfterFunc(l.options.TTL, func() { l.end(fmt.Errorf("%w: its TTL expired", ErrLost)) })
 		}
 	}
 }
