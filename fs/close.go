@@ -181,7 +181,7 @@ func (h *handle) close() {
 		h.releaseLock()
 		h.releaseMemory()
 		h.fs.noteClose(h.ino, h.lock.OpenerUID)
-		if h.openKind&openedEmpty != 0 {
+		if h.hasFlag(openedEmpty) {
 			h.noteEmptyClose()
 		}
 		return

@@ -87,18 +87,11 @@ func (f *FS) fillPlaceholderAttr(attr *fuse.Attr, dir *state.Node) {
 // that another process has held and released the lock. A try-lock eventually reports that as busy.
 func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
 	start := time.Now()
-	remaining := func() time.Duration {
-		if a.Wait <= 0 {
-			return a.Wait
-		}
-		return max(a.Wait-time.Since(start), time.Nanosecond)
-	}
-
 	isTryLock := a.Wait < 0 || in.Flags&syscall.O_NONBLOCK != 0
 	var staleIno uint64
 	for attempt := 1; ; attempt++ {
 		o := a.openRequest()
-		o.wait = remaining()
+		o.wait = remainingWait(a.Wait, start)
 		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, o)
 		switch {
 		case errno != 0:
@@ -109,7 +102,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 			o.kernelChecked = permission.All // as with O_CREAT, the creator has full access
 		}
 
-		o.ino, o.wait = ino, remaining()
+		o.ino, o.wait = ino, remainingWait(a.Wait, start)
 		st := f.openFile(cancel, in, o, out)
 		if st != fuse.Status(syscall.ESTALE) {
 			if st != fuse.OK && isNew {

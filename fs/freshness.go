@@ -222,6 +222,42 @@ func (f *FS) awaitInvalidations(h *fuse.InHeader, cancel <-chan struct{}) {
 	}
 }
 
+// settleRead calls awaitInvalidations after a READ with the given result, unless the reply tells
+// the program nothing new about the tree. Programs read a descriptor to find out whether its
+// request still waits or its lock is still held. They need that answer most during a partition,
+// when an invalidation can be stuck for seconds behind a creation in any directory.
+//
+// A holder learns nothing new if an earlier reply has waited since its grant (grantIsSettled), and
+// the value has not changed since (settledGeneration).
+func (h *handle) settleRead(in *fuse.InHeader, cancel <-chan struct{}, st fuse.Status) {
+	if st == fuse.EIO || st == fuse.EAGAIN {
+		return
+	}
+	n := h.currentNode()
+	isHolder := st == fuse.OK && n != nil && h.hasOwnMode()
+	if !isHolder || h.isSync() || h.fs.options.Linearizable {
+		h.fs.awaitInvalidations(in, cancel)
+		return
+	}
+
+	h.mu.Lock()
+	isSettled := h.flags&grantIsSettled != 0 && h.ensureWork().settledGeneration == n.Generation
+	h.mu.Unlock()
+	if isSettled {
+		return
+	}
+
+	h.fs.awaitInvalidations(in, cancel)
+	select {
+	case <-cancel: // the wait may be incomplete
+	default:
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.flags |= grantIsSettled
+		h.ensureWork().settledGeneration = n.Generation
+	}
+}
+
 // awaitKernel waits until the kernel has received all pending invalidations and has the correct
 // sizes of all open files. A handler must call it before replying with a grant. Signals do not
 // interrupt the wait for invalidations, because the program would then hold the lock but see stale

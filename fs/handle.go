@@ -34,11 +34,11 @@ type handle struct {
 	ino           uint64          // inode number of the resource
 	lockTurnstile await.Turnstile // serializes requests that change the lock
 	permissions   permission.Set
-	openKind      openKind
 
 	// mu guards the fields below. It is declared after them to avoid padding; see
 	// TestHandleIsSmall.
 
+	flags handleFlags
 	// ownMode is true if the handle has a lock mode of its own, requested by OPEN or an ioctl
 	// rather than by flock(2). On such a handle, flock(2) only converts the existing lock.
 	ownMode  bool
@@ -54,23 +54,36 @@ type handle struct {
 	notices   *notices // nil before the first notice or poll
 }
 
-// openKind is a set of flags that record how a handle was opened.
-type openKind uint8
+// handleFlags packs several booleans into one byte; see TestHandleIsSmall.
+type handleFlags uint8
 
 const (
-	openedSync  openKind = 1 << iota // with O_SYNC
-	openedEmpty                      // like a marker file; see empty_markers.go
+	openedSync     handleFlags = 1 << iota // with O_SYNC
+	openedEmpty                            // like a marker file; see empty_markers.go
+	grantIsSettled                         // see settleRead
 )
 
-// openKindOf returns the openKind flags that follow from the open(2) flags alone.
-func openKindOf(flags uint32) openKind {
+// handleFlagsOf returns the flags that follow from the open(2) flags alone.
+func handleFlagsOf(flags uint32) handleFlags {
 	if flags&syscall.O_SYNC != 0 {
 		return openedSync
 	}
 	return 0
 }
 
-func (h *handle) isSync() bool { return h.openKind&openedSync != 0 }
+func (h *handle) hasFlag(flag handleFlags) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.flags&flag != 0
+}
+
+func (h *handle) setFlag(flag handleFlags) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.flags |= flag
+}
+
+func (h *handle) isSync() bool { return h.hasFlag(openedSync) }
 
 // handleWork is the state of a handle's reads, writes and byte-range locks. It is allocated on
 // first use, to keep handles that only hold a lock small.
@@ -86,6 +99,8 @@ type handleWork struct {
 	rangeOwners []uint64
 
 	pinnedFile *stalecall.PinnedFile // see pinForFlock
+
+	settledGeneration uint64 // see settleRead
 
 	borrowed *loan // set if the handle was opened as name@pw,held
 	lent     *loan // set while such a handle uses this handle's lock
@@ -130,7 +145,7 @@ func (w *handleWork) commitDone() chan struct{} {
 
 // newHandle returns a handle for an OPEN request. The caller must add it to the handle table.
 func (f *FS) newHandle(in *fuse.OpenIn, ino uint64) *handle {
-	h := &handle{fs: f, ino: ino, openKind: openKindOf(in.Flags)}
+	h := &handle{fs: f, ino: ino, flags: handleFlagsOf(in.Flags)}
 	h.initLock(in.NodeId, in.Pid, f.host.Now())
 	h.lock.OpenerUID = in.Uid
 	return h
@@ -166,6 +181,7 @@ func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
 	h.resetPartialRead()
+	h.flags &^= grantIsSettled
 	known := h.holderPID != 0
 	h.mu.Unlock()
 

@@ -44,7 +44,8 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 		return st
 	}
 
-	if in.Cmd == ioc.CmdRelease {
+	reportsLoss := in.Cmd == ioc.CmdNotice && h.isLost(0) // the holder must hear of it at once
+	if in.Cmd == ioc.CmdRelease || reportsLoss {
 		return fuse.OK
 	}
 	f.awaitKernel(&in.InHeader, cancel)

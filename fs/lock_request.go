@@ -62,6 +62,15 @@ func (f *FS) requestWithRetry(c *lockd.Call, ino uint64, request func() error) e
 	}
 }
 
+// remainingWait returns what is left of a lock request's timeout. The result keeps the timeout's
+// sign, because 0 means no limit and a negative value means a try-lock.
+func remainingWait(timeout time.Duration, start time.Time) time.Duration {
+	if timeout <= 0 {
+		return timeout
+	}
+	return max(timeout-time.Since(start), time.Nanosecond)
+}
+
 // waitWithin applies a lock request's timeout to a wait that precedes the request. The wait
 // function must return EINTR when its channel is closed. A timeout that is not positive is ignored.
 func waitWithin(timeout time.Duration, cancel <-chan struct{}, wait func(stop <-chan struct{}) fuse.Status) fuse.Status {

@@ -38,17 +38,18 @@ func (f *FS) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse.Rea
 	if file, ok := f.handles.get(in.Fh).(*feed.Feed); ok && !isPageRead(in) {
 		return f.readFeed(cancel, in, file, buf)
 	}
-	if !isPageRead(in) {
-		defer f.awaitInvalidations(&in.InHeader, cancel)
-	}
 	switch file := f.handles.get(in.Fh).(type) {
 	case *handle:
 		n, st := file.readAt(cancel, in, buf[:min(len(buf), int(in.Size))])
+		if !isPageRead(in) {
+			file.settleRead(&in.InHeader, cancel, st)
+		}
 		return fuse.ReadResultData(buf[:n]), st
 	case virtualfile.File:
 		if isPageRead(in) {
 			return nil, fuse.EINVAL
 		}
+		defer f.awaitInvalidations(&in.InHeader, cancel)
 		n, errno := file.Read(f.call(&in.InHeader, cancel), in.Offset, buf[:min(len(buf), int(in.Size))])
 		return fuse.ReadResultData(buf[:n]), fuse.Status(errno)
 	}
