@@ -49,6 +49,7 @@ func (o *options) acquireLock(path string) (acquiredLock, error) {
 		return acquiredLock{}, err
 	}
 
+	o.warnOfUnescapedKey(path)
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
 			return fmt.Sprintf("%v, %s", o.requestedMode(), blockers)
