@@ -17,9 +17,10 @@ const { Feed } = require("./feed.js");
 const { LockFile } = require("./lock-file.js");
 const { prepareSource } = require("./thread-source.js");
 const { pools, startThreads } = require("./threads.js");
-const { now, outagePause, pause } = require("./waiting.js");
+const { now, outagePause } = require("./waiting.js");
 
 /** @import { LockSource, RequestOptions } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
 
 /** The limit for errors that more attempts might never get past. */
 const maxAttempts = 3;
@@ -51,17 +52,17 @@ class Directory {
 	/**
 	 * @param {string} path
 	 * @param {RequestOptions} options
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 */
-	async request(path, options, signal) {
+	async request(path, options, stop) {
 		const isTryLock = options.timeout === 0;
 		let staleCount = 0;
 		let outdatedCount = 0;
 		for (;;) {
 			try {
-				return await this.#attempt(path, options, signal);
+				return await this.#attempt(path, options, stop);
 			} catch (error) {
-				signal.throwIfAborted();
+				stop.throwIfCanceled();
 				const code = codeOf(error);
 				if (code === "ESTALE") {
 					// Another holder has come and gone, and its release deleted the file.
@@ -72,7 +73,7 @@ class Directory {
 					if (outdatedCount === maxAttempts) throw error;
 					this.#device = undefined;
 				} else if (code === "EIO" && !isTryLock) {
-					await pause(outagePause, signal);
+					await stop.pause(outagePause);
 				} else {
 					throw error;
 				}
@@ -83,17 +84,17 @@ class Directory {
 	/**
 	 * @param {string} path
 	 * @param {RequestOptions} options
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 */
-	async #attempt(path, options, signal) {
+	async #attempt(path, options, stop) {
 		this.#device ??= this.#prepare();
 		const feed = await Feed.of(this.path, await this.#device);
-		signal.throwIfAborted();
+		stop.throwIfCanceled();
 
 		const beganAt = now();
 		const file = new LockFile(path, options, feed);
 		try {
-			await file.lock(signal);
+			await file.lock(stop);
 			return file;
 		} catch (error) {
 			await file.close();

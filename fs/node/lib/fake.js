@@ -2,9 +2,9 @@
 "use strict";
 
 const { systemError } = require("./errors.js");
-const { onAbort } = require("./waiting.js");
 
 /** @import { Grant, LockSource, RequestOptions } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
 
 /** @implements {LockSource} */
 class FakeDirectory {
@@ -28,10 +28,10 @@ class FakeDirectory {
 	/**
 	 * @param {string} path
 	 * @param {RequestOptions} options
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 * @returns {Promise<Grant>}
 	 */
-	request(path, options, signal) {
+	request(path, options, stop) {
 		return new Promise((resolve, reject) => {
 			const file = new FakeFile(this, path, options);
 			file.onGrant = () => resolve(file);
@@ -44,7 +44,7 @@ class FakeDirectory {
 				reject(reason);
 			};
 			if (options.timeout === 0) withdraw(systemError("EAGAIN", path));
-			onAbort(signal, () => withdraw(signal.reason));
+			stop.onCancel(withdraw);
 		});
 	}
 

@@ -8,10 +8,11 @@ const { setTimeout: sleep } = require("node:timers/promises");
 
 const { codeOf, systemError } = require("./errors.js");
 const { Descriptor, pools } = require("./threads.js");
-const { Deadline, now, onAbort, pause } = require("./waiting.js");
+const { Deadline, now } = require("./waiting.js");
 
 /** @import { Feed } from "./feed.js" */
 /** @import { FeedMember, Grant, RequestOptions } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
 const leaderGrace = "2s";
@@ -67,19 +68,19 @@ class LockFile {
 
 	/**
 	 * Opens the file and waits for its lock. The caller must close it even if this fails.
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 */
-	async lock(signal) {
+	async lock(stop) {
 		const { shared, timeout } = this.#options;
 		if (this.#feed.isOpen) this.#tag = this.#feed.join(this);
 		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
 		const flags = shared ? "r" : "r+";
-		this.#descriptor = await Descriptor.open(pool, { path: this.#alias(), flags, signal });
+		this.#descriptor = await Descriptor.open(pool, { path: this.#alias(), flags, stop });
 
-		await this.#awaitOutcome(signal);
+		await this.#awaitOutcome(stop);
 		if (this.#failure) throw this.#failure;
 		if (this.#valueSize === undefined) {
-			await this.#pollForGrant(signal);
+			await this.#pollForGrant(stop);
 		} else if (this.#valueSize > 0) {
 			await this.#readValue();
 		}
@@ -180,16 +181,16 @@ class LockFile {
 
 	/**
 	 * Waits until the feed has reported a grant or a failure, or has ended.
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 */
-	async #awaitOutcome(signal) {
+	async #awaitOutcome(stop) {
 		if (this.#feed.isOpen && this.#valueSize === undefined && !this.#failure) {
 			await new Promise((/** @type {(result: void) => void} */ resolve) => {
 				this.#wake = resolve;
-				onAbort(signal, resolve);
+				stop.onCancel(() => resolve());
 			});
 		}
-		signal.throwIfAborted();
+		stop.throwIfCanceled();
 	}
 
 	async #readValue() {
@@ -206,8 +207,8 @@ class LockFile {
 		}
 	}
 
-	/** @param {AbortSignal} signal */
-	async #pollForGrant(signal) {
+	/** @param {Cancellation} stop */
+	async #pollForGrant(stop) {
 		const beganAt = now();
 		for (;;) {
 			try {
@@ -217,7 +218,7 @@ class LockFile {
 				const isWaiting = codeOf(error) === "EAGAIN" && this.#options.timeout > 0;
 				if (!isWaiting) throw error;
 			}
-			await pause(Math.min((now() - beganAt) / 8, maxGrantPoll), signal);
+			await stop.pause(Math.min((now() - beganAt) / 8, maxGrantPoll));
 		}
 		if (!this.#options.shared) {
 			this.token = await pools.requests.run("readToken", this.#fd, this.path);

@@ -14,7 +14,15 @@ const {
 const { FakeDirectory } = require("./fake.js");
 const { keyName, sortedNames } = require("./keys.js");
 const { Lock, LockSet } = require("./lock.js");
-const { keepAlive, maxDelay, onAbort, outagePause, pause, startTimeout } = require("./waiting.js");
+const {
+	Cancellation,
+	keepAlive,
+	maxDelay,
+	onAbort,
+	outagePause,
+	pause,
+	startTimeout,
+} = require("./waiting.js");
 
 /** @import * as api from "../index.js" */
 /** @import { Grant, LockSource, RequestOptions } from "./types.js" */
@@ -135,25 +143,27 @@ class Locks {
 		signal?.throwIfAborted();
 		/** @type {Map<string, Lock>} */
 		const locks = new Map();
-		const stop = new AbortController();
-		const cleanups = [onAbort(signal, () => stop.abort(signal?.reason)), keepAlive()];
+		const stop = new Cancellation();
+		const cleanups = [onAbort(signal, () => stop.cancel(signal?.reason)), keepAlive()];
 		let path = this.#source.path;
 		try {
 			const starting = this.#source.start();
 			if (starting) await starting;
 			if (options.timeout < Infinity) {
 				const isTryLock = options.timeout === 0;
-				const expire = () => stop.abort(systemError(isTryLock ? "EIO" : "ETIMEDOUT", path));
+				const expire = () => stop.cancel(systemError(isTryLock ? "EIO" : "ETIMEDOUT", path));
 				cleanups.push(startTimeout(isTryLock ? maxTryLockTime : options.timeout, expire));
 			}
 			for (const name of names) {
 				path = `${this.#source.path}/${name}`;
-				const grant = await this.#request(path, options, stop.signal);
+				const grant = await this.#request(path, options, stop);
 				const lock = new Lock(grant, { shared: options.shared, signal });
 				locks.set(name, lock);
-				cleanups.push(onAbort(lock.signal, () => stop.abort(lock.signal.reason)));
+				lock.signal.throwIfAborted();
+				const hasMoreKeys = locks.size < names.length;
+				if (hasMoreKeys) cleanups.push(onAbort(lock.signal, () => stop.cancel(lock.signal.reason)));
 			}
-			stop.signal.throwIfAborted();
+			stop.throwIfCanceled();
 			return locks;
 		} catch (error) {
 			await Promise.allSettled(Array.from(locks.values(), (lock) => lock.release()));
@@ -164,21 +174,21 @@ class Locks {
 	}
 
 	/**
-	 * Rejects as soon as the signal aborts. A file call cannot be canceled, so the request may still
+	 * Rejects as soon as the request is canceled. A file call cannot be canceled, so the request may still
 	 * be granted afterward, and is then released.
 	 * @param {string} path
 	 * @param {RequestOptions} options
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 * @returns {Promise<Grant>}
 	 */
-	#request(path, options, signal) {
+	#request(path, options, stop) {
 		return new Promise((resolve, reject) => {
-			signal.throwIfAborted();
-			onAbort(signal, () => reject(signal.reason));
-			const request = () => this.#source.request(path, options, signal);
+			stop.throwIfCanceled();
+			stop.onCancel(reject);
+			const request = () => this.#source.request(path, options, stop);
 			const isTryLock = options.timeout === 0;
-			const granted = isTryLock ? request() : this.#turns.run(path, request, signal);
-			granted.then((grant) => (signal.aborted ? grant.close() : resolve(grant))).catch(reject);
+			const granted = isTryLock ? request() : this.#turns.run(path, request, stop);
+			granted.then((grant) => (stop.isCanceled ? grant.close() : resolve(grant))).catch(reject);
 		});
 	}
 }
@@ -208,15 +218,15 @@ class Turns {
 	/**
 	 * @param {string} path
 	 * @param {() => Promise<Grant>} request
-	 * @param {AbortSignal} signal
+	 * @param {Cancellation} stop
 	 */
-	async run(path, request, signal) {
+	async run(path, request, stop) {
 		const waiters = this.#waiters.get(path) ?? new Set();
 		if (this.#waiters.has(path)) {
 			await new Promise((start, reject) => {
 				waiters.add(start);
-				onAbort(signal, () => {
-					if (waiters.delete(start)) reject(signal.reason);
+				stop.onCancel((reason) => {
+					if (waiters.delete(start)) reject(reason);
 				});
 			});
 		}

@@ -9,9 +9,9 @@ const { setTimeout } = require("node:timers");
 const { isMainThread, Worker } = require("node:worker_threads");
 
 const { threadSource } = require("./thread-source.js");
-const { onAbort } = require("./waiting.js");
 
 /** @import { Call, FeedReport } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
 
 /**
  * @typedef {object} Job
@@ -143,14 +143,14 @@ class Pool {
 
 	/**
 	 * @param {Job} job
-	 * @param {AbortSignal} [signal] drops the job, unless a thread has it already
+	 * @param {Cancellation} [stop] drops the job, unless a thread has it already
 	 */
-	submit(job, signal) {
+	submit(job, stop) {
 		this.#queue.add(job);
 		this.dispatch();
 		if (!this.#queue.has(job)) return;
-		onAbort(signal, () => {
-			if (this.#queue.delete(job)) job.reject(signal?.reason);
+		stop?.onCancel((reason) => {
+			if (this.#queue.delete(job)) job.reject(reason);
 		});
 	}
 
@@ -239,10 +239,10 @@ class Descriptor {
 
 	/**
 	 * @param {Pool} pool
-	 * @param {{path: string, flags: string, signal: AbortSignal}} request
+	 * @param {{path: string, flags: string, stop: Cancellation}} request
 	 * @returns {Promise<Descriptor>}
 	 */
-	static open(pool, { path, flags, signal }) {
+	static open(pool, { path, flags, stop }) {
 		return new Promise((resolve, reject) => {
 			/** @type {Job} */
 			const job = {
@@ -250,7 +250,7 @@ class Descriptor {
 				resolve: (fd, thread) => resolve(new Descriptor(fd, thread)),
 				reject,
 			};
-			pool.submit(job, signal);
+			pool.submit(job, stop);
 		});
 	}
 

@@ -1,5 +1,7 @@
 // The types that the package's modules share. The public ones are in ../index.d.ts.
 
+import type { Cancellation } from "./waiting.js";
+
 /** The options of a request. Times are in milliseconds, and Infinity means no limit. */
 export interface RequestOptions {
 	shared: boolean;
@@ -13,8 +15,8 @@ export interface LockSource {
 	readonly path: string;
 	/** Does the one-time work that should not count toward a timeout. */
 	start(): Promise<unknown> | undefined;
-	/** Waits for a lock. After an abort, it may take a while to reject, or may still succeed. */
-	request(path: string, options: RequestOptions, signal: AbortSignal): Promise<Grant>;
+	/** Waits for a lock. Once canceled, it may take a while to reject, or may still succeed. */
+	request(path: string, options: RequestOptions, stop: Cancellation): Promise<Grant>;
 }
 
 /** A lock that a LockSource has granted. Calls to commit and close must not overlap. */

@@ -27,6 +27,54 @@ function onAbort(signal, listener) {
 }
 
 /**
+ * Cancels the steps of one request. An AbortSignal would do, but its listeners cost tens of
+ * microseconds each, which is a large part of an uncontended lock.
+ */
+class Cancellation {
+	isCanceled = false;
+	/** @type {unknown} */
+	#reason;
+	/** @type {Set<(reason: unknown) => void>} */
+	#listeners = new Set();
+
+	/** @param {unknown} reason */
+	cancel(reason) {
+		if (this.isCanceled) return;
+		this.isCanceled = true;
+		this.#reason = reason;
+		for (const listener of this.#listeners) listener(reason);
+	}
+
+	/**
+	 * Returns a function that stops listening.
+	 * @param {(reason: unknown) => void} listener
+	 */
+	onCancel(listener) {
+		if (this.isCanceled) listener(this.#reason);
+		else this.#listeners.add(listener);
+		return () => this.#listeners.delete(listener);
+	}
+
+	throwIfCanceled() {
+		if (this.isCanceled) throw this.#reason;
+	}
+
+	/**
+	 * Sleeps, or rejects once the request is canceled.
+	 * @param {number} ms
+	 */
+	async pause(ms) {
+		let stopListening = () => {};
+		await new Promise((resume) => {
+			timers.setTimeout(resume, ms).unref();
+			stopListening = this.onCancel(resume);
+		});
+		stopListening();
+		this.throwIfCanceled();
+	}
+}
+
+/**
  * Sleeps, or rejects with the signal's reason.
  * @param {number} ms
  * @param {AbortSignal | undefined} signal
@@ -132,4 +180,14 @@ class Deadline {
 	}
 }
 
-module.exports = { Deadline, keepAlive, maxDelay, now, onAbort, outagePause, pause, startTimeout };
+module.exports = {
+	Cancellation,
+	Deadline,
+	keepAlive,
+	maxDelay,
+	now,
+	onAbort,
+	outagePause,
+	pause,
+	startTimeout,
+};
