@@ -14,11 +14,14 @@ const { keepAlive, onAbort } = require("./waiting.js");
  */
 const asyncDispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
 
-/** @implements {api.Lock} */
+/**
+ * Its members are own properties and bound functions, because applications take a lock apart, as in
+ * ({ setValue, ...rest }) => ….
+ * @implements {api.Lock}
+ */
 class Lock {
 	#grant;
 	#isShared;
-	#value;
 	#controller = new AbortController();
 	signal = this.#controller.signal;
 	#stopListening;
@@ -37,28 +40,13 @@ class Lock {
 	constructor(grant, { shared, signal }) {
 		this.#grant = grant;
 		this.#isShared = shared;
-		this.#value = grant.value;
+		this.value = grant.value;
+		this.token = 0n;
+		if (!shared) this.#setToken(grant.token);
 		this.#stopListening = onAbort(signal, () => this.#controller.abort(signal?.reason));
 		grant.onChange = () => this.#signalLoss();
 		this.#signalLoss();
 	}
-
-	get token() {
-		const { path, token } = this.#grant;
-		if (this.#isShared) return 0n;
-		if (token === undefined) {
-			throw new LockError(
-				`${path}: the token needs a daemon in the host's PID namespace, or lockfs 0.8`,
-			);
-		}
-		return token;
-	}
-
-	get value() {
-		return this.#value;
-	}
-
-	// The methods are bound, because applications take them apart: ({ setValue }) => …
 
 	/** @param {string | Uint8Array} value */
 	setValue = async (value) => {
@@ -80,6 +68,20 @@ class Lock {
 		return this.release();
 	}
 
+	/** @param {bigint | undefined} token */
+	#setToken(token) {
+		if (token !== undefined) {
+			this.token = token;
+			return;
+		}
+		const problem = "the token needs a daemon in the host's PID namespace, or lockfs 0.8";
+		Object.defineProperty(this, "token", {
+			get: () => {
+				throw new LockError(`${this.#grant.path}: ${problem}`);
+			},
+		});
+	}
+
 	/** @param {Buffer} value */
 	async #commit(value) {
 		this.#signalLoss();
@@ -89,7 +91,7 @@ class Lock {
 		} catch (error) {
 			throw this.#grant.isLost ? this.#loss : explain(error, this.#grant.path);
 		}
-		this.#value = value;
+		this.value = value;
 	}
 
 	async #close() {

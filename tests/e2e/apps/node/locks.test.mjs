@@ -220,7 +220,8 @@ function contract(it) {
 		await keeper.usingAll(["b", 7, "7"], async ({ get }) => {
 			assert.deepEqual([await isFree(keeper, 7), await isFree(keeper, "b")], [false, false]);
 			assert.ok(get(7).token > earlier);
-			const { setValue } = get("b");
+			const { setValue, ...rest } = get("b");
+			assert.ok(rest.token > 0n);
 			await setValue("of b");
 			assert.throws(() => get("c"), RangeError);
 		});
