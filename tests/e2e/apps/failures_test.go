@@ -91,6 +91,11 @@ func TestPartition(t *testing.T) {
 	withTimeout.expect("ready")
 	tryLocks.expect("ready")
 	successors := startClients(t, majority, "lock $M/orders $L 600 / /")
+	shell.MustRun("$BIN hold -q $M/orders/busy")
+	earlyWaiters := startClients(t, isolated, "lock $M/orders busy 600 / /")
+	lateWaiters := startClients(t, isolated, "lock $M/orders busy 1 $T/lost /")
+	earlyWaiters.expect("ready")
+	lateWaiters.expect("ready")
 
 	c.Network.CutLink(1)
 	shell.MustRun("touch $T/cut")
@@ -101,11 +106,14 @@ func TestPartition(t *testing.T) {
 	tryLocks.expect("ready", "DisconnectedError")
 	tryLocksOfExisting.expect("ready", "DisconnectedError")
 	successors.expect("ready", "held", "released")
+	lateWaiters.expect("ready", "LockTimeoutError")
 	startClients(t, isolated, "lock $M/new $L 0 / /").expect("DisconnectedError")
 
 	c.Network.RestoreLink(1)
 	leaders.expect("ready", "leader", "deposed", "leader")
 	patient.expect("ready", "held", "released")
+	shell.MustRun("$BIN hold --release $M/orders/busy")
+	earlyWaiters.expect("ready", "held", "released")
 }
 
 // TestStoppedDaemonLosesItsLocks pauses a daemon with SIGSTOP, and checks that its clients notice
@@ -170,8 +178,7 @@ func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 }
 
 // TestDaemonInAnotherPIDNamespace checks that all clients can take locks when the daemon cannot see
-// their processes. All but the Node.js client must also get the fencing token. That client reads
-// the token through an alias, and the daemon can serve such a read only if it can see the process.
+// their processes. They must also get the fencing token.
 func TestDaemonInAnotherPIDNamespace(t *testing.T) {
 	t.Parallel()
 	prefix := strings.Fields("setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child")
@@ -183,9 +190,6 @@ func TestDaemonInAnotherPIDNamespace(t *testing.T) {
 	enter := fmt.Sprintf("nsenter --mount=/proc/%d/ns/mnt unshare --mount-proc ", d.PID())
 	for _, l := range languages(t) {
 		shell.MustRun(enter + l.client + " lock $M/orders a 60 / /")
-		r := shell.Run(fmt.Sprintf("%s%s contend $M/orders %s/keys %[3]s 1", enter, l.client, dir))
-		if isRefused := strings.Contains(r.Out, "the token needs a daemon in the host's PID namespace"); isRefused != (l.name == "node") || isRefused != (r.Code != 0) {
-			t.Errorf("%s exited with %d after reading its token:\n%s", l.name, r.Code, r.Out)
-		}
+		shell.MustRun(fmt.Sprintf("%s%s contend $M/orders %s/keys %[3]s 1", enter, l.client, dir))
 	}
 }
