@@ -1,11 +1,14 @@
 // Command services benchmarks lockfs against other lock services, on one machine and in a single
-// run. Start it with make bench-peers. It has three parts, of which the first is "loopback":
+// run. Start it with make bench-peers. It has four parts, of which the first is "loopback":
 //
 //	services ─► three lockfs daemons (real mounts), etcd, ZooKeeper, Redis, Consul if installed:
 //	            on loopback, with fsync
 //	      ─► the workloads of `lockfs bench` (cmd/bench/load), with each round run on every
 //	         service in turn
 //	      ─► results.json, table.md, ratios.svg
+//
+// The "packages" part compares the Go, Python and Node.js packages with the bare alias, and writes
+// packages.md.
 //
 // The other two parts add latency, using proxies between the servers of lockfs, etcd and ZooKeeper:
 //

@@ -23,6 +23,7 @@ func init() { runtime.LockOSThread() } // see startServer and delaySyncs
 
 type options struct {
 	bin, dir, out   string
+	checkout        string
 	only, workloads string
 	parts           string
 	roundTrip, idle time.Duration
@@ -45,6 +46,12 @@ func main() {
 				log.Fatal(err)
 			}
 			return
+		case "alias-client", "package-client":
+			runtime.UnlockOSThread()
+			if err := runKeyClient(os.Args[2:], os.Args[1] == "alias-client"); err != nil {
+				log.Fatal(err)
+			}
+			return
 		case "worker":
 			runtime.UnlockOSThread()
 			load.PrepareProcess()
@@ -58,10 +65,11 @@ func main() {
 	var o options
 	short := flag.Bool("short", false, "small and quick: whether it works, not what it costs")
 	flag.StringVar(&o.bin, "bin", ".", "`DIR` of the programs lockfs and loopback")
+	flag.StringVar(&o.checkout, "checkout", ".", "`DIR` of the lockfs source, for the Python and Node.js packages")
 	flag.StringVar(&o.dir, "dir", ".", "`DIR` for the servers' data, on a real disk; a directory is made there and removed")
 	flag.StringVar(&o.out, "out", ".", "`DIR` for the results")
 	flag.StringVar(&o.only, "only", "", "measure these `SERVICES`, separated by commas")
-	flag.StringVar(&o.parts, "parts", "loopback,trips,network", "measure these `PARTS`, separated by commas")
+	flag.StringVar(&o.parts, "parts", "loopback,packages,trips,network", "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
 	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,W9,flock,kept,sure,mixed", "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
@@ -112,13 +120,16 @@ const (
 func (o options) measureParts(ctx context.Context) (err error) {
 	parts := strings.Split(o.parts, ",")
 	for _, part := range parts {
-		if !slices.Contains([]string{"loopback", "trips", "network"}, part) {
-			return fmt.Errorf("%q is no part: there are loopback, trips and network", part)
+		if !slices.Contains([]string{"loopback", "packages", "trips", "network"}, part) {
+			return fmt.Errorf("%q is no part: there are loopback, packages, trips and network", part)
 		}
 	}
 
 	if slices.Contains(parts, "loopback") {
 		err = o.measureWorkloads(ctx, services(o.bin))
+	}
+	if err == nil && slices.Contains(parts, "packages") {
+		err = o.measurePackages(ctx)
 	}
 	if err == nil && slices.Contains(parts, "trips") {
 		err = o.measureRoundTrips(ctx)

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # make bench-peers: compares lockfs with other lock services (see doc.go). It installs them, which
 # needs root on Debian, builds everything, and writes the results to build/peers. Example arguments:
-# -short, -parts loopback,trips,network, -only SERVICE,…, -workloads W1,W3, -rounds N, -for 2s,
-# -limit 40m.
+# -short, -parts loopback,packages,trips,network, -only SERVICE,…, -workloads W1,W3, -rounds N,
+# -for 2s, -limit 40m.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 top=$here/../../..
@@ -34,7 +34,7 @@ go vet "${go[@]}" . && go test "${go[@]}" . && go build "${go[@]}" -o "$out/peer
 
 # peers stops its servers and unmounts, even after SIGINT or SIGTERM. After SIGKILL, its children
 # die with it, but the mounts and data directories are left for this script to remove.
-"$out/peers" -bin "$out" -dir "$out" -out "$out" "$@" &
+"$out/peers" -checkout "$top" -bin "$out" -dir "$out" -out "$out" "$@" &
 peers=$!
 trap 'kill -TERM $peers 2>/dev/null' INT TERM
 clear() {

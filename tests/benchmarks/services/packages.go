@@ -1,0 +1,171 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A packageClient is a program that locks keys in a loop. Its arguments are
+//
+//	DIR KEY TASKS SECONDS
+//
+// It prints "ready" and waits for the end of its input. Each of its tasks then locks KEY, or a new
+// key every time if KEY is empty. After SECONDS, it prints how many locks they took.
+type packageClient struct {
+	name    string
+	command []string
+}
+
+type packageWorkload struct {
+	name             string
+	key              string
+	processes, tasks int
+}
+
+var packageWorkloads = []packageWorkload{
+	{name: "new keys, one at a time", processes: 1, tasks: 1},
+	{name: "new keys, 32 at a time", processes: 1, tasks: 32},
+	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
+}
+
+// packageClients returns the clients that this machine can run. The first is the baseline.
+func (o options) packageClients() []packageClient {
+	sources := filepath.Join(o.checkout, "tests/benchmarks/services/clients")
+	clients := []packageClient{
+		{"bare alias", []string{"/proc/self/exe", "alias-client"}},
+		{"Go", []string{"/proc/self/exe", "package-client"}},
+		{"Python", []string{"python3", "-B", filepath.Join(sources, "keys.py")}},
+		{"Node.js", []string{"node", filepath.Join(sources, "keys.cjs")}},
+	}
+	return slices.DeleteFunc(clients, func(c packageClient) bool {
+		_, err := exec.LookPath(c.command[0])
+		if err != nil {
+			log.Printf("%s is left out: %v", c.name, err)
+		}
+		return err != nil
+	})
+}
+
+// measurePackages compares the three packages with the alias that they wrap, and writes the results
+// to packages.md.
+func (o options) measurePackages(ctx context.Context) error {
+	cluster := lockfsService(filepath.Join(o.bin, "lockfs"), topology{voters: nodeCount})
+	return o.withServices(ctx, []*service{cluster}, func(running []*service) error {
+		if len(running) == 0 { // -only excludes lockfs
+			return nil
+		}
+
+		clients := o.packageClients()
+		text := "Locks per second, and their share of the bare alias's rate.\n\n| workload |"
+		for _, c := range clients {
+			text += " " + c.name + " |"
+		}
+		text += "\n|---|" + strings.Repeat("--:|", len(clients)) + "\n"
+
+		for _, w := range packageWorkloads {
+			rates, err := o.medianRates(ctx, cluster, w, clients)
+			if err != nil {
+				return err
+			}
+			text += fmt.Sprintf("| %s | %s |", w.name, formatNumber(rates[0]))
+			for _, rate := range rates[1:] {
+				text += fmt.Sprintf(" %s (%.2f) |", formatNumber(rate), rate/rates[0])
+			}
+			text += "\n"
+		}
+		fmt.Print(text)
+		return os.WriteFile(filepath.Join(o.out, "packages.md"), []byte(text), 0o644)
+	})
+}
+
+// medianRates returns each client's locks per second. Every round starts with a different client.
+func (o options) medianRates(ctx context.Context, cluster *service, w packageWorkload, clients []packageClient) ([]float64, error) {
+	rounds := make([][]float64, len(clients))
+	for round := range max(o.rounds, 1) {
+		for turn := range clients {
+			i := (turn + round) % len(clients)
+			if err := waitUntilIdle(ctx, o.idle); err != nil {
+				return nil, err
+			}
+			rate, err := o.measureClient(ctx, cluster, w, clients[i])
+			if err != nil {
+				return nil, fmt.Errorf("%s, %s: %w", clients[i].name, w.name, err)
+			}
+			rounds[i] = append(rounds[i], rate)
+		}
+	}
+
+	var medians []float64
+	for _, rates := range rounds {
+		slices.Sort(rates)
+		medians = append(medians, rates[len(rates)/2])
+	}
+	return medians, nil
+}
+
+// measureClient runs one round. The processes are spread over the hosts, beginning with the second,
+// which is normally a follower.
+func (o options) measureClient(ctx context.Context, cluster *service, w packageWorkload, c packageClient) (rate float64, err error) {
+	ctx, cancel := context.WithTimeout(ctx, o.duration+5*time.Minute)
+	defer cancel()
+	input, start, err := os.Pipe()
+	if err != nil {
+		return 0, err
+	}
+	var processes []*exec.Cmd
+	defer func() {
+		_ = input.Close()
+		_ = start.Close()
+		for _, p := range processes {
+			err = errors.Join(err, p.Wait())
+		}
+	}()
+
+	var outputs []*bufio.Reader
+	for i := range w.processes {
+		address := cluster.addresses[(i+1)%len(cluster.addresses)]
+		dir := filepath.Join(strings.TrimPrefix(address, "open:"), "keys")
+		p := exec.CommandContext(ctx, c.command[0], c.command[1:]...)
+		p.Args = append(p.Args, dir, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()))
+		p.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(o.checkout, "fs/python"))
+		p.Stdin = input
+		p.Stderr = os.Stderr
+		pipe, err := p.StdoutPipe()
+		if err != nil {
+			return 0, err
+		}
+		if err := p.Start(); err != nil {
+			return 0, err
+		}
+		processes = append(processes, p)
+
+		output := bufio.NewReader(pipe)
+		if _, err := output.ReadString('\n'); err != nil {
+			return 0, fmt.Errorf("wait until the client is ready: %w", err)
+		}
+		outputs = append(outputs, output)
+	}
+
+	began := time.Now()
+	if err := start.Close(); err != nil {
+		return 0, err
+	}
+	total := 0
+	for _, output := range outputs {
+		var locks int
+		if _, err := fmt.Fscanln(output, &locks); err != nil {
+			return 0, fmt.Errorf("read the client's result: %w", err)
+		}
+		total += locks
+	}
+	return float64(total) / time.Since(began).Seconds(), nil
+}
