@@ -45,7 +45,7 @@ func goProgram(args []string) int {
 		return refused
 	case errors.Is(err, client.ErrDisconnected), errors.Is(err, client.ErrNotMounted):
 		return unavailable
-	case errors.Is(err, syscall.ENOLCK): // the daemon is stopping
+	case errors.Is(err, syscall.ENOLCK) && flags.Arg(0) != "key": // the daemon is stopping
 		return unavailable
 	case errors.Is(err, syscall.ENOENT) && flags.Arg(0) != "key": // the directory disappeared with the mount
 		return unavailable

@@ -2,10 +2,12 @@ package waiting
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -20,6 +22,7 @@ const (
 // A way is one method of taking a lock, written as shell scripts. The scripts can use these
 // variables:
 //   - $F is the lock's path.
+//   - $HERE is this package's directory.
 //   - $W is the timeout flag.
 //   - $GATE is a script that blocks until it is time to make the request.
 //   - $OUTAGE is "true" if no lock at all can be granted during the test, and "false" otherwise.
@@ -38,9 +41,11 @@ var ways = []way{
 	// On an overloaded machine, merely opening the file can take longer than the timeout.
 	{name: "once-per", command: `eval $GATE; while $BIN run $W --once-per month $F true; code=$?; [ $code = 74 ] && ! $OUTAGE; do :; done; (exit $code)`},
 	{name: "max-outage", command: "eval $GATE; $BIN run $W --max-outage 1m $F true"},
-	{name: "go-lock", command: "eval $GATE; $C go $W lock $F"},
-	{name: "go-slot", command: "eval $GATE; $C go $W slot $F", prepare: "$BIN run --slots 1 $F true", file: "/1"},
-	{name: "go-key", command: "$C go $W key $F"},
+	{name: "package-go-lock", command: "eval $GATE; $C go $W lock $F"},
+	{name: "package-go-slot", command: "eval $GATE; $C go $W slot $F", prepare: "$BIN run --slots 1 $F true", file: "/1"},
+	{name: "package-go-key", command: "$C go $W key $F"},
+	{name: "package-python", command: "PYTHONPATH=$HERE/../../../fs/python python3 -B $HERE/testdata/lock_key.py $W $F"},
+	{name: "package-node", command: "node $HERE/testdata/lock_key.cjs $W $F"},
 }
 
 // The timeout flags that a request can have. The test delays each grant for longer than the short
@@ -83,7 +88,7 @@ var conditions = []condition{
 			// cron must report a job that could not run anywhere, even with -E 0.
 			{"once-per", "during", short}: noQuorum, {"once-per", "during", try}: noQuorum,
 			{"hold", "during", short}: noQuorum, {"hold", "during", try}: noQuorum,
-			{"go", "during", try}: unavailable,
+			{"package", "during", try}: unavailable,
 		},
 	},
 	{
@@ -105,11 +110,11 @@ var conditions = []condition{
 // withoutDaemon overrides the expected exit codes for tests in which the daemon goes down:
 //   - Requests fail if they are made while the daemon is down.
 //   - However, --once-per with a long -w waits, because it is meant for jobs that start during boot.
-//   - The Go client's earlier requests fail too. Unlike `lockfs run`, that client does not retry.
+//   - The packages' earlier requests fail too. Unlike `lockfs run`, they do not retry.
 var withoutDaemon = map[exception]int{
 	{"", "during", none}: unavailable, {"", "during", long}: unavailable,
 	{"", "during", short}: unavailable, {"", "during", try}: unavailable,
-	{"go", "before", none}: unavailable, {"go", "before", long}: unavailable,
+	{"package", "before", none}: unavailable, {"package", "before", long}: unavailable,
 	{"once-per", "during", long}: granted,
 }
 
@@ -143,6 +148,7 @@ func (r request) check(t *testing.T) {
 }
 
 func TestEveryWayWaitsAlike(t *testing.T) {
+	fixture.NeedPrograms(t, "python3", "node")
 	for _, c := range conditions {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -163,12 +169,14 @@ func (c condition) test(t *testing.T) {
 		options.Args = func(int, string) []string { return []string{"--op-timeout", "10m"} }
 	}
 
+	here, err := os.Getwd()
+	fixture.Must(t, err)
 	cluster := harness.StartCluster(t, options)
 	sh := cluster.Hosts[0].Shell(t)
 	sh.MustRun("mkdir $M/d; exec 9>$T/gate; flock 9")
 	gates := map[string]string{"before": "true", "during": "echo >>$T/arrivals; flock -s $T/gate true"}
 	start := func(w way, when, limit, path string) request {
-		script := fmt.Sprintf("export F=$M/%s W='%s' GATE='%s' OUTAGE=%v; %s", path, limit, gates[when], c.isOutage, w.command)
+		script := fmt.Sprintf("export HERE='%s' F=$M/%s W='%s' GATE='%s' OUTAGE=%v; %s", here, path, limit, gates[when], c.isOutage, w.command)
 		return request{fmt.Sprintf("%s [%s] %s", w.name, limit, when), c.want(w.name, when, limit), cluster.Hosts[0].Shell(t).Start(script)}
 	}
 
