@@ -42,6 +42,15 @@ func countByFlock(p *process) error {
 	})
 }
 
+// countByHeldAlias locks and reads the counter through one descriptor, and writes it through another.
+func countByHeldAlias(p *process) error {
+	return withFile(p.lockPath()+"@ex", unix.O_RDONLY, func(lock int) error {
+		return withFile(p.lockPath()+"@pw,held", unix.O_WRONLY, func(writer int) error {
+			return copyPlusOne(lock, writer)
+		})
+	})
+}
+
 // countByMapping increments the counter through a shared mapping, and relies on the unlock to
 // commit it.
 func countByMapping(p *process) error {

@@ -34,6 +34,7 @@ var works = []work{
 	{name: "open", step: countByOpen},
 	{name: "try", step: countByTry, rest: restTime},
 	{name: "flock", step: countByFlock},
+	{name: "held", step: countByHeldAlias},
 	{name: "fcntl", step: countByRange(unix.F_SETLKW)},
 	{name: "ofd", step: countByRange(unix.F_OFD_SETLKW)},
 	{name: "mapped", step: countByMapping},
@@ -148,19 +149,22 @@ func nextCount(value []byte) ([]byte, error) {
 }
 
 // addOne increments the counter in a locked file and commits it.
-func addOne(fd int) error {
+func addOne(fd int) error { return copyPlusOne(fd, fd) }
+
+// copyPlusOne is like addOne, with separate descriptors for reading and writing.
+func copyPlusOne(reader, writer int) error {
 	value := make([]byte, 64)
-	n, err := unix.Pread(fd, value, 0)
+	n, err := unix.Pread(reader, value, 0)
 	if err != nil {
 		return os.NewSyscallError("read", err)
 	}
 	if value, err = nextCount(value[:n]); err != nil {
 		return err
 	}
-	if _, err := unix.Pwrite(fd, value, 0); err != nil {
+	if _, err := unix.Pwrite(writer, value, 0); err != nil {
 		return os.NewSyscallError("write", err)
 	}
-	if err := unix.Fsync(fd); err != nil {
+	if err := unix.Fsync(writer); err != nil {
 		return os.NewSyscallError("fsync", err)
 	}
 	clientproc.Print("%s%s %s", storedPrefix, countFile, value)
