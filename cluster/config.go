@@ -113,7 +113,6 @@ type Config struct {
 	comparePeriod   time.Duration  // 0: comparePeriod
 	leaderTimeout   time.Duration  // 0: defaultLeaderTimeout
 	raftTimeout     time.Duration  // 0: defaultRaftTimeout
-	copyTimeout     time.Duration  // 0: oldAddressTimeout
 	fastGossip      bool           // gossip detects failures within a second or two
 	noHints         bool           // disables commit hints to followers
 

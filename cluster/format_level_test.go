@@ -57,79 +57,83 @@ func TestNewClusterHasNewestLevel(t *testing.T) {
 // level until the host has replayed the log. A crash in the middle of an upgrade causes the same
 // mismatch.
 func TestHostStartsAgainWhileLevelRises(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").createOldCluster().start().ready()
-	a.hasLevel(state.FirstLevel)
-	must(t, a.Upgrade(testContext(t)))
-	a.hasLevel(state.NewestLevel)
-	a.crash()
-	a.start().ready().hasLevel(state.NewestLevel)
-	must(t, a.Snapshot())
-	a.stop()
-	a.start().ready().hasLevel(state.NewestLevel)
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").createOldCluster().start().ready()
+		a.hasLevel(state.FirstLevel)
+		must(t, a.Upgrade(testContext(t)))
+		a.hasLevel(state.NewestLevel)
+		a.crash()
+		a.start().ready().hasLevel(state.NewestLevel)
+		must(t, a.Snapshot())
+		a.stop()
+		a.start().ready().hasLevel(state.NewestLevel)
+	})
 }
 
 func TestLevelWaitsForEveryMember(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").createOldCluster().start().ready()
-	b := g.host("b", a).start().ready()
-	c := g.host("c", a).start().ready()
-	a.are("a:voter b:voter c:voter")
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").createOldCluster().start().ready()
+		b := g.host("b", a).start().ready()
+		c := g.host("c", a).start().ready()
+		a.are("a:voter b:voter c:voter")
 
-	b.stop()
-	if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer from b: start") {
-		t.Errorf("Upgrade while b is down = %v, want an error that names b", err)
-	}
-	fixture.Eventually(t, "gossip tells that b has stopped", func() bool {
-		return strings.Contains(c.FormatLevel().Obstacle, "no answer from b")
+		b.stop()
+		if err := c.Upgrade(testContext(t)); err == nil || !strings.Contains(err.Error(), "no answer from b: start") {
+			t.Errorf("Upgrade while b is down = %v, want an error that names b", err)
+		}
+		fixture.Eventually(t, "gossip tells that b has stopped", func() bool {
+			return strings.Contains(c.FormatLevel().Obstacle, "no answer from b")
+		})
+		for _, h := range []*gossiper{a, c} {
+			h.hasLevel(state.FirstLevel)
+		}
+
+		b.start().ready()
+		if f := a.QueryFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
+			t.Errorf("QueryFormatLevel = %+v, want 3 hosts, no obstacle, and the newest level in about an hour", f)
+		}
+
+		must(t, b.Upgrade(testContext(t)))
+		if level := b.replica.view().Level(); level != state.NewestLevel {
+			t.Errorf("level %d after the upgrade", level)
+		}
+		for _, h := range []*gossiper{a, b, c} {
+			h.hasLevel(state.NewestLevel)
+		}
+		must(t, c.Upgrade(testContext(t)))
 	})
-	for _, h := range []*gossiper{a, c} {
-		h.hasLevel(state.FirstLevel)
-	}
-
-	b.start().ready()
-	if f := a.QueryFormatLevel(testContext(t)); f.Obstacle != "" || f.Next != state.NewestLevel || f.Wait < 3000 || len(f.Hosts) != 3 {
-		t.Errorf("QueryFormatLevel = %+v, want 3 hosts, no obstacle, and the newest level in about an hour", f)
-	}
-
-	must(t, b.Upgrade(testContext(t)))
-	if level := b.replica.view().Level(); level != state.NewestLevel {
-		t.Errorf("level %d after the upgrade", level)
-	}
-	for _, h := range []*gossiper{a, b, c} {
-		h.hasLevel(state.NewestLevel)
-	}
-	must(t, c.Upgrade(testContext(t)))
 }
 
 func TestLeaderRaisesLevelByItself(t *testing.T) {
-	g := newGossipers(t)
-	a, b := g.host("a").createOldCluster(), (*gossiper)(nil)
-	a.config.levelRaiseDelay = 500 * time.Millisecond
-	a.start().ready()
-	b = g.host("b", a)
-	b.config.levelRaiseDelay = a.config.levelRaiseDelay
-	b.start().ready()
-	a.hasLevel(state.NewestLevel)
-	b.hasLevel(state.NewestLevel)
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b := g.host("a").createOldCluster(), (*gossiper)(nil)
+		a.config.levelRaiseDelay = 500 * time.Millisecond
+		a.start().ready()
+		b = g.host("b", a)
+		b.config.levelRaiseDelay = a.config.levelRaiseDelay
+		b.start().ready()
+		a.hasLevel(state.NewestLevel)
+		b.hasLevel(state.NewestLevel)
+	})
 }
 
 // A host that joins late learns the level from the leader's snapshot, and must record it before it
 // installs the snapshot.
 func TestLeadersSnapshotCarriesFormatLevel(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a")
-	a.config.limits = storage.DefaultLimits
-	a.config.limits.TrailingEntries = 1
-	a.start().ready().openSession()
-	must(t, a.Snapshot())
-	a.stop()
-	a.start().ready() // restart to drop compacted entries from the cache
-	b := g.host("b", a).start().ready()
-	b.hasLevel(state.NewestLevel)
-	if b.Status().Snapshots == 0 {
-		t.Error("no snapshot was sent")
-	}
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a")
+		a.config.limits = storage.DefaultLimits
+		a.config.limits.TrailingEntries = 1
+		a.start().ready().openSession()
+		must(t, a.Snapshot())
+		a.stop()
+		a.start().ready() // restart to drop compacted entries from the cache
+		b := g.host("b", a).start().ready()
+		b.hasLevel(state.NewestLevel)
+		if b.Status().Snapshots == 0 {
+			t.Error("no snapshot was sent")
+		}
+	})
 }
 
 func TestOlderProgramRefusesDirectory(t *testing.T) {

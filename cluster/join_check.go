@@ -176,7 +176,7 @@ func (c Config) checkNotClone(ctx context.Context, port *wire.Port, self Returni
 		case h.Name != c.Name && h.Address != cmp.Or(c.Advertise, c.Bind):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory belongs to the host %s at %s; if this machine is a copy of it, "+
 				"pass --reset to join as a new host; if it replaces it, pass --name %[1]s", printable(h.Name), printable(h.Address))}
-		case c.isRunningAt(ctx, port, h.Host, h.Address):
+		case isRunningAt(ctx, port, h.Host, h.Address):
 			return &kindError{ErrCopied, fmt.Sprintf("the data directory is a copy of the one on the host %s, which is running at %s; "+
 				"pass --reset to join as a new host", printable(h.Name), printable(h.Address))}
 		}

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -31,7 +30,7 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 	if !isListed || was.Address == req.Address {
 		return nil
 	}
-	if req.Host != m.id() && m.config.isRunningAt(ctx, m.roster.port, req.Host, was.Address) {
+	if req.Host != m.id() && isRunningAt(ctx, m.roster.port, req.Host, was.Address) {
 		return refusal(clusterpb.ErrorKind_INVALID, copiedHostText, was.Address)
 	}
 
@@ -52,8 +51,8 @@ func (m *membership) checkMove(ctx context.Context, req *clusterpb.AdmitRequest)
 
 // isRunningAt reports whether a daemon with the given host ID responds at the given address and
 // advertises that address as its own.
-func (c Config) isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool {
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(c.copyTimeout, oldAddressTimeout))
+func isRunningAt(ctx context.Context, port *wire.Port, id, address string) bool {
+	ctx, cancel := context.WithTimeout(ctx, oldAddressTimeout)
 	defer cancel()
 	conn, err := port.Connect(ctx, address)
 	if err != nil {

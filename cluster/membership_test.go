@@ -3,219 +3,24 @@ package cluster
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/hashicorp/raft"
-	"go.uber.org/goleak"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/lockd/state"
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/support/fixture"
-	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
-
-// gossipers is a test cluster of in-process hosts that find each other by gossip. Each host has its
-// own loopback address.
-type gossipers struct {
-	copyTimeout time.Duration // for the Config of each host
-
-	t     testing.TB
-	loop  string // common prefix of the hosts' addresses
-	used  int    // number of addresses handed out
-	hosts []*gossiper
-}
-
-// move gives a host new addresses that no host has used before.
-func (g *gossipers) move(h *gossiper) {
-	g.used++
-	ip := fmt.Sprintf("%s.%d", g.loop, g.used)
-	h.config.Bind, h.config.Gossip = fmt.Sprintf("%s:%d", ip, loopaddr.Port), fmt.Sprintf("%s:%d", ip, loopaddr.GossipPort)
-}
-
-// gossiper is one host in a test cluster that uses gossip. Its Node is nil while the host is
-// stopped.
-type gossiper struct {
-	*Node
-	all    *gossipers
-	config Config
-}
-
-func newGossipers(t testing.TB) *gossipers {
-	ignore := goleak.IgnoreCurrent()
-	// serf and memberlist do not wait for all of their goroutines, some of which sleep for seconds.
-	t.Cleanup(func() {
-		fixture.NoLeaks(t, ignore, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probe"),
-			goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).pushPullNode"))
-	})
-	g := &gossipers{t: t, loop: loopaddr.ReserveNet()}
-	t.Cleanup(func() {
-		var all sync.WaitGroup
-		for _, h := range g.hosts {
-			all.Go(h.stop)
-		}
-		all.Wait()
-	})
-	return g
-}
-
-// host returns a new host that is configured to join the given hosts, but has not been started.
-func (g *gossipers) host(name string, join ...*gossiper) *gossiper {
-	h := &gossiper{all: g}
-	h.config = Config{
-		Dir: filepath.Join(g.t.TempDir(), "data"), Name: name, Voters: 3, Version: "test",
-		Logger: fixture.Logger(g.t, func() string { return name }), fastGossip: true, copyTimeout: g.copyTimeout,
-	}
-	g.move(h)
-	for _, j := range join {
-		h.config.Join = append(h.config.Join, j.config.Gossip)
-	}
-	g.hosts = append(g.hosts, h)
-	return h
-}
-
-// start starts the host, and fails the test on error.
-func (h *gossiper) start() *gossiper {
-	h.all.t.Helper()
-	if err := h.tryStart(); err != nil {
-		h.all.t.Fatal(err)
-	}
-	return h
-}
-
-func (h *gossiper) tryStart() error {
-	n, err := Open(h.config)
-	if err != nil {
-		return err
-	}
-	if err := n.Start(newTestHost()); err != nil {
-		n.Close()
-		return err
-	}
-	h.Node = n
-	h.config.Reset = false
-	return nil
-}
-
-func (h *gossiper) stop() {
-	if h.Node == nil {
-		return
-	}
-	if err := h.Close(); err != nil {
-		h.all.t.Error(err)
-	}
-	h.Node = nil
-}
-
-// crash stops the host without announcing its departure by gossip.
-func (h *gossiper) crash() {
-	h.fail(errors.New("crashed by the test"))
-	h.stop()
-}
-
-func (h *gossiper) ready() *gossiper {
-	h.all.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	if err := h.Ready(ctx); err != nil {
-		h.all.t.Fatal(h.config.Name, ": ", err)
-	}
-	return h
-}
-
-// openSession opens a long-lived session for h. The leader never treats a host with a session as
-// failed or stopped.
-func (h *gossiper) openSession() {
-	h.all.t.Helper()
-	c := &statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: h.Name(), Nonce: uint64(time.Now().UnixNano()), Ttl: int64(time.Hour)}}}
-	insist(h.all.t, func() error { return proposeTo(h.Node, c) })
-	fixture.Eventually(h.all.t, "a session", func() bool { return h.roster.hasSession(h.id()) })
-}
-
-// endSession expires the session of a crashed host, as the leader would after its TTL.
-func (h *gossiper) endSession(of *gossiper) {
-	h.all.t.Helper()
-	for s := range h.replica.view().Sessions() {
-		if s.Host == of.config.Name {
-			end := &statepb.EndSession{Session: s.ID, RenewedIndex: s.Renewed}
-			insist(h.all.t, func() error {
-				return proposeTo(h.Node, &statepb.Command{Op: &statepb.Command_EndSession{EndSession: end}})
-			})
-		}
-	}
-}
-
-func proposeTo(n *Node, c *statepb.Command) error {
-	done := make(chan error, 1)
-	n.Propose(state.EncodeEntry([]*statepb.Command{c}), func(err error) { done <- err })
-	return <-done
-}
-
-// The are method waits until this host lists exactly the given hosts and roles, such as "a:voter
-// b:nonvoter". The leader counts as a voter.
-func (h *gossiper) are(want string) {
-	h.all.t.Helper()
-	got := ""
-	defer func() {
-		if h.all.t.Failed() {
-			h.all.t.Logf("%s has %s, and want %s", h.config.Name, got, want)
-		}
-	}()
-	fixture.Eventually(h.all.t, h.config.Name+" knows "+want, func() bool {
-		var words []string
-		for _, s := range h.Hosts() {
-			words = append(words, s.Name+":"+strings.Replace(s.Role, "leader", "voter", 1))
-		}
-		got = strings.Join(words, " ")
-		return got == want
-	})
-}
-
-// leader waits until one of the running hosts is the leader, and returns it.
-func (g *gossipers) leader() *gossiper {
-	g.t.Helper()
-	var found *gossiper
-	fixture.Eventually(g.t, "a leader", func() bool {
-		for _, h := range g.hosts {
-			if h.Node != nil {
-				if t, _ := h.replica.leadership.get(); t != nil {
-					found = h
-					return true
-				}
-			}
-		}
-		return false
-	})
-	return found
-}
-
-// three starts a cluster of three voters. Host a creates it, and hosts b and c join.
-func (g *gossipers) three() (a, b, c *gossiper) {
-	g.t.Helper()
-	a = g.host("a").start()
-	b = g.host("b", a).start()
-	c = g.host("c", a).start()
-	for _, h := range g.hosts {
-		h.ready()
-	}
-	for _, h := range g.hosts {
-		h.are("a:voter b:voter c:voter")
-	}
-	return a, b, c
-}
 
 func TestHostsJoinInAnyOrder(t *testing.T) {
 	g := newGossipers(t)
@@ -339,247 +144,254 @@ func TestInitWithoutWaitingDaemon(t *testing.T) {
 }
 
 func TestTwoClustersNeverMerge(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").start()
-	x := g.host("a", a)
-	x.config.Join = nil
-	x.start().ready()
-	a.ready()
-	x.stop()
-	// x already has a cluster, so being told to join another has no effect.
-	x.config.Join = []string{a.config.Gossip}
-	x.start().ready()
-	// w's name is taken in both clusters. It sees both, but must not introduce them to each other.
-	w := g.host("a", a, x).start()
-	fixture.Eventually(t, "w hears of both", func() bool { return len(w.roster.otherHosts()) == 2 })
-	b := g.host("b", a).start().ready()
-	a.are("a:voter b:voter")
-	x.are("a:voter")
-	for _, h := range []*gossiper{a, b} {
-		for _, m := range h.roster.otherHosts() {
-			if m.Cluster == x.Identity().Cluster {
-				t.Errorf("%s gossips with %v", h.config.Name, m)
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").start()
+		x := g.host("a", a)
+		x.config.Join = nil
+		x.start().ready()
+		a.ready()
+		x.stop()
+		// x already has a cluster, so being told to join another has no effect.
+		x.config.Join = []string{a.config.Gossip}
+		x.start().ready()
+		// w's name is taken in both clusters. It sees both, but must not introduce them to each other.
+		w := g.host("a", a, x).start()
+		fixture.Eventually(t, "w hears of both", func() bool { return len(w.roster.otherHosts()) == 2 })
+		b := g.host("b", a).start().ready()
+		a.are("a:voter b:voter")
+		x.are("a:voter")
+		for _, h := range []*gossiper{a, b} {
+			for _, m := range h.roster.otherHosts() {
+				if m.Cluster == x.Identity().Cluster {
+					t.Errorf("%s gossips with %v", h.config.Name, m)
+				}
 			}
 		}
-	}
-	if id := w.Identity(); id.Cluster != "" {
-		t.Error("w joined one of them")
-	}
-	_, err := b.roster.port.Connect(context.Background(), x.roster.book.Own)
-	if err == nil || !strings.Contains(err.Error(), "two clusters never merge") {
-		t.Errorf("Connect to the other cluster = %v, want an error that two clusters never merge", err)
-	}
+		if id := w.Identity(); id.Cluster != "" {
+			t.Error("w joined one of them")
+		}
+		_, err := b.roster.port.Connect(context.Background(), x.roster.book.Own)
+		if err == nil || !strings.Contains(err.Error(), "two clusters never merge") {
+			t.Errorf("Connect to the other cluster = %v, want an error that two clusters never merge", err)
+		}
+	})
 }
 
 func TestAddressesChange(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
 
-	// One host moves while the others are running.
-	b.stop()
-	g.move(b)
-	b.start().ready()
-	for _, h := range g.hosts {
-		fixture.Eventually(t, "the new address", func() bool {
-			s, is := h.replica.view().Host(b.id())
-			return is && s.Address == b.roster.book.Own
-		})
-	}
+		// One host moves while the others are running.
+		b.stop()
+		g.move(b)
+		b.start().ready()
+		for _, h := range g.hosts {
+			fixture.Eventually(t, "the new address", func() bool {
+				s, is := h.replica.view().Host(b.id())
+				return is && s.Address == b.roster.book.Own
+			})
+		}
 
-	// All hosts move while they are down. b and c find a through its new address in Join.
-	for _, h := range []*gossiper{c, b, a} {
-		h.stop()
-	}
-	g.move(a)
-	g.move(b)
-	g.move(c)
-	a.start()
-	b.config.Join, c.config.Join = []string{a.config.Gossip}, []string{a.config.Gossip}
-	b.start()
-	c.start()
-	for _, h := range g.hosts {
-		h.ready()
-		h.are("a:voter b:voter c:voter")
-	}
-	for _, h := range g.hosts {
-		fixture.Eventually(t, "the new addresses", func() bool {
-			for _, o := range g.hosts {
-				if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
-					return false
+		// All hosts move while they are down. b and c find a through its new address in Join.
+		for _, h := range []*gossiper{c, b, a} {
+			h.stop()
+		}
+		g.move(a)
+		g.move(b)
+		g.move(c)
+		a.start()
+		b.config.Join, c.config.Join = []string{a.config.Gossip}, []string{a.config.Gossip}
+		b.start()
+		c.start()
+		for _, h := range g.hosts {
+			h.ready()
+			h.are("a:voter b:voter c:voter")
+		}
+		for _, h := range g.hosts {
+			fixture.Eventually(t, "the new addresses", func() bool {
+				for _, o := range g.hosts {
+					if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
+						return false
+					}
 				}
-			}
-			return true
-		})
-	}
+				return true
+			})
+		}
+	})
 }
 
 // A copy of a running host's data directory is started at another address. It must be refused,
 // whether or not the original is the leader, and the original must stay a member.
 func TestACopyIsRefused(t *testing.T) {
-	g := newGossipers(t)
-	g.copyTimeout = time.Minute // on a busy machine, the original is slow to respond
-	a, b, _ := g.three()
-	b.stop()
-	first, second := g.host("copy", a), g.host("another copy", a)
-	copyDir(t, b.config.Dir, first.config.Dir)
-	copyDir(t, b.config.Dir, second.config.Dir)
-	b.start().ready()
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, _ := g.three()
+		b.stop()
+		first, second := g.host("copy", a), g.host("another copy", a)
+		copyDir(t, b.config.Dir, first.config.Dir)
+		copyDir(t, b.config.Dir, second.config.Dir)
+		b.start().ready()
 
-	refused := func(copied *gossiper) {
-		t.Helper()
-		copied.start()
-		select {
-		case <-copied.Failed():
-		case <-time.After(time.Minute):
-			t.Fatal("the clone is still running after a minute")
+		refused := func(copied *gossiper) {
+			t.Helper()
+			copied.start()
+			select {
+			case <-copied.Failed():
+			case <-time.After(time.Minute):
+				t.Fatal("the clone is still running after a minute")
+			}
+			if err := copied.Err(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "copy") {
+				t.Errorf("the clone's Err = %v, want ErrRefused that mentions the copy", err)
+			}
+			if s, _ := a.replica.view().Host(b.id()); s.Name != "b" || s.Address != b.roster.book.Own {
+				t.Errorf("host b is listed as %s at %s", s.Name, s.Address)
+			}
+			copied.stop()
+			a.are("a:voter b:voter c:voter")
 		}
-		if err := copied.Err(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "copy") {
-			t.Errorf("the clone's Err = %v, want ErrRefused that mentions the copy", err)
-		}
-		if s, _ := a.replica.view().Host(b.id()); s.Name != "b" || s.Address != b.roster.book.Own {
-			t.Errorf("host b is listed as %s at %s", s.Name, s.Address)
-		}
-		copied.stop()
-		a.are("a:voter b:voter c:voter")
-	}
 
-	refused(first)
-	fixture.Eventually(t, "b leads", func() bool {
-		if b.replica.raft.State() != raft.Leader {
-			_ = a.replica.raft.LeadershipTransferToServer(transferTimeout, raft.ServerID(b.id()))
-		}
-		return b.replica.raft.State() == raft.Leader
+		refused(first)
+		fixture.Eventually(t, "b leads", func() bool {
+			if b.replica.raft.State() != raft.Leader {
+				_ = a.replica.raft.LeadershipTransferToServer(transferTimeout, raft.ServerID(b.id()))
+			}
+			return b.replica.raft.State() == raft.Leader
+		})
+		refused(second)
 	})
-	refused(second)
 }
 
 // The host that created the cluster has no Join list. After it moves, it must find the others
 // through their saved gossip addresses.
 func TestFirstHostChangesItsAddress(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
-	for _, h := range g.hosts {
-		fixture.Eventually(t, "peers", func() bool { return len(*h.memberWatcher.peers.Load()) == 2 })
-	}
-	for _, h := range []*gossiper{a, b, c} {
-		h.stop()
-	}
-	g.move(a)
-	for _, h := range []*gossiper{b, c, a} {
-		h.start()
-	}
-	for _, h := range g.hosts {
-		h.ready()
-		h.are("a:voter b:voter c:voter")
-	}
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
+		for _, h := range g.hosts {
+			fixture.Eventually(t, "peers", func() bool { return len(*h.memberWatcher.peers.Load()) == 2 })
+		}
+		for _, h := range []*gossiper{a, b, c} {
+			h.stop()
+		}
+		g.move(a)
+		for _, h := range []*gossiper{b, c, a} {
+			h.start()
+		}
+		for _, h := range g.hosts {
+			h.ready()
+			h.are("a:voter b:voter c:voter")
+		}
+	})
 }
 
 // If two hosts swap their addresses while they are down, both must rejoin, and every host must
 // learn their new addresses.
 func TestAddressesAreSwapped(t *testing.T) {
-	g := newGossipers(t)
-	_, b, c := g.three()
-	b.stop()
-	c.stop()
-	b.config.Bind, c.config.Bind = c.config.Bind, b.config.Bind
-	b.config.Gossip, c.config.Gossip = c.config.Gossip, b.config.Gossip
-	b.start()
-	c.start()
-	for _, h := range g.hosts {
-		h.ready()
-	}
-	for _, h := range g.hosts {
-		fixture.Eventually(t, "the new addresses", func() bool {
-			for _, o := range g.hosts {
-				if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
-					return false
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		_, b, c := g.three()
+		b.stop()
+		c.stop()
+		b.config.Bind, c.config.Bind = c.config.Bind, b.config.Bind
+		b.config.Gossip, c.config.Gossip = c.config.Gossip, b.config.Gossip
+		b.start()
+		c.start()
+		for _, h := range g.hosts {
+			h.ready()
+		}
+		for _, h := range g.hosts {
+			fixture.Eventually(t, "the new addresses", func() bool {
+				for _, o := range g.hosts {
+					if s, is := h.replica.view().Host(o.id()); !is || s.Address != o.roster.book.Own {
+						return false
+					}
 				}
-			}
-			return true
-		})
-	}
+				return true
+			})
+		}
+	})
 }
 
 func TestVotersAreLimited(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
-	d := g.host("d", b).start().ready()
-	for _, h := range g.hosts {
-		h.are("a:voter b:voter c:voter d:nonvoter")
-	}
-	if d.data.IsLogOnDisk() {
-		t.Error("a host without a vote keeps its log on disk")
-	}
-	fixture.Eventually(t, "the list says so", func() bool { h, is := a.replica.view().Host(d.id()); return is && !h.Durable })
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
+		d := g.host("d", b).start().ready()
+		for _, h := range g.hosts {
+			h.are("a:voter b:voter c:voter d:nonvoter")
+		}
+		if d.data.IsLogOnDisk() {
+			t.Error("a host without a vote keeps its log on disk")
+		}
+		fixture.Eventually(t, "the list says so", func() bool { h, is := a.replica.view().Host(d.id()); return is && !h.Durable })
 
-	// When a voter leaves, the nonvoter moves its log to disk and is promoted.
-	must(t, c.Leave(testContext(t)))
-	c.stop()
-	for _, h := range []*gossiper{a, b, d} {
-		h.are("a:voter b:voter d:voter")
-	}
-	if !d.data.IsLogOnDisk() {
-		t.Error("a voter keeps its log in memory")
-	}
+		// When a voter leaves, the nonvoter moves its log to disk and is promoted.
+		must(t, c.Leave(testContext(t)))
+		c.stop()
+		for _, h := range []*gossiper{a, b, d} {
+			h.are("a:voter b:voter d:voter")
+		}
+		if !d.data.IsLogOnDisk() {
+			t.Error("a voter keeps its log in memory")
+		}
+	})
 }
 
 // TestVotersFollowPreferences checks the vote preferences. A VoteNever host must give up its vote
 // as soon as another host joins, even if it is the leader. A VotePrefer host must replace another
 // voter.
 func TestVotersFollowPreferences(t *testing.T) {
-	g := newGossipers(t)
-	laptop := g.host("a")
-	laptop.config.Vote = VoteNever
-	laptop.start().ready()
-	laptop.are("a:voter")
-	b := g.host("b", laptop).start().ready()
-	b.are("a:nonvoter b:voter")
-	c, d := g.host("c", b).start().ready(), g.host("d", b)
-	b.are("a:nonvoter b:voter c:voter")
-	d.config.Vote, d.config.Zone = VotePrefer, "rack-1"
-	d.start().ready()
-	c.are("a:nonvoter b:voter c:voter d:voter")
-	e := g.host("e", b)
-	e.config.Vote = VotePrefer
-	e.start().ready()
-	fixture.Eventually(t, "e votes instead of another", func() bool {
-		roles := make(map[string]string)
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		laptop := g.host("a")
+		laptop.config.Vote = VoteNever
+		laptop.start().ready()
+		laptop.are("a:voter")
+		b := g.host("b", laptop).start().ready()
+		b.are("a:nonvoter b:voter")
+		c, d := g.host("c", b).start().ready(), g.host("d", b)
+		b.are("a:nonvoter b:voter c:voter")
+		d.config.Vote, d.config.Zone = VotePrefer, "rack-1"
+		d.start().ready()
+		c.are("a:nonvoter b:voter c:voter d:voter")
+		e := g.host("e", b)
+		e.config.Vote = VotePrefer
+		e.start().ready()
+		fixture.Eventually(t, "e votes instead of another", func() bool {
+			roles := make(map[string]string)
+			for _, h := range e.Hosts() {
+				roles[h.Name] = h.Role
+			}
+			voters := e.roster.voters()
+			return roles["a"] == "nonvoter" && roles["d"] != "nonvoter" && roles["e"] != "nonvoter" && len(voters) == 3
+		})
 		for _, h := range e.Hosts() {
-			roles[h.Name] = h.Role
+			if h.Name == "d" && (h.Vote != VotePrefer || h.Zone != "rack-1") {
+				t.Errorf("e lists d with vote %q in zone %q, want prefer in rack-1", h.Vote, h.Zone)
+			}
 		}
-		voters := e.roster.voters()
-		return roles["a"] == "nonvoter" && roles["d"] != "nonvoter" && roles["e"] != "nonvoter" && len(voters) == 3
 	})
-	for _, h := range e.Hosts() {
-		if h.Name == "d" && (h.Vote != VotePrefer || h.Zone != "rack-1") {
-			t.Errorf("e lists d with vote %q in zone %q, want prefer in rack-1", h.Vote, h.Zone)
-		}
-	}
 }
 
 // The number of voters must follow Config.Voters when all hosts are restarted with a lower value,
 // and then with a higher one.
 func TestVotersChange(t *testing.T) {
-	g := newGossipers(t)
-	g.three()
-	for _, step := range []struct {
-		voters int
-		want   string
-	}{{1, "nonvoter nonvoter voter"}, {3, "voter voter voter"}} {
-		for _, h := range g.hosts {
-			h.stop()
-			h.config.Voters = step.voters
-			h.start().ready()
-		}
-		fixture.Eventually(t, step.want, func() bool {
-			var roles []string
-			for _, s := range g.leader().Hosts() {
-				roles = append(roles, strings.Replace(s.Role, "leader", "voter", 1))
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		g.three()
+		for _, step := range []struct {
+			voters int
+			want   string
+		}{{1, "nonvoter nonvoter voter"}, {3, "voter voter voter"}} {
+			for _, h := range g.hosts {
+				h.stop()
+				h.config.Voters = step.voters
+				h.start().ready()
 			}
-			slices.Sort(roles)
-			return strings.Join(roles, " ") == step.want
-		})
-	}
+			fixture.Eventually(t, step.want, func() bool {
+				var roles []string
+				for _, s := range g.leader().Hosts() {
+					roles = append(roles, strings.Replace(s.Role, "leader", "voter", 1))
+				}
+				slices.Sort(roles)
+				return strings.Join(roles, " ") == step.want
+			})
+		}
+	})
 }
 
 func testContext(t testing.TB) context.Context {
@@ -589,128 +401,133 @@ func testContext(t testing.TB) context.Context {
 }
 
 func TestFollowerLeaves(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
-	leader := g.leader()
-	goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
-	must(t, goes.Leave(testContext(t)))
-	if goes.Err() != nil {
-		t.Errorf("Err after Leave = %v, want nil", goes.Err())
-	}
-	goes.stop()
-	want := map[string]string{"a": "b:voter c:voter", "b": "a:voter c:voter", "c": "a:voter b:voter"}[goes.config.Name]
-	leader.are(want)
-	if err := goes.tryStart(); !errors.Is(err, ErrRemoved) || !strings.Contains(err.Error(), "--reset") {
-		t.Fatalf("start after Leave = %v, want ErrRemoved that mentions --reset", err)
-	}
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
+		leader := g.leader()
+		goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
+		must(t, goes.Leave(testContext(t)))
+		if goes.Err() != nil {
+			t.Errorf("Err after Leave = %v, want nil", goes.Err())
+		}
+		goes.stop()
+		want := map[string]string{"a": "b:voter c:voter", "b": "a:voter c:voter", "c": "a:voter b:voter"}[goes.config.Name]
+		leader.are(want)
+		if err := goes.tryStart(); !errors.Is(err, ErrRemoved) || !strings.Contains(err.Error(), "--reset") {
+			t.Fatalf("start after Leave = %v, want ErrRemoved that mentions --reset", err)
+		}
 
-	// The host comes back as a new host with the same name.
-	was := leader.Identity().Cluster
-	goes.config.Reset, goes.config.Join = true, []string{leader.config.Gossip}
-	goes.start().ready()
-	leader.are("a:voter b:voter c:voter")
-	if goes.Identity().Cluster != was {
-		t.Error("the host joined a different cluster after the reset")
-	}
-	old, err := filepath.Glob(filepath.Join(goes.config.Dir, "old-"+"*", storeName))
-	if err != nil || len(old) != 1 {
-		t.Error("the old data is not kept", old, err)
-	}
+		// The host comes back as a new host with the same name.
+		was := leader.Identity().Cluster
+		goes.config.Reset, goes.config.Join = true, []string{leader.config.Gossip}
+		goes.start().ready()
+		leader.are("a:voter b:voter c:voter")
+		if goes.Identity().Cluster != was {
+			t.Error("the host joined a different cluster after the reset")
+		}
+		old, err := filepath.Glob(filepath.Join(goes.config.Dir, "old-"+"*", storeName))
+		if err != nil || len(old) != 1 {
+			t.Error("the old data is not kept", old, err)
+		}
+	})
 }
 
 func TestLeaderLeaves(t *testing.T) {
-	g := newGossipers(t)
-	g.three()
-	leader := g.leader()
-	must(t, leader.Leave(testContext(t)))
-	leader.stop()
-	next := g.leader()
-	fixture.Eventually(t, "two are left", func() bool { return len(next.Hosts()) == 2 && len(next.roster.voters()) == 2 })
-	must(t, next.Leave(testContext(t)))
-	next.stop()
-	last := g.leader()
-	fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.roster.voters()) == 1 })
-	if err := last.Leave(testContext(t)); !errors.Is(err, errLastPermanentHost) {
-		t.Errorf("Leave on the last host = %v, want errLastPermanentHost", err)
-	}
-	last.openSession()
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		g.three()
+		leader := g.leader()
+		must(t, leader.Leave(testContext(t)))
+		leader.stop()
+		next := g.leader()
+		fixture.Eventually(t, "two are left", func() bool { return len(next.Hosts()) == 2 && len(next.roster.voters()) == 2 })
+		must(t, next.Leave(testContext(t)))
+		next.stop()
+		last := g.leader()
+		fixture.Eventually(t, "one is left", func() bool { return len(last.Hosts()) == 1 && len(last.roster.voters()) == 1 })
+		if err := last.Leave(testContext(t)); !errors.Is(err, errLastPermanentHost) {
+			t.Errorf("Leave on the last host = %v, want errLastPermanentHost", err)
+		}
+		last.openSession()
+	})
 }
 
 // The leader may close a departing host's connections before the host has received the response to
 // Leave. The host's retry is then refused with wire.Removed, which must count as success.
 func TestLeaveSurvivesLostResponse(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").start().ready()
-	b := g.host("b", a).start().ready()
-	a.are("a:voter b:voter")
-	a.mu.Lock()
-	a.removed[b.id()] = true
-	a.mu.Unlock()
-	must(t, b.Leave(testContext(t)))
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").start().ready()
+		b := g.host("b", a).start().ready()
+		a.are("a:voter b:voter")
+		a.mu.Lock()
+		a.removed[b.id()] = true
+		a.mu.Unlock()
+		must(t, b.Leave(testContext(t)))
+	})
 }
 
 // When the only voter leaves, it must first promote another host.
 func TestTheOnlyVoterLeaves(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a")
-	a.config.Voters = 1
-	a.start().ready()
-	b := g.host("b", a)
-	b.config.Voters = 1
-	b.start().ready()
-	a.are("a:voter b:nonvoter")
-	must(t, a.Leave(testContext(t)))
-	a.stop()
-	b.are("b:voter")
-	b.openSession()
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a")
+		a.config.Voters = 1
+		a.start().ready()
+		b := g.host("b", a)
+		b.config.Voters = 1
+		b.start().ready()
+		a.are("a:voter b:nonvoter")
+		must(t, a.Leave(testContext(t)))
+		a.stop()
+		b.are("b:voter")
+		b.openSession()
+	})
 }
 
 func TestRemovedByAnOperator(t *testing.T) {
-	g := newGossipers(t)
-	_, b, c := g.three()
-	leader := g.leader()
-	if leader == c {
-		b, c = c, b
-	}
-
-	// a host with a session counts as alive, however slow the machine
-	for _, h := range []*gossiper{b, c} {
-		h.openSession()
-	}
-	for _, name := range []string{c.config.Name, c.id(), b.config.Name} {
-		if err := b.RemoveHost(testContext(t), name, false); !errors.Is(err, replication.ErrAlive) {
-			t.Errorf("RemoveHost(%s) = %v, want ErrAlive", name, err)
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		_, b, c := g.three()
+		leader := g.leader()
+		if leader == c {
+			b, c = c, b
 		}
-	}
-	if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknownHost) {
-		t.Errorf("RemoveHost of an unknown name = %v, want ErrUnknownHost", err)
-	}
 
-	c.crash()
-	leader.endSession(c)
-	fixture.Eventually(t, "it counts as gone", func() bool { return leader.roster.hostState(leader.mustNamed(c.config.Name)) == StateFailed })
-	must(t, b.RemoveHost(testContext(t), c.config.Name, false))
-	for _, h := range g.hosts {
-		if h != c {
-			fixture.Eventually(t, "two are left", func() bool { return len(h.Hosts()) == 2 && len(h.roster.voters()) == 2 })
+		// a host with a session counts as alive
+		for _, h := range []*gossiper{b, c} {
+			h.openSession()
 		}
-	}
+		for _, name := range []string{c.config.Name, c.id(), b.config.Name} {
+			if err := b.RemoveHost(testContext(t), name, false); !errors.Is(err, replication.ErrAlive) {
+				t.Errorf("RemoveHost(%s) = %v, want ErrAlive", name, err)
+			}
+		}
+		if err := b.RemoveHost(testContext(t), "nobody", true); !errors.Is(err, replication.ErrUnknownHost) {
+			t.Errorf("RemoveHost of an unknown name = %v, want ErrUnknownHost", err)
+		}
 
-	// When the removed host comes back, it learns of its removal, stops, and refuses to start
-	// again.
-	c.start()
-	select {
-	case <-c.Failed():
-	case <-time.After(time.Minute):
-		t.Fatal("the removed host is still running after a minute")
-	}
-	if err := c.Err(); !errors.Is(err, ErrRemoved) {
-		t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
-	}
-	c.stop()
-	if err := c.tryStart(); !errors.Is(err, ErrRemoved) {
-		t.Errorf("start of the removed host = %v, want ErrRemoved", err)
-	}
+		c.crash()
+		leader.endSession(c)
+		fixture.Eventually(t, "it counts as gone", func() bool { return leader.roster.hostState(leader.mustNamed(c.config.Name)) == StateFailed })
+		must(t, b.RemoveHost(testContext(t), c.config.Name, false))
+		for _, h := range g.hosts {
+			if h != c {
+				fixture.Eventually(t, "two are left", func() bool { return len(h.Hosts()) == 2 && len(h.roster.voters()) == 2 })
+			}
+		}
+
+		// When the removed host comes back, it learns of its removal, stops, and refuses to start
+		// again.
+		c.start()
+		select {
+		case <-c.Failed():
+		case <-time.After(time.Minute):
+			t.Fatal("the removed host is still running after a minute")
+		}
+		if err := c.Err(); !errors.Is(err, ErrRemoved) {
+			t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
+		}
+		c.stop()
+		if err := c.tryStart(); !errors.Is(err, ErrRemoved) {
+			t.Errorf("start of the removed host = %v, want ErrRemoved", err)
+		}
+	})
 }
 
 // A host's removal is applied, but the connection breaks before the response arrives. The retry
@@ -770,140 +587,147 @@ func (h *gossiper) mustNamed(name string) string {
 
 // A host that is removed while it is running must learn of that and stop.
 func TestRemovedWhileAlive(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
-	leader := g.leader()
-	goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
-	must(t, leader.RemoveHost(testContext(t), goes.config.Name, true))
-	select {
-	case <-goes.Failed():
-	case <-time.After(time.Minute):
-		t.Fatal("the removed host is still running after a minute")
-	}
-	if err := goes.Err(); !errors.Is(err, ErrRemoved) {
-		t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
-	}
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
+		leader := g.leader()
+		goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
+		must(t, leader.RemoveHost(testContext(t), goes.config.Name, true))
+		select {
+		case <-goes.Failed():
+		case <-time.After(time.Minute):
+			t.Fatal("the removed host is still running after a minute")
+		}
+		if err := goes.Err(); !errors.Is(err, ErrRemoved) {
+			t.Errorf("the removed host's Err = %v, want ErrRemoved", err)
+		}
+	})
 }
 
 // A host was deleted from the host list, but the leader failed before removing it from the Raft
 // configuration. The next leader must finish the removal.
 func TestHalfFinishedRemovalIsCompleted(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a")
-	a.config.goneAfter = 10 * time.Millisecond
-	a.start().ready()
-	must(t, a.replica.raft.AddNonvoter("left", raft.ServerAddress(g.loop+".200:1"), 0, 0).Error())
-	fixture.Eventually(t, "it is no member", func() bool { _, is := a.roster.configuredServer("left"); return !is })
-	a.are("a:voter")
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a")
+		a.config.goneAfter = 10 * time.Millisecond
+		a.start().ready()
+		must(t, a.replica.raft.AddNonvoter("left", raft.ServerAddress(g.loop+".200:1"), 0, 0).Error())
+		fixture.Eventually(t, "it is no member", func() bool { _, is := a.roster.configuredServer("left"); return !is })
+		a.are("a:voter")
+	})
 }
 
 // With one of three voters down, neither of the others may leave, and CheckLeave must report that
 // in advance.
 func TestCheckLeaveRequiresQuorum(t *testing.T) {
-	g := newGossipers(t)
-	a, b, c := g.three()
-	fixture.Eventually(t, "all have heard of each other", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
-	c.stop()
-	if errA, errB := a.CheckLeave(), b.CheckLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
-		t.Errorf("CheckLeave right after c stopped = %v on a and %v on b, want ErrQuorum", errA, errB)
-	}
-	c.start().ready()
-	fixture.Eventually(t, "c is there", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a, b, c := g.three()
+		fixture.Eventually(t, "all have heard of each other", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
+		c.stop()
+		if errA, errB := a.CheckLeave(), b.CheckLeave(); !errors.Is(errA, replication.ErrQuorum) || !errors.Is(errB, replication.ErrQuorum) {
+			t.Errorf("CheckLeave right after c stopped = %v on a and %v on b, want ErrQuorum", errA, errB)
+		}
+		c.start().ready()
+		fixture.Eventually(t, "c is there", func() bool { return a.CheckLeave() == nil && b.CheckLeave() == nil })
+	})
 }
 
 func TestOnlyVoterMayLeaveWhileAnotherHostAnswers(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").start().ready()
-	b := g.host("b", a)
-	b.config.Vote = VoteNever
-	b.start().ready()
-	a.are("a:voter b:nonvoter")
-	fixture.Eventually(t, "a has heard of b", func() bool { return a.CheckLeave() == nil })
-	b.stop()
-	if err := a.CheckLeave(); !errors.Is(err, replication.ErrQuorum) {
-		t.Errorf("CheckLeave right after b stopped = %v, want ErrQuorum", err)
-	}
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").start().ready()
+		b := g.host("b", a)
+		b.config.Vote = VoteNever
+		b.start().ready()
+		a.are("a:voter b:nonvoter")
+		fixture.Eventually(t, "a has heard of b", func() bool { return a.CheckLeave() == nil })
+		b.stop()
+		if err := a.CheckLeave(); !errors.Is(err, replication.ErrQuorum) {
+			t.Errorf("CheckLeave right after b stopped = %v, want ErrQuorum", err)
+		}
+	})
 }
 
 func TestDeadVoterIsReplaced(t *testing.T) {
-	g := newGossipers(t)
-	newHost := func(name string, join ...*gossiper) *gossiper {
-		h := g.host(name, join...)
-		h.config.goneAfter = 2 * time.Second
-		// a host with a session does not count as gone, however slow the machine
-		h.start().ready().openSession()
-		return h
-	}
-	a := newHost("a")
-	b, c := newHost("b", a), newHost("c", a)
-	a.are("a:voter b:voter c:voter")
-	d := newHost("d", a)
-	a.are("a:voter b:voter c:voter d:nonvoter")
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		newHost := func(name string, join ...*gossiper) *gossiper {
+			h := g.host(name, join...)
+			h.config.goneAfter = 2 * time.Second
+			// a host with a session does not count as gone
+			h.start().ready().openSession()
+			return h
+		}
+		a := newHost("a")
+		b, c := newHost("b", a), newHost("c", a)
+		a.are("a:voter b:voter c:voter")
+		d := newHost("d", a)
+		a.are("a:voter b:voter c:voter d:nonvoter")
 
-	leader := g.leader()
-	goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
-	goes.crash()
-	leader.endSession(goes)
-	want := strings.Replace("a:voter b:voter c:voter d:voter", goes.config.Name+":voter", goes.config.Name+":nonvoter", 1)
-	leader.are(want)
-	if !d.data.IsLogOnDisk() {
-		t.Error("a voter keeps its log in memory")
-	}
+		leader := g.leader()
+		goes := map[*gossiper]*gossiper{a: b, b: c, c: a}[leader]
+		goes.crash()
+		leader.endSession(goes)
+		want := strings.Replace("a:voter b:voter c:voter d:voter", goes.config.Name+":voter", goes.config.Name+":nonvoter", 1)
+		leader.are(want)
+		if !d.data.IsLogOnDisk() {
+			t.Error("a voter keeps its log in memory")
+		}
 
-	goes.start().ready()
-	goes.are(want)
-	if !goes.data.IsLogOnDisk() {
-		t.Error("a log on disk went to memory")
-	}
+		goes.start().ready()
+		goes.are(want)
+		if !goes.data.IsLogOnDisk() {
+			t.Error("a log on disk went to memory")
+		}
+	})
 }
 
 func TestHostWaitsForTakenName(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").start().ready()
-	b := g.host("b", a).start().ready()
-	a.are("a:voter b:voter")
-	other := g.host("b", a).start()
-	fixture.Eventually(t, "it hears of the cluster", func() bool { return len(other.roster.otherHosts()) == 2 })
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").start().ready()
+		b := g.host("b", a).start().ready()
+		a.are("a:voter b:voter")
+		other := g.host("b", a).start()
+		fixture.Eventually(t, "it hears of the cluster", func() bool { return len(other.roster.otherHosts()) == 2 })
 
-	// A member that changes its name to one that is taken is not ready either.
-	b.stop()
-	b.config.Name = "a"
-	b.start()
-	for _, h := range []*gossiper{other, b} {
-		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
-		if err := h.Ready(ctx); err == nil {
-			t.Errorf("two hosts have the name %s", h.Name())
+		// A member that changes its name to one that is taken is not ready either.
+		b.stop()
+		b.config.Name = "a"
+		b.start()
+		for _, h := range []*gossiper{other, b} {
+			ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+			if err := h.Ready(ctx); err == nil {
+				t.Errorf("two hosts have the name %s", h.Name())
+			}
+			cancel()
 		}
-		cancel()
-	}
 
-	b.stop()
-	b.config.Name = "c"
-	b.start().ready()
-	other.ready() // the name b is free now
-	a.are("a:voter b:voter c:voter")
+		b.stop()
+		b.config.Name = "c"
+		b.start().ready()
+		other.ready() // the name b is free now
+		a.are("a:voter b:voter c:voter")
+	})
 }
 
 // A new host must not get the name of a removed host whose session is still alive. Otherwise the
 // new host would mistake that session for its own from before a restart, and close it while its
 // locks might still be in use.
 func TestNameWithLiveSessionIsNotReused(t *testing.T) {
-	g := newGossipers(t)
-	a := g.host("a").start().ready()
-	b := g.host("b", a).start().ready()
-	a.are("a:voter b:voter")
-	a.openSession()
-	b.openSession()
-	leader, goes := a, b
-	if g.leader() == b {
-		leader, goes = b, a
-	}
-	must(t, leader.RemoveHost(testContext(t), goes.config.Name, true))
-	other := g.host(goes.config.Name, leader).start()
-	req := other.roster.admitRequest()
-	if e := leader.membership.admit(testContext(t), req).Error; e.GetKind() != clusterpb.ErrorKind_NAME_TAKEN {
-		t.Errorf("admit under a name that still has a session = %v, want NAME_TAKEN", e)
-	}
-	leader.endSession(goes)
-	other.ready()
+	simulateGossipers(t, func(t *testing.T, g *gossipers) {
+		a := g.host("a").start().ready()
+		b := g.host("b", a).start().ready()
+		a.are("a:voter b:voter")
+		a.openSession()
+		b.openSession()
+		leader, goes := a, b
+		if g.leader() == b {
+			leader, goes = b, a
+		}
+		must(t, leader.RemoveHost(testContext(t), goes.config.Name, true))
+		other := g.host(goes.config.Name, leader).start()
+		req := other.roster.admitRequest()
+		if e := leader.membership.admit(testContext(t), req).Error; e.GetKind() != clusterpb.ErrorKind_NAME_TAKEN {
+			t.Errorf("admit under a name that still has a session = %v, want NAME_TAKEN", e)
+		}
+		leader.endSession(goes)
+		other.ready()
+	})
 }

@@ -22,14 +22,11 @@ import (
 // a deep tree. By default it has one voter and no spares.
 type relayCluster struct {
 	*gossipers
-	net       *fixture.Net // gossip does not use it
 	configure func(*gossiper)
 }
 
-func newRelayCluster(t *testing.T, size int, configure func(*gossiper)) *relayCluster {
-	t.TempDir() // register its cleanup first, so that it runs after the hosts have stopped
-	c := &relayCluster{gossipers: newGossipers(t), net: fixture.NewNet(), configure: configure}
-	t.Cleanup(c.net.Heal)
+func newRelayCluster(g *gossipers, size int, configure func(*gossiper)) *relayCluster {
+	c := &relayCluster{gossipers: g, configure: configure}
 	for range size {
 		c.add()
 	}
@@ -39,17 +36,10 @@ func newRelayCluster(t *testing.T, size int, configure func(*gossiper)) *relayCl
 func (c *relayCluster) add() *gossiper {
 	h := c.host(string(rune('a'+len(c.hosts))), c.hosts[:min(1, len(c.hosts))]...)
 	h.config.Voters, h.config.Spares, h.config.RelayFanout = 1, NoSpares, 1
-	ip := h.ip()
-	h.config.dial = func(ctx context.Context, address string) (net.Conn, error) { return c.net.Dial(ctx, ip, address) }
 	if c.configure != nil {
 		c.configure(h)
 	}
 	return h.start().ready()
-}
-
-func (h *gossiper) ip() string {
-	ip, _, _ := net.SplitHostPort(h.config.Bind)
-	return ip
 }
 
 // hasRoots waits until this host sees exactly the named hosts as roots. A root is a voter or a
@@ -111,47 +101,56 @@ func (h *gossiper) tryRenewal(stamp int64) bool {
 }
 
 func TestRelayedHostsRestartLeaveAndAreRemoved(t *testing.T) {
-	g := newRelayCluster(t, 5, nil)
-	a, b, c, d, e := g.hosts[0], g.hosts[1], g.hosts[2], g.hosts[3], g.hosts[4]
-	e.are("a:voter b:nonvoter c:nonvoter d:nonvoter e:nonvoter")
-	e.hasRoots("a")
-	g.mustWork(g.hosts...)
-	for _, h := range g.hosts {
-		if s := h.Status(); s.Followers > 1 || s.Nonvoters != 4 || s.Durable != (h == a) {
-			t.Errorf("status = %+v, want at most 1 follower, 4 nonvoters, and the log on disk only on a", s)
+	simulateGossipers(t, func(t *testing.T, hosts *gossipers) {
+		g := newRelayCluster(hosts, 5, nil)
+		a, b, c, d, e := g.hosts[0], g.hosts[1], g.hosts[2], g.hosts[3], g.hosts[4]
+		e.are("a:voter b:nonvoter c:nonvoter d:nonvoter e:nonvoter")
+		e.hasRoots("a")
+		g.mustWork(g.hosts...)
+		for _, h := range g.hosts {
+			if s := h.Status(); s.Followers > 1 || s.Nonvoters != 4 || s.Durable != (h == a) {
+				t.Errorf("status = %+v, want at most 1 follower, 4 nonvoters, and the log on disk only on a", s)
+			}
 		}
-	}
 
-	b.crash()
-	g.mustWork(c, d, e)
-	// b restarts without its in-memory log, and with a wrong key that excludes it from gossip.
-	b.config.GossipKeys = [][]byte{make([]byte, 16)}
-	g.mustWork(b.start().ready())
+		b.crash()
+		g.mustWork(c, d, e)
+		// b restarts without its in-memory log, and with a wrong key that excludes it from gossip.
+		b.config.GossipKeys = [][]byte{make([]byte, 16)}
+		g.mustWork(b.start().ready())
 
-	must(t, c.Leave(testContext(t)))
-	must(t, e.RemoveHost(testContext(t), "d", true))
-	fixture.Eventually(t, "the removed host stops", func() bool { return errors.Is(d.Err(), ErrRemoved) })
-	e.are("a:voter b:nonvoter e:nonvoter")
-	g.mustWork(b, e)
+		must(t, c.Leave(testContext(t)))
+		must(t, e.RemoveHost(testContext(t), "d", true))
+		fixture.Eventually(t, "the removed host stops", func() bool { return errors.Is(d.Err(), ErrRemoved) })
+		e.are("a:voter b:nonvoter e:nonvoter")
+		g.mustWork(b, e)
+	})
 }
 
-// startInnerRelay starts a cluster that has a chain of two relays. It returns the cluster, the
-// relay that is farther from the leader, and a follower of that relay.
-func startInnerRelay(t *testing.T) (g *relayCluster, relay, follower *gossiper) {
-	g = newRelayCluster(t, 4, func(h *gossiper) { h.config.RelayFanout = 2 })
+// startInnerRelay starts a cluster that has a chain of two relays. It returns the network, the
+// cluster, the relay that is farther from the leader, and a follower of that relay.
+func startInnerRelay(t *testing.T) (network *fixture.Net, g *relayCluster, relay, follower *gossiper) {
+	t.TempDir()                // register its cleanup first, so that it runs after the hosts have stopped
+	network = fixture.NewNet() // gossip does not use it
+	g = newRelayCluster(newGossipers(t), 4, func(h *gossiper) {
+		ip := h.ip()
+		h.config.RelayFanout = 2
+		h.config.dial = func(ctx context.Context, address string) (net.Conn, error) { return network.Dial(ctx, ip, address) }
+	})
+	t.Cleanup(network.Heal)
 	fixture.Eventually(t, "a host below another relayed one", func() bool {
 		return slices.ContainsFunc(g.hosts[1:], func(h *gossiper) bool {
 			follower, relay = h, h.awaitRelay()
 			return relay != g.hosts[0]
 		})
 	})
-	return g, relay, follower
+	return network, g, relay, follower
 }
 
 // A host must abandon a relay that has stopped applying entries, even though that relay keeps
 // sending heartbeats and forwarding proposals.
 func TestHostLeavesRelayThatIsBehind(t *testing.T) {
-	g, relay, follower := startInnerRelay(t)
+	_, g, relay, follower := startInnerRelay(t)
 	host := relay.host.(*testHost)
 	host.mu.Lock()
 	defer host.mu.Unlock()
@@ -159,77 +158,85 @@ func TestHostLeavesRelayThatIsBehind(t *testing.T) {
 }
 
 func TestHostLeavesSilentRelay(t *testing.T) {
-	g, silent, d := startInnerRelay(t)
-	g.net.Freeze(silent.ip())
+	network, g, silent, d := startInnerRelay(t)
+	network.Freeze(silent.ip())
 	g.mustWork(d)
 	fixture.Eventually(t, "the partitioned host notices", func() bool { return !silent.Contact().LostAt.IsZero() })
-	g.net.Thaw(silent.ip())
+	network.Thaw(silent.ip())
 	g.mustWork(silent)
 }
 
 func TestRelaySendsSnapshotAndLongEntries(t *testing.T) {
-	g := newRelayCluster(t, 2, func(h *gossiper) {
-		h.config.limits = storage.DefaultLimits
-		h.config.limits.TrailingEntries = 1
+	simulateGossipers(t, func(t *testing.T, hosts *gossipers) {
+		g := newRelayCluster(hosts, 2, func(h *gossiper) {
+			h.config.limits = storage.DefaultLimits
+			h.config.limits.TrailingEntries = 1
+		})
+		a, b := g.hosts[0], g.hosts[1]
+		b.openSession()
+		var files []*statepb.Command
+		for i, session := uint64(1), b.roster.takeCensus().sessions["b"]; i <= 1000; i++ {
+			files = append(files, makeFile(session, i, fmt.Sprintf("%0200d", i)))
+		}
+		insist(t, func() error { return propose(b.Node, files...) })
+		g.mustWork(b)
+		must(t, errors.Join(a.Snapshot(), b.Snapshot()))
+		c := g.add()
+		g.mustWork(c)
+		if nodes, _ := c.replica.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
+			t.Errorf("the new host has %d nodes and status %+v, want 1001 nodes and a snapshot", nodes, c.Status())
+		}
+		c.stop()
+		g.mustWork(c.start().ready())
 	})
-	a, b := g.hosts[0], g.hosts[1]
-	b.openSession()
-	var files []*statepb.Command
-	for i, session := uint64(1), b.roster.takeCensus().sessions["b"]; i <= 1000; i++ {
-		files = append(files, makeFile(session, i, fmt.Sprintf("%0200d", i)))
-	}
-	insist(t, func() error { return propose(b.Node, files...) })
-	g.mustWork(b)
-	must(t, errors.Join(a.Snapshot(), b.Snapshot()))
-	c := g.add()
-	g.mustWork(c)
-	if nodes, _ := c.replica.view().Counts(); nodes != 1001 || c.Status().Snapshot == 0 {
-		t.Errorf("the new host has %d nodes and status %+v, want 1001 nodes and a snapshot", nodes, c.Status())
-	}
-	c.stop()
-	g.mustWork(c.start().ready())
 }
 
 func TestRelayedHostsReplaceSpareAndVoter(t *testing.T) {
-	g := newRelayCluster(t, 3, func(h *gossiper) { h.config.Voters, h.config.Spares, h.config.goneAfter = 3, 1, time.Second })
-	a, b := g.hosts[0], g.hosts[1]
-	b.are("a:voter b:voter c:voter")
-	b.openSession() // a host with a session never counts as gone
-	g.hosts[2].openSession()
-	d := g.add()
-	d.hasRoots("a b c d")
-	d.stop()
-	e := g.add()
-	e.openSession()
-	e.hasRoots("a b c e")
-	d.start().ready().awaitRelay()
-	a.stop()
-	d.hasRoots("b c d e")
-	a.start().ready().awaitRelay() // its own log still says that it is a voter
-	g.mustWork(g.hosts...)
+	simulateGossipers(t, func(t *testing.T, hosts *gossipers) {
+		g := newRelayCluster(hosts, 3, func(h *gossiper) { h.config.Voters, h.config.Spares, h.config.goneAfter = 3, 1, time.Second })
+		a, b := g.hosts[0], g.hosts[1]
+		b.are("a:voter b:voter c:voter")
+		b.openSession() // a host with a session never counts as gone
+		g.hosts[2].openSession()
+		d := g.add()
+		d.hasRoots("a b c d")
+		d.stop()
+		e := g.add()
+		e.openSession()
+		e.hasRoots("a b c e")
+		d.start().ready().awaitRelay()
+		a.stop()
+		d.hasRoots("b c d e")
+		a.start().ready().awaitRelay() // its own log still says that it is a voter
+		g.mustWork(g.hosts...)
+	})
 }
 
 func TestOnlyVoterLeavesItsVoteToRelayedHost(t *testing.T) {
-	g := newRelayCluster(t, 3, nil)
-	must(t, g.hosts[0].Leave(testContext(t)))
-	g.hosts[0].stop()
-	g.mustWork(g.hosts[1:]...)
+	simulateGossipers(t, func(t *testing.T, hosts *gossipers) {
+		g := newRelayCluster(hosts, 3, nil)
+		must(t, g.hosts[0].Leave(testContext(t)))
+		g.hosts[0].stop()
+		g.mustWork(g.hosts[1:]...)
+	})
 }
 
 func TestHostsStayInConfigurationUntilLevelHasRelays(t *testing.T) {
-	g := newRelayCluster(t, 3, func(h *gossiper) {
-		if h.config.Name == "a" {
-			h.createOldCluster()
+	simulateGossipers(t, func(t *testing.T, hosts *gossipers) {
+		g := newRelayCluster(hosts, 3, func(h *gossiper) {
+			if h.config.Name == "a" {
+				h.createOldCluster()
+			}
+		})
+		a, c := g.hosts[0], g.hosts[2]
+		if roots := a.roster.book.Configured(); len(roots) != 3 {
+			t.Fatalf("at the first level, the configuration is %v", roots)
 		}
+		must(t, c.Upgrade(testContext(t)))
+		c.hasRoots("a")
+		c.awaitRelay()
+		g.mustWork(g.hosts...)
 	})
-	a, c := g.hosts[0], g.hosts[2]
-	if roots := a.roster.book.Configured(); len(roots) != 3 {
-		t.Fatalf("at the first level, the configuration is %v", roots)
-	}
-	must(t, c.Upgrade(testContext(t)))
-	c.hasRoots("a")
-	c.awaitRelay()
-	g.mustWork(g.hosts...)
 }
 
 func TestChooseSpares(t *testing.T) {

@@ -104,7 +104,7 @@ func (m *membership) freeName(ctx context.Context, req *clusterpb.AdmitRequest) 
 			"session has ended, or immediately with another name (--name)", h.Name, h.Address)
 	// Two hosts that start under the same name would otherwise remove each other before either has
 	// a session.
-	case m.roster.hostState(h.ID) == StateAlive && m.config.isRunningAt(ctx, m.roster.port, h.ID, h.Address):
+	case m.roster.hostState(h.ID) == StateAlive && isRunningAt(ctx, m.roster.port, h.ID, h.Address):
 		return refusal(clusterpb.ErrorKind_NAME_TAKEN, "%s", describeTakenName(h.Name, h.Address))
 	}
 
