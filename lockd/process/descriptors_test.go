@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 func TestFindsDescriptorsAfterMainThreadExits(t *testing.T) {
@@ -28,6 +30,7 @@ ctypes.CDLL(None).pthread_exit(0)`
 	if err := unix.Fstat(int(shared.Fd()), &st); err != nil {
 		t.Fatal(err)
 	}
+	fixture.NeedPrograms(t, "python3")
 	child := exec.Command("python3", "-S", "-c", program)
 	child.ExtraFiles = []*os.File{shared}
 	out, err := child.StdoutPipe()

@@ -24,6 +24,9 @@ func TestMain(m *testing.M) {
 	if os.Getuid() != 0 {
 		args = append(args, "--map-root-user")
 	}
+	if exec.Command("unshare", append(args, "true")...).Run() != nil {
+		os.Exit(m.Run()) // startScript skips the tests that kill
+	}
 	cmd := exec.Command("unshare", append(args, os.Args...)...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
 	if err := cmd.Run(); err != nil {
@@ -41,6 +44,9 @@ type script struct {
 // startScript starts a shell script, and waits for its first line of output.
 func startScript(t *testing.T, text string) (s script, line string) {
 	t.Helper()
+	if os.Getpid() != 1 {
+		t.Skip("needs permission to create a PID namespace")
+	}
 	cmd := exec.Command("sh", "-c", text)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	out, err := cmd.StdoutPipe()

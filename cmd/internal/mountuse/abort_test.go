@@ -2,7 +2,6 @@ package mountuse
 
 import (
 	"fmt"
-	"os"
 	"sync"
 	"testing"
 
@@ -14,9 +13,7 @@ import (
 // mountSilent mounts a FUSE file system that never responds.
 func mountSilent(t *testing.T, dir string) (m Mount, unmount func()) {
 	t.Helper()
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
-		t.Skip("NOT TESTED: needs root and /dev/fuse")
-	}
+	fixture.NeedFUSE(t)
 	device, err := unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0)
 	fixture.Must(t, err)
 	unmount = sync.OnceFunc(func() {

@@ -58,7 +58,7 @@ func TestScanProcesses(t *testing.T) {
 	} {
 		t.Run(x.name, func(t *testing.T) {
 			if _, err := exec.LookPath(x.need); x.need != "" && err != nil {
-				t.Skipf("NOT TESTED: %v", err)
+				t.Skipf("%v", err)
 			}
 			dir := fixture.MountTmpfs(t, "size=1m")
 			fixture.Must(t, os.WriteFile(filepath.Join(dir, "f"), []byte("x"), 0o600))

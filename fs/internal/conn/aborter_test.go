@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // guardOf returns the PID of a server's aborter, once that process has started ignoring signals.
@@ -54,7 +56,7 @@ func until(t *testing.T, what string, is func() bool) {
 // TestAborterExitsWithDaemon checks which descriptors the aborter inherits, and that it exits with
 // the daemon.
 func TestAborterExitsWithDaemon(t *testing.T) {
-	needRoot(t)
+	fixture.NeedFUSE(t)
 	for _, end := range []string{"close", "unmount", "kill"} {
 		t.Run(end, func(t *testing.T) {
 			dir := t.TempDir()

@@ -20,6 +20,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // The benchmarks alternate between three servers that handle the same system calls:
@@ -273,7 +274,7 @@ func (p *piped) line(b *testing.B) string {
 // reports the ratio of each go-fuse server's time to the Loop's. Each iteration makes a batch of
 // calls on every server.
 func BenchmarkCalls(b *testing.B) {
-	needRoot(b)
+	fixture.NeedFUSE(b)
 	memory := b.TempDir()
 	if err := unix.Mount("tmpfs", memory, "tmpfs", 0, ""); err != nil {
 		b.Fatal(err)

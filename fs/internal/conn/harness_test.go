@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // Tests access a mount only from child processes: the test binary re-executes itself with childKey
@@ -54,18 +55,11 @@ type mounted struct {
 	end    error // the error that Serve is expected to return
 }
 
-func needRoot(t testing.TB) {
-	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("NOT TESTED: mounting by mount(2) needs root")
-	}
-}
-
 // serveTest mounts a testFS and serves it until the test ends. It then checks for a clean shutdown
 // without leaked goroutines.
 func serveTest(t *testing.T, set func(*testFS, *Options)) *mounted {
 	t.Helper()
-	needRoot(t)
+	fixture.NeedFUSE(t)
 	before := goleak.IgnoreCurrent()
 	m := &mounted{T: t, fs: newTestFS(), dir: t.TempDir(), served: make(chan error, 1)}
 	o := Options{Logger: slog.New(slog.NewTextHandler(t.Output(), nil))}

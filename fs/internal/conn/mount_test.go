@@ -18,6 +18,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/mountinfo"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 func init() {
@@ -114,7 +115,7 @@ func client(t *testing.T, dir, script string, uid uint32) (string, error) {
 // TestRemountAfterKill checks that a mount point can be mounted again after its server was killed
 // in the middle of a request.
 func TestRemountAfterKill(t *testing.T) {
-	needRoot(t)
+	fixture.NeedFUSE(t)
 	dir := t.TempDir()
 	first := startServer(t, dir, 0)
 	if out, err := client(t, dir, "cat file-a", 0); err != nil || out != testData {
@@ -156,9 +157,7 @@ func TestRemountAfterKill(t *testing.T) {
 // Any leftover mounts disappear with the namespace.
 func TestUnprivileged(t *testing.T) {
 	const nobody = 65534
-	if _, err := exec.LookPath("fusermount3"); err != nil {
-		t.Skip("NOT TESTED: mounting by fusermount3:", err)
-	}
+	fixture.NeedPrograms(t, "fusermount3")
 	if !inNamespace(t) {
 		return
 	}
@@ -215,7 +214,7 @@ func TestUnprivileged(t *testing.T) {
 // the child, and false in the parent once the child has finished.
 func inNamespace(t *testing.T) bool {
 	t.Helper()
-	needRoot(t)
+	fixture.NeedFUSE(t)
 	const inside = "LOCKFS_CONN_TEST_NAMESPACE"
 	if os.Getenv(inside) != "" {
 		if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
@@ -270,7 +269,7 @@ func permitOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := unix.Mount(conf, "/etc/fuse.conf", "", unix.MS_BIND, ""); err != nil {
-		t.Skip("NOT TESTED: allow_other of ordinary users:", err)
+		t.Skip("allow_other of ordinary users:", err)
 	}
 	t.Cleanup(func() { _ = unix.Unmount("/etc/fuse.conf", unix.MNT_DETACH) })
 }

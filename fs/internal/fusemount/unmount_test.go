@@ -1,18 +1,16 @@
 package fusemount
 
 import (
-	"os"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/mountinfo"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 func TestReusedMountIDCountsAsUnmounted(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("needs root")
-	}
+	fixture.NeedNamespaces(t)
 	dir := t.TempDir()
 	if err := unix.Mount("successor", dir, "tmpfs", 0, ""); err != nil {
 		t.Fatal(err)

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
@@ -51,6 +52,7 @@ func TestEveryWorkloadUnderEveryFault(t *testing.T) {
 
 // runRound starts all workloads on a new cluster, and injects each fault of the given kind in turn.
 func runRound(t *testing.T, kind faultKind) {
+	fixture.NeedPrograms(t, "cc")
 	harness.UseOwnSharedMemory(t)
 	founder := ""
 	if kind == needsOldLevel {

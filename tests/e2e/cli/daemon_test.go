@@ -19,7 +19,7 @@ import (
 type daemon struct {
 	dir    string // contains its data directory and log
 	mounts string // contains its mount points; accessible to other users
-	path   string // a PATH in which "lockfs" is this test binary
+	path   string // a PATH in which "lockfs" is the binary under test
 	cmd    *exec.Cmd
 	log    *os.File
 }

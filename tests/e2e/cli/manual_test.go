@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -115,6 +116,9 @@ const readCommands = `while IFS= read -r -d '' -u 3 command; do eval "$command" 
 
 func runPage(t *testing.T, p page) {
 	steps := p.steps
+	for _, s := range steps {
+		fixture.NeedProgramsOf(t, s.command)
+	}
 	bin := publicBinary(t)
 	mounts := filepath.Join(bin, "mounts")
 	d := &daemon{dir: t.TempDir(), mounts: mounts, path: bin + ":" + os.Getenv("PATH")}

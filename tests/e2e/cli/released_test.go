@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
 )
@@ -97,6 +98,7 @@ func TestReleasedManuals(t *testing.T) {
 func TestReleasedExamples(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
+	fixture.NeedPrograms(t, "getfattr", "inotifywait")
 	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()

@@ -6,23 +6,18 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"github.com/lockfs/lockfs/cmd/cli"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 func TestMain(m *testing.M) {
-	if strings.HasSuffix(os.Args[0], ".test") { // otherwise this binary is acting as lockfs
-		harness.EnterMountNamespace()
-		harness.UseLongSessions()
-	}
-	main := func() { os.Exit(cli.Main()) }
-	testscript.Main(m, map[string]func(){"lockfs": main, "mount.lockfs": main})
+	harness.EnterMountNamespace()
+	harness.Main(m, nil)
 }
 
 // scriptTimeout limits the duration of one script.
@@ -34,6 +29,7 @@ func TestScripts(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
 	bin := publicBinary(t)
+	fixture.Must(t, os.Symlink("lockfs", filepath.Join(bin, "mount.lockfs")))
 	hosts, err := filepath.Abs("testdata/hosts.sh") // for scripts with several hosts
 	if err != nil {
 		t.Fatal(err)
@@ -46,6 +42,13 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata",
 		Setup: func(env *testscript.Env) error {
+			test := env.T().(testing.TB)
+			script, err := os.ReadFile("testdata/" + filepath.Base(test.Name()) + ".txtar")
+			if err != nil {
+				return err
+			}
+			fixture.NeedProgramsOf(test, string(script))
+
 			mounts, err := os.MkdirTemp(bin, "mounts")
 			if err == nil {
 				err = os.Chmod(mounts, 0o755)
@@ -54,6 +57,7 @@ func TestScripts(t *testing.T) {
 				return err
 			}
 
+			env.Setenv("PATH", bin+":"+env.Getenv("PATH"))
 			d := &daemon{dir: env.WorkDir, mounts: mounts, path: env.Getenv("PATH")}
 			env.Values["daemon"] = d
 			env.Defer(d.kill)
@@ -81,7 +85,7 @@ func TestScripts(t *testing.T) {
 	})
 }
 
-// publicBinary copies this binary, as lockfs, to a new directory where other users can execute it,
+// publicBinary copies the lockfs binary to a new directory where other users can execute it,
 // and returns the directory.
 func publicBinary(t *testing.T) string {
 	t.Helper()
@@ -90,17 +94,13 @@ func publicBinary(t *testing.T) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	self, err := os.Executable()
-	if err != nil {
-		t.Fatal(err)
-	}
 	if err := os.Chmod(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
 	// Copy it in a child process. If this process had the file open for writing, a parallel test's
 	// child could inherit the descriptor and cause ETXTBSY.
-	if out, err := exec.Command("install", self, filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
-		t.Fatalf("cannot copy the test binary: %v: %s", err, out)
+	if out, err := exec.Command("install", harness.Binary(), filepath.Join(dir, "lockfs")).CombinedOutput(); err != nil {
+		t.Fatalf("cannot copy the binary: %v: %s", err, out)
 	}
 	return dir
 }

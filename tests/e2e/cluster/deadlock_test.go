@@ -3,7 +3,6 @@ package cluster
 import (
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -19,9 +19,7 @@ import (
 // must not be broken.
 func TestDeadlocks(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("python3"); err != nil {
-		t.Skip("NOT TESTED: needs python3")
-	}
+	fixture.NeedPrograms(t, "python3")
 	// How long each host waits for another thread or process to release a lock.
 	deadlockWait := []string{"10s", "1s", "0"}
 	c := harness.StartCluster(t, harness.ClusterOptions{Views: []string{"lock", "posix"}, Args: func(host int, _ string) []string {

@@ -45,7 +45,7 @@ func buildProgram(t *testing.T, source string) (program, preload string) {
 		{"-shared", "-fPIC", "-o", preload, "preload.c", "-ldl"},
 	} {
 		if out, err := exec.Command("gcc", args...).CombinedOutput(); err != nil {
-			t.Skipf("NOT TESTED: needs gcc, ocfs2-tools-dev and comerr-dev: %v\n%s", err, out)
+			t.Skipf("needs gcc, ocfs2-tools-dev and comerr-dev: %v\n%s", err, out)
 		}
 	}
 	return program, preload

@@ -74,11 +74,13 @@ func TestFirstProcessOfAContainerThatWaitsForItsDeadChildrenIsDead(t *testing.T)
 
 func TestFrozenHolderIsDead(t *testing.T) {
 	t.Parallel()
-	fixture.NeedRoot(t)
+	harness.NeedMounts(t)
 	// Linux provides the cgroup v1 freezer unless the kernel was built without it. The freezer can
 	// be mounted any number of times.
 	root := t.TempDir()
-	fixture.Must(t, unix.Mount("none", root, "cgroup", 0, "freezer"))
+	if err := unix.Mount("none", root, "cgroup", 0, "freezer"); err != nil {
+		t.Skipf("needs the cgroup v1 freezer (%v)", err)
+	}
 	t.Cleanup(func() { fixture.Must(t, unix.Unmount(root, unix.MNT_DETACH)) })
 	dir, err := os.MkdirTemp(root, "lockfs-test-")
 	fixture.Must(t, err)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -23,6 +24,7 @@ const scriptTime = 10 * time.Minute
 // TestScripts runs each script in testdata in its own namespaces, after sourcing machines.bash.
 func TestScripts(t *testing.T) {
 	harness.NeedMounts(t)
+	fixture.NeedPrograms(t, "ip")
 	scripts, err := filepath.Glob("testdata/*.sh")
 	if err != nil || len(scripts) == 0 {
 		t.Fatalf("scripts %v, %v", scripts, err)

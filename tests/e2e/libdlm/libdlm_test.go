@@ -22,7 +22,7 @@ const limit = 3 * time.Minute // timeout for a single command
 func TestLibrary(t *testing.T) {
 	probe := exec.Command("cc", "-fsyntax-only", "-include", "sys/types.h", "-include", "libdlm.h", "-xc", "/dev/null")
 	if out, err := probe.CombinedOutput(); err != nil {
-		t.Skipf("NOT TESTED: needs gcc and libdlm-dev: %v\n%s", err, out)
+		t.Skipf("needs gcc and libdlm-dev: %v\n%s", err, out)
 	}
 
 	dir := t.TempDir()

@@ -54,9 +54,7 @@ func TestPrometheusAlertsOnJobs(t *testing.T) {
 // startPrometheus starts a Prometheus that scrapes one target, and returns its address.
 func startPrometheus(t *testing.T, target, alertmanager string) (address string) {
 	t.Helper()
-	if _, err := exec.LookPath("prometheus"); err != nil {
-		t.Skip("NOT TESTED: needs Debian's package prometheus")
-	}
+	fixture.NeedPrograms(t, "prometheus")
 
 	dir := t.TempDir()
 	config := readExample(t, "prometheus.yml")

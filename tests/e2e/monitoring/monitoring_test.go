@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -26,9 +27,7 @@ const examples = "../../../examples/monitoring"
 // mustCheck runs promtool, and fails the test if it reports a problem.
 func mustCheck(t *testing.T, args ...string) {
 	t.Helper()
-	if _, err := exec.LookPath("promtool"); err != nil {
-		t.Skip("NOT TESTED: needs promtool (Debian's package prometheus)")
-	}
+	fixture.NeedPrograms(t, "promtool")
 	if out, err := exec.Command("promtool", args...).CombinedOutput(); err != nil {
 		t.Errorf("promtool %s: %v\n%s", strings.Join(args, " "), err, out)
 	}

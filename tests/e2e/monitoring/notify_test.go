@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +14,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -87,9 +87,7 @@ func mustReplace(t *testing.T, text, pattern, with string) string {
 func TestNotifyRecipe(t *testing.T) {
 	t.Parallel()
 	for _, program := range []string{"curl", "jq"} {
-		if _, err := exec.LookPath(program); err != nil {
-			t.Skip("NOT TESTED: needs " + program)
-		}
+		fixture.NeedPrograms(t, program)
 	}
 	recipe, err := filepath.Abs("../../../examples/notify")
 	if err != nil {

@@ -2,12 +2,12 @@ package posix
 
 import (
 	"fmt"
-	"os/exec"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -16,9 +16,7 @@ import (
 func startWithPrograms(t *testing.T, programs ...string) *harness.Daemon {
 	t.Helper()
 	for _, p := range programs {
-		if _, err := exec.LookPath(p); err != nil {
-			t.Skipf("NOT TESTED: needs %s", p)
-		}
+		fixture.NeedPrograms(t, p)
 	}
 	return harness.Start(t, "posix")
 }

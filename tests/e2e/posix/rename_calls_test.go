@@ -21,7 +21,7 @@ import (
 // blocks the LOOKUP by pausing the daemon, and then calls process.IsInRename itself.
 func TestEveryKindOfRenameIsRecognized(t *testing.T) {
 	t.Parallel()
-	fixture.NeedRoot(t)
+	harness.NeedMounts(t)
 	d := harness.Start(t, "posix")
 	commands := map[string]string{"plain": "python3 -SIc 'import os, sys; os.rename(*sys.argv[1:])'", "io_uring": "$C uring-rename"}
 	if runtime.GOARCH == "amd64" {

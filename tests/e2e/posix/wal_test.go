@@ -1,9 +1,9 @@
 package posix
 
 import (
-	"os/exec"
 	"testing"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -12,9 +12,7 @@ import (
 // second host must see every row.
 func TestWALIsForOneHost(t *testing.T) {
 	t.Parallel()
-	if _, err := exec.LookPath("sqlite3"); err != nil {
-		t.Skip("NOT TESTED: needs sqlite3")
-	}
+	fixture.NeedPrograms(t, "sqlite3")
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Views: []string{"lock", "posix"}})
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 	a.MustRun(`coproc sqlite3 $P/x.db; exec 8<&${COPROC[0]} 9>&${COPROC[1]}

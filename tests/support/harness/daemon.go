@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // Daemon is a lockfs daemon and its mounts. It can be stopped and restarted, and keeps the same
@@ -71,12 +73,10 @@ func Start(t testing.TB, views ...string) *Daemon {
 	return d
 }
 
-// NeedMounts skips the test unless it runs as root and /dev/fuse exists.
+// NeedMounts skips the test unless this machine can run daemons with mounts.
 func NeedMounts(t testing.TB) {
 	t.Helper()
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs /dev/fuse and root")
-	}
+	fixture.NeedFUSE(t)
 }
 
 // Prepare creates the directories of a daemon but does not start it.

@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // namespaceEnv is set for processes in a mount namespace that the harness created.
@@ -64,8 +66,9 @@ func EnterMountNamespace() {
 // FillSharedMemory affects no other program. It requires EnterMountNamespace, and must not be used
 // while parallel tests run.
 func UseOwnSharedMemory(t testing.TB) {
+	fixture.NeedNamespaces(t)
 	if os.Getenv(namespaceEnv) == "" {
-		t.Skip("needs root, for a mount namespace of its own")
+		t.Fatal("TestMain must call EnterMountNamespace")
 	}
 	if err := unix.Mount("own", "/dev/shm", "tmpfs", 0, fmt.Sprint("size=", sharedMemorySize)); err != nil {
 		t.Fatal(err)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // Network is a virtual network: a bridge, and one network namespace per host with a link to the
@@ -24,6 +26,7 @@ type Network struct {
 // NewNetwork creates a network for the given number of hosts. It is removed at the end of the test.
 func NewNetwork(t testing.TB, hosts int) *Network {
 	t.Helper()
+	fixture.NeedNamespaces(t)
 	n := &Network{t: t, bridgePID: startNetworkNamespace(t)}
 	n.runIP(n.bridgePID, "link add name br0 type bridge")
 	n.runIP(n.bridgePID, "link set br0 up")
@@ -132,6 +135,7 @@ func (n *Network) runIP(pid int, args string) {
 // run splits command at white space and runs it in the network namespace of process pid.
 func (n *Network) run(pid int, command string) {
 	n.t.Helper()
+	fixture.NeedProgramsOf(n.t, command)
 	args := append(inNamespace(pid), strings.Fields(command)...)
 	cmd := exec.Command(args[0], args[1:]...)
 	cmd.WaitDelay = time.Second

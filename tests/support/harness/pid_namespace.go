@@ -4,6 +4,8 @@ import (
 	"os"
 	"os/exec"
 	"syscall"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // pidNamespaceEnv is set in a PID namespace that EnterPIDNamespace created.
@@ -14,10 +16,10 @@ const pidNamespaceEnv = "LOCKFS_TEST_OWN_PIDS"
 // affecting the rest of the machine, and ensures that no process outlives the tests. A shell runs
 // as PID 1 and reaps orphans.
 //
-// Without root, the function simply returns. Isolation is then unnecessary, because the tests
-// cannot mount anything.
+// Without permission to create namespaces, the function simply returns. Isolation is then
+// unnecessary, because NeedMounts skips the tests.
 func EnterPIDNamespace() {
-	if os.Getenv(pidNamespaceEnv) != "" || os.Geteuid() != 0 {
+	if os.Getenv(pidNamespaceEnv) != "" || fixture.TryNamespaces() != nil {
 		EnterMountNamespace()
 		return
 	}

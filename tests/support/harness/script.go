@@ -5,6 +5,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // RunScript runs script in a new bash process that has the same environment as a Shell. If the
@@ -16,7 +18,9 @@ func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Res
 		limit = commandTimeout
 	}
 
-	cmd := exec.Command("bash", "--norc", "--noprofile", "-c", script)
+	fixture.NeedProgramsOf(t, script)
+	statements := newStatementChecker(t)
+	cmd := exec.Command("bash", "--norc", "--noprofile", "-c", statements.addChecks(script))
 	cmd.Env = d.shellEnv()
 	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -39,6 +43,7 @@ func (d *Daemon) RunScript(t testing.TB, script string, limit time.Duration) Res
 		d.failHung(script + "\n" + out.String())
 	}
 
+	statements.report(out.String())
 	code := cmd.ProcessState.ExitCode()
 	if status, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok && status.Signaled() {
 		code = 128 + int(status.Signal())

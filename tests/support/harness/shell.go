@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // Result is the outcome of a finished command.
@@ -28,6 +30,9 @@ type Result struct {
 //	$T        the directory that contains the mount points
 //	$BIN      the lockfs binary under test, if any
 //	$C        runs a client program: $C NAME ARGUMENT… (see Main)
+//
+// The test fails if any statement of a command fails, except for the last one, whose exit code is
+// the result. Write `|| true` after a statement that may fail.
 type Shell struct {
 	daemon       *Daemon
 	t            testing.TB
@@ -35,6 +40,7 @@ type Shell struct {
 	stdin        io.WriteCloser
 	lines        chan string // output lines
 	commandCount int
+	statements   *statementChecker
 }
 
 // Pending is a shell command that has been started and may still be running, for example because it
@@ -52,7 +58,7 @@ func (d *Daemon) Shell(t testing.TB) *Shell { return d.ShellAs(t, "") }
 // current user.
 func (d *Daemon) ShellAs(t testing.TB, user string) *Shell {
 	t.Helper()
-	s := &Shell{daemon: d, t: t, lines: make(chan string, 1024)}
+	s := &Shell{daemon: d, t: t, lines: make(chan string, 1024), statements: newStatementChecker(t)}
 	s.cmd = exec.Command("bash", "--norc", "--noprofile")
 	if user != "" {
 		s.cmd = exec.Command("su", user, "-s", "/bin/bash", "-c", "exec bash --norc --noprofile")
@@ -115,10 +121,11 @@ func (s *Shell) PID() int { return s.cmd.Process.Pid }
 // Start starts a command in the shell without waiting for it to finish.
 func (s *Shell) Start(command string) *Pending {
 	s.t.Helper()
+	fixture.NeedProgramsOf(s.t, command)
 	s.commandCount++
 	mark := fmt.Sprintf("--%d--", s.commandCount)
 	p := &Pending{shell: s, command: command, result: make(chan Result, 1)}
-	if _, err := fmt.Fprintf(s.stdin, "%s\necho \"%s $?\"\n", command, mark); err != nil {
+	if _, err := fmt.Fprintf(s.stdin, "%s\necho \"%s $?\"\n", s.statements.addChecks(command), mark); err != nil {
 		s.t.Fatalf("shell: %v", err)
 	}
 
@@ -205,6 +212,7 @@ func (p *Pending) waitUnscaled(limit time.Duration) Result {
 	p.shell.t.Helper()
 	select {
 	case r := <-p.result:
+		p.shell.statements.report(r.Out)
 		return r
 	case <-time.After(limit):
 		p.shell.daemon.failHung(p.command)
@@ -247,5 +255,7 @@ func WaitFirst(all ...*Pending) (i int, r Result) {
 	if i == len(all) {
 		shell.daemon.failHung(all[0].command)
 	}
-	return i, result.Interface().(Result)
+	r = result.Interface().(Result)
+	all[i].shell.statements.report(r.Out)
+	return i, r
 }
