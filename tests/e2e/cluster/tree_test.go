@@ -51,7 +51,7 @@ func TestTreeRandomChanges(t *testing.T) {
 func testNamesVisibleAfterBarrier(t *testing.T, c *harness.Cluster) {
 	a, b := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 	a.MustRun(`mkdir $M/many && echo one > $M/mark`)
-	b.MustRun(`cat $M/mark; ls -l $M/many; ls $M/many/f1 $M/many/f1000 2>/dev/null; true`)
+	b.MustRun(`cat $M/mark; ls -l $M/many; ls $M/many/f1 $M/many/f1000 2>/dev/null || true`)
 
 	if r := a.Start(`(cd $M/many && touch $(seq -f f%.0f 1000))`).WaitWithin(3 * limit); r.Code != 0 {
 		t.Fatalf("touch: %+v", r)

@@ -61,7 +61,7 @@ func startProgram(b *testing.B, d *harness.Daemon, program, kind, line string) (
 	if got := strings.TrimSpace(shell.Start(script).WaitWithin(5 * time.Minute).Out); got != line {
 		b.Fatalf("%s %s printed %q instead of reporting that it is ready", program, kind, got)
 	}
-	return func() { shell.Start(`kill $pid; wait $pid; cat <&9`).WaitWithin(5 * time.Minute) }
+	return func() { shell.Start(`kill $pid; wait $pid || true; cat <&9`).WaitWithin(5 * time.Minute) }
 }
 
 // latency summarizes lock acquisition times, in nanoseconds.

@@ -81,6 +81,6 @@ func TestDlmfsInvalidValueIsEmpty(t *testing.T) {
 	d := harness.Start(t, "dlmfs")
 	a := d.Shell(t)
 	a.MustRun("mkdir $D/dom; printf value > $D/dom/a")
-	a.MustRun("bash -c 'exec 9<>$D/dom/a; kill -9 $$'; test $(cat $D/dom/a | wc -c) = 0" /* wc alone takes the size from stat */)
+	a.MustRun("bash -c 'exec 9<>$D/dom/a; kill -9 $$'; test $? = 137; test $(cat $D/dom/a | wc -c) = 0" /* wc alone takes the size from stat */)
 	a.MustRun("printf again > $D/dom/a; test $(cat $D/dom/a | wc -c) = 64")
 }

@@ -70,7 +70,7 @@ func TestKilledWriterCommitsNothing(t *testing.T) {
 	s.MustRun("echo old > $M/a")
 	s.MustRun(`coproc W { exec $C write-twice $M/a; }; read -u ${W[0]} line; test "$line" = written`)
 	// Opening the file for EX waits until the holder is gone.
-	s.MustRun("kill -9 $W_PID; wait $W_PID; exec 8<>$M/a; exec 8>&-; true")
+	s.MustRun("kill -9 $W_PID; wait $W_PID || true; exec 8<>$M/a; exec 8>&-")
 	if out := s.MustRun("cat $M/a"); out != "old\n" {
 		t.Errorf("value after the kill: %q", out)
 	}

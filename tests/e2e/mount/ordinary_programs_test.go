@@ -56,7 +56,7 @@ func TestExclusiveCreation(t *testing.T) {
 	r := d.RunScript(t, `set -C
 for i in $(seq 50); do
 	for p in 1 2 3 4; do
-		V=$M; test $p -gt 2 && V=$P
+		V=$M; test $p -le 2 || V=$P
 		(echo $p > $V/new$i) 2>/dev/null && echo won >> $T/won &
 	done
 	wait
@@ -65,7 +65,7 @@ test $(wc -l < $T/won) = 50 || { wc -l < $T/won; exit 1; }
 set +C
 for i in $(seq 50); do
 	for p in 1 2 3 4; do
-		V=$M; test $p -gt 2 && V=$P
+		V=$M; test $p -le 2 || V=$P
 		(exec 9<>$V/any$i) || echo failed &
 	done
 	wait

@@ -72,12 +72,12 @@ func TestPosixRangeLocks(t *testing.T) {
 	b.MustExit(eagain, "$C fcntl $M/f w 10 1") // the same file through another view
 	b.MustRun("$C fcntl $P/f w 0 10")
 	b.MustRun("$C fcntl $P/f w 20 0")
-	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
+	a.MustRun("kill -9 $H_PID; wait $H_PID || true")
 	b.MustRun("$C fcntl $P/f w 15 1")
 
 	a.MustRun("coproc H { exec $C fcntl $P/f ow 10 10 hold; }; read -u ${H[0]} line; test \"$line\" = held")
 	b.MustExit(eagain, "$C fcntl $P/f r 15 1")
-	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
+	a.MustRun("kill -9 $H_PID; wait $H_PID || true")
 	b.MustRun("$C fcntl $P/f w 15 1")
 }
 

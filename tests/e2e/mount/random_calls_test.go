@@ -103,7 +103,7 @@ done 2>/dev/null
 
 	// The dlmfs view keeps a lock on each file until the file is removed. Retry the removal,
 	// because a file stays busy until the daemon has handled the killed process's release.
-	r = d.RunScript(t, "for i in {1..600}; do { rm -f $D/*/* $D/*/.lock; rmdir $D/*; } 2>/dev/null; "+
+	r = d.RunScript(t, "for i in {1..600}; do { rm -f $D/*/* $D/*/.lock || true; rmdir $D/* || true; } 2>/dev/null; "+
 		"grep -qx locks=0 $M/.lockfs/status && exit 0; sleep 0.05; done; cat $M/.lockfs/status; find $M/.lockfs/held $M/.lockfs/waiting; exit 1", 0)
 	if r.Code != 0 {
 		t.Errorf("locks without a holder are left:\n%s", r.Out)

@@ -194,7 +194,7 @@ func TestWaitForRangeLock(t *testing.T) {
 		t.Errorf("killed waiter: %d %s", r.Code, r.Out)
 	}
 	q.MustWait(probeTime)
-	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
+	a.MustRun("kill -9 $H_PID; wait $H_PID || true")
 	if r := q.WaitSoon(); r.Code != 0 {
 		t.Errorf("waiter: %d %s", r.Code, r.Out)
 	}
@@ -209,10 +209,10 @@ func TestWaitForRangeLockSurvivesClose(t *testing.T) {
 	a.MustRun("touch $P/f; coproc H { exec $C fcntl $P/f w 10 10 hold; }; read -u ${H[0]} line; test \"$line\" = held")
 	p := b.Start("coproc H { exec $C wait-while-closing $P/f; }; read -u ${H[0]} line; test \"$line\" = closed")
 	p.MustWait(probeTime)
-	a.MustRun("kill -9 $H_PID; wait $H_PID; true")
+	a.MustRun("kill -9 $H_PID; wait $H_PID || true")
 	if r := p.WaitSoon(); r.Code != 0 {
 		t.Errorf("waiter: %d %s", r.Code, r.Out)
 	}
 	c.MustRun("$C fcntl $P/f w 0 0")
-	b.MustRun("kill -9 $H_PID; wait $H_PID; true")
+	b.MustRun("kill -9 $H_PID; wait $H_PID || true")
 }

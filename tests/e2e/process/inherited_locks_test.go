@@ -17,8 +17,8 @@ func TestDeadlockWithInheritedLock(t *testing.T) {
 	d.Start("--deadlock-wait", "500ms")
 	for name, script := range map[string]string{
 		"a child in the background": `exec 9<>$M/a; sleep 1000 & echo x > $M/a`,
-		"below timeout":             `exec 9<>$M/a; timeout 1000 bash -c 'echo x > $M/a'; true`,
-		"both":                      `exec 9<>$M/a; sleep 1000 & timeout 1000 bash -c 'echo x > $M/a'; true`,
+		"below timeout":             `exec 9<>$M/a; timeout 1000 bash -c 'echo x > $M/a' || true`,
+		"both":                      `exec 9<>$M/a; sleep 1000 & timeout 1000 bash -c 'echo x > $M/a' || true`,
 	} {
 		s := d.Shell(t)
 		s.MustRun(`touch $M/a`)

@@ -60,7 +60,7 @@ func failOver(b *testing.B, c *harness.Cluster, host int, ttl time.Duration) (to
 	}
 	took = time.Since(began)
 
-	isEnded = third.Run("kill $!; wait $!").Code == exitLost
+	isEnded = third.Run("kill $! || true; wait $!").Code == exitLost
 	c.Network.RestoreLink(host)
 	old.MustExit(exitLost, "wait $!")
 	old.MustRun("$BIN run -q $M/lock true")

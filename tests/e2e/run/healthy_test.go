@@ -31,7 +31,7 @@ func TestHealthyJobSurvives(t *testing.T) {
 	<-sessionOver
 
 	sh.MustRun(`kill -CONT $stopped`)
-	sh.Start(`wait -n ${jobs[@]}; true`).MustWait(ttl / 5) // longer than their timeout for a response from the daemon
+	sh.Start(`wait -n ${jobs[@]} || true`).MustWait(ttl / 5) // longer than their timeout for a response from the daemon
 	out := s.shell(host).MustRun(`echo >running.end; echo >stopped.end; $BIN run -q $M/running $BIN run -q $M/stopped true`)
 	if out != "" {
 		t.Errorf("finishing the jobs printed %q, want no output", out)
@@ -82,7 +82,7 @@ func TestCommandBehavesAsUnderFlock(t *testing.T) {
 			`$BIN run $M/a -c '(read l <go; echo alive >done) &'; $BIN revoke $M/a >/dev/null; code flock -w 5 $M/a true; echo >go; cat done`,
 			"exit code 0\nalive"},
 		{"children from before the run stay",
-			`bash -c '(read l <go; echo alive >done) & exec $BIN run $M/a -c "kill -KILL \$PPID; sleep 1000"' 2>/dev/null; echo >go; cat done`,
+			`bash -c '(read l <go; echo alive >done) & exec $BIN run $M/a -c "kill -KILL \$PPID; sleep 1000"' 2>/dev/null || true; echo >go; cat done`,
 			"alive"},
 		{"a grace that does not fit", `$BIN run --grace 1h $M/a true 2>&1 | grep -c 'pass at most --grace .* --session-ttl 5h'`, "1"},
 	} {
@@ -103,7 +103,7 @@ func TestSignalAtAPersistentGrant(t *testing.T) {
 
 	// A full pipe blocks the message that --verbose prints after the grant. If run notices the
 	// signal only after starting the command, the signal terminates the command instead.
-	sh.MustRun(`mkfifo full; exec 8<>full; dd if=/dev/zero of=full bs=4096 oflag=nonblock 2>/dev/null
+	sh.MustRun(`mkfifo full; exec 8<>full; dd if=/dev/zero of=full bs=4096 oflag=nonblock 2>/dev/null || true
 		$BIN run -q --verbose --persistent $M/a -c ': >ran; exec sleep 1000' 2>full 8<&- 9<&- & job=$!
 		await waits; exec 9<&-; await grep -qs pipe_write /proc/$job/task/*/{wchan,stack}; kill $job
 		await grep -qx 'ShdPnd:.0*' /proc/$job/status; head -c 4096 <&8 >/dev/null`)

@@ -22,7 +22,7 @@ func TestKeyedLockNeedsNoReaderOfStandardError(t *testing.T) {
 	sh := newSite(t).shell(d)
 	// Descriptor 5 is a pipe without a reader, and descriptor 6 is a full pipe.
 	sh.MustRun(outagePrelude + `mkfifo closed full; exec 4<>closed 5>closed 4<&- 6<>full
-		dd if=/dev/zero of=full oflag=nonblock 2>/dev/null; declare -A pid
+		dd if=/dev/zero of=full oflag=nonblock 2>/dev/null || true; declare -A pid
 		for n in survivor:5 closed-reader:5 stalled-reader:6; do
 			$BIN run --max-outage 1h $M/${n%:*} bash -c "$JOB" ${n%:*} 2>&${n#*:} & pid[${n%:*}]=$!; await test -s ${n%:*}
 		done`)
@@ -46,7 +46,7 @@ func TestReaperReleasesDespiteSIGTERM(t *testing.T) {
 	sh := newSite(t).shell(startSingleHost(t, "lock"))
 	sh.MustRun(outagePrelude + `$BIN run --max-outage 1h $M/job bash -c "$JOB" job & job=$!; await test -s job
 		reaper=$(reaper_of $job); kill -KILL $job
-		while grep -qs '^State:.[^Z]' /proc/$reaper/status; do kill $reaper; sleep 0.002; done
+		while grep -qs '^State:.[^Z]' /proc/$reaper/status; do kill $reaper || true; sleep 0.002; done
 		$BIN run -q $M/job true`)
 }
 

@@ -59,7 +59,7 @@ $BIN run --once-per month failed sh -c 'exit 3' || true`
 // checkHolds is a script that verifies the holds and job records that makeHolds created, as well as
 // the fixture's keyed lock. It prints a line for each problem.
 const checkHolds = `cd $M
-for f in timed endless keyed; do flock -n $f true && echo "$f is not locked"; done
+for f in timed endless keyed; do ! flock -n $f true || echo "$f is not locked"; done
 flock -n -s endless true || echo 'the shared hold excludes a reader'
 $BIN ls timed | grep -q 'release freeze' || echo 'the hold has lost its note'
 $BIN jobs --json failed | grep -q '"exit": *3' || echo 'the job has lost its result'
@@ -82,7 +82,7 @@ func addAndRemoveTransientHosts(t *testing.T, c *harness.Cluster, program string
 // for the file "empty", because the other files' timestamps depend on when the fixture was written.
 const showTree = `cd $P && find . -path ./.lockfs -prune -o -print | sort | while IFS= read -r f; do
 	stat -c '%A %u:%g %s %N' "$f"
-	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep =
+	getfattr -h --absolute-names -d -m - -- "$f" 2>/dev/null | grep = || true
 	[ -d "$f" ] || od -An -c -- "$f"
 done
 stat -c %.9Y empty`

@@ -73,7 +73,7 @@ func changeVersionOneByOne(t *testing.T, v released.Version) {
 	// that it can read and increment the latest counter value.
 	works := func(d *harness.Daemon, locked string) {
 		t.Helper()
-		got := d.MustRunScript(t, "flock -n $M/"+locked+" true && echo not excluded; flock $M/count cat $M/count; echo $(($(cat $M/count) + 1)) >$M/count")
+		got := d.MustRunScript(t, "! flock -n $M/"+locked+" true; flock $M/count cat $M/count; echo $(($(cat $M/count) + 1)) >$M/count")
 		if want := fmt.Sprintln(count); got != want {
 			t.Fatalf("the output is %q, want %q", got, want)
 		}
