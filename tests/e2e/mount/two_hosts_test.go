@@ -83,7 +83,7 @@ func TestDisconnectedHostLosesItsLocks(t *testing.T) {
 	both.MustRun("exec 9<>$M/a; echo -n precious >&9; touch $M/b; exec 7<$M/b; cat $M/b")
 	poller.MustRun("exec 9<>$M/c")
 	p := poller.Start("$C poll-error 9")
-	w := both.Start("exec 8<>" + hosts[1].LockMount + "/a; cat <&9; echo $?; $C token 9; echo $?; $C poll-error 9; cat $M/b; cat <&7; $C token 8 >/dev/null; echo $?")
+	w := both.Start("exec 8<>" + hosts[1].LockMount + "/a; cat <&9; echo $?; $C token 9; echo $?; $C poll-error 9; ! cat $M/b; ! cat <&7; $C token 8 >/dev/null; echo $?")
 	w.MustWait(probeTime)
 
 	hosts[0].DisconnectLog()
@@ -142,7 +142,7 @@ func TestSnapshotReplacesCachedState(t *testing.T) {
 	hosts := harness.StartHosts(t, 2, neverExpires, "lock", "posix")
 	a, b := hosts[0].Shell(t), hosts[1].Shell(t)
 	a.MustRun("mkdir $M/d $M/e; for f in stays moves goes value mode swap1 swap2; do echo $f > $M/d/$f; done; setfattr -n user.x -v old $M/d/mode")
-	look := "for m in $M $P; do ls $m $m/d $m/e; for f in stays moves goes value mode new swap1 swap2; do stat -c '%n %s %a %i' $m/d/$f; cat $m/d/$f; done 2>/dev/null; stat -c '%s' $m/e/moved; done 2>/dev/null; getfattr --absolute-names --only-values -n user.x $M/d/mode"
+	look := "for m in $M $P; do ls $m $m/d $m/e; for f in stays moves goes value mode new swap1 swap2; do stat -c '%n %s %a %i' $m/d/$f || true; cat $m/d/$f || true; done 2>/dev/null; stat -c '%s' $m/e/moved || true; done 2>/dev/null; getfattr --absolute-names --only-values -n user.x $M/d/mode"
 	b.WaitUntil("test $(getfattr --absolute-names --only-values -n user.x $M/d/mode 2>/dev/null) = old")
 	before := b.MustRun(look + "; true")
 	// Give the kernel more to cache.

@@ -96,7 +96,7 @@ func TestDeadlockInAnotherPIDNamespace(t *testing.T) {
 		t.Errorf("a process that waits for itself: %q", out)
 	}
 	y.MustRun(`exec 9<>$M/b`)
-	first, second := x.Start(`echo x > $M/b; exec 9>&-`), y.Start(`sleep 0.2; echo y > $M/a; exec 9>&-`)
+	first, second := x.Start(`echo x > $M/b || true; exec 9>&-`), y.Start(`sleep 0.2; echo y > $M/a || true; exec 9>&-`)
 	out := first.WaitWithin(time.Minute).Out + second.WaitWithin(time.Minute).Out
 	if strings.Count(out, "deadlock") != 1 {
 		t.Errorf("crossed locks: %q, want one deadlock", out)

@@ -177,7 +177,7 @@ func TestClusterIsReloaded(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: time.Minute})
 	holder, second, third := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2].Shell(t)
 	holder.MustRun(`exec 9<>$M/a; $BIN value 9 --set 0`)
-	add := `exec 8<>$M/a; read -r n <&8; $BIN value 8 --set $((n + 1)); exec 8>&-`
+	add := `exec 8<>$M/a; n=$(cat <&8); $BIN value 8 --set $((n + 1)); exec 8>&-`
 	waits := []*harness.Pending{second.Start(add)}
 	waits[0].MustWait(200 * time.Millisecond)
 	waits = append(waits, third.Start(add))

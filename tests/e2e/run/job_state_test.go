@@ -34,7 +34,7 @@ attempt() { # NAME EXIT-CODE STEP DELAY FAULT FLAGS
 	esac
 	[ $3 != ending ] || { : >$n.go; until [ -e $n.finished ] || has_ended $run; do sleep 0.001; done; }
 	[ $3 != outage ] || { : >$n.ready; await test -e outage; }
-	sleep $4; eval "$5"; : >$n.go
+	sleep $4; eval "$5" || true; : >$n.go
 	wait $run; echo $? >$n.code; : >$n.ready
 } 2>/dev/null
 `

@@ -133,7 +133,7 @@ func TestNextHolderOfARangeWaitsForTheGrace(t *testing.T) {
 	old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
 	for _, fault := range []struct{ name, harm string }{
 		{"revoked", "$BIN revoke $M/$n " + harness.HostName(hosts[0])},
-		{"aborted", "umount -f $M"}, // aborts the connection, then fails because the mount is busy
+		{"aborted", "umount -f $M || true"}, // aborts the connection, then fails because the mount is busy
 	} {
 		old.MustRun("export n=" + fault.name + `; $BIN run --fcntl $M/$n bash -c "$WRITER" $n 2>$n.out & job=$!; await test -s $n`)
 		next.MustRun("n=" + fault.name + `; $BIN run -q --fcntl $M/$n -c "echo new >>$n; sleep 0.2" & next=$!`)
