@@ -184,7 +184,7 @@ var falseDeadlockCases = []struct {
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
 	{"nodlckwt", []participant{
-		{host: 1, setup: lockAThenB, request: "$BIN run --nodlckwt $K/b true" + killWaiterLater + "; exec 8<&-"},
+		{host: 1, setup: lockAThenB, request: "$BIN run --nodlckwt $K/b true" + killWaiterLater + " || true; exec 8<&-"},
 		{host: 1, setup: lockBThenA, request: "flock 9", release: closeAll},
 	}},
 	{"nodlckblk", []participant{

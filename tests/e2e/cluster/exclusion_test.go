@@ -117,8 +117,8 @@ func testSlots(t *testing.T, c *harness.Cluster) {
 		done
 		until over || [ -e $WORK/runs ]; do sleep 0.1; done
 		until over; do
-			rm -f $P/sem/1 $P/sem/.queue $P/sem/away
-			mv $P/sem/2 $P/sem/away
+			rm -f $P/sem/1 $P/sem/.queue $P/sem/away || true
+			mv $P/sem/2 $P/sem/away || true
 			! $BIN run --slots 3 $M/sem true 8<$M || echo one of three >>$WORK/wrong
 		done >/dev/null 2>&1
 		wait`
@@ -190,7 +190,7 @@ func TestSequencerIsValidImmediately(t *testing.T) {
 	r := c.Hosts[0].RunScript(t, fmt.Sprintf(`for i in 1 2 3 4 5 6 7 8; do
 	exec 9<>$M/a
 	s=$(cat $M/a@sequencer)
-	test $((i %% 2)) = 0 && s=$($BIN token 9 --sequencer)
+	test $((i %% 2)) = 1 || s=$($BIN token 9 --sequencer)
 	$BIN check --mount %s "$s"
 	exec 9>&-
 done`, c.Hosts[1].LockMount), limit)
