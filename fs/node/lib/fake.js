@@ -92,7 +92,7 @@ class FakeFile {
 	value = Buffer.alloc(0);
 	isGranted = false;
 	isLost = false;
-	mustStepDown = false;
+	reasonToStepDown = "";
 	onGrant = () => {};
 	onChange = () => {};
 	#directory;

@@ -18,6 +18,10 @@ const maxIdleTime = 1000; // ms
 // These are shares of the session TTL, as in the Go package fs/lease.
 const safetyMargin = 1 / 40;
 const timeToAnswer = 1 / 10;
+const maxGrace = 1 / 5;
+
+const leaderGrace = 2000; // ms that a leader has to stop
+const leaseIsEnding = "this host's lease is about to expire";
 
 /** @type {Map<number, Feed>} the feed for new requests, by the device number of its mount */
 const currentFeeds = new Map();
@@ -35,6 +39,8 @@ class Feed {
 	/** @type {Map<FeedMember, {token: bigint, size: number}>} */
 	#undeliveredGrants = new Map();
 	#deadline = new Deadline(() => this.#members.forEach((member) => member.noteSilence()));
+	/** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
+	#leaderDeadline = new Deadline(() => this.#deposeLeaders(leaseIsEnding));
 	/** @type {NodeJS.Timeout | undefined} */
 	#idleTimer;
 
@@ -126,6 +132,7 @@ class Feed {
 		this.isOpen = false;
 		this.retire();
 		this.#deadline.stop();
+		this.#leaderDeadline.stop();
 		this.#members.forEach((member) => member.noteFeedEnd());
 	}
 
@@ -152,6 +159,7 @@ class Feed {
 		if (this.#deadline.hasPassed) return;
 		for (const [member, { token, size }] of this.#undeliveredGrants) {
 			member.noteGrant(token, size);
+			if (this.#leaderDeadline.hasPassed) member.deposeIfLeader(leaseIsEnding);
 		}
 		this.#undeliveredGrants.clear();
 	}
@@ -162,10 +170,17 @@ class Feed {
 	 */
 	#noteLease(fields, askedAt) {
 		const ttl = Number(fields.ttl);
-		const leaseEnd = askedAt + Number(fields.left);
-		this.#deadline.extend(leaseEnd - ttl * safetyMargin, ttl * timeToAnswer);
-		if (fields.draining === "1") this.#members.forEach((member) => member.noteDrain());
+		const deadline = askedAt + Number(fields.left) - ttl * safetyMargin;
+		const grace = Math.min(leaderGrace, ttl * maxGrace);
+		this.#leaderDeadline.extend(deadline - grace, ttl * timeToAnswer);
+		this.#deadline.extend(deadline, ttl * timeToAnswer);
+		if (fields.draining === "1") this.#deposeLeaders("the daemon is shutting down");
+	}
+
+	/** @param {string} reason */
+	#deposeLeaders(reason) {
+		this.#members.forEach((member) => member.deposeIfLeader(reason));
 	}
 }
 
-module.exports = { Feed };
+module.exports = { Feed, leaderGrace };

@@ -7,6 +7,7 @@
 const { setTimeout: sleep } = require("node:timers/promises");
 
 const { codeOf, systemError } = require("./errors.js");
+const { leaderGrace } = require("./feed.js");
 const { Descriptor, pools } = require("./threads.js");
 const { Deadline, now } = require("./waiting.js");
 
@@ -15,7 +16,6 @@ const { Deadline, now } = require("./waiting.js");
 /** @import { Cancellation } from "./waiting.js" */
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
-const leaderGrace = "2s";
 
 // These apply only without a feed.
 const maxGrantPoll = 50; // ms; a waiter polls sooner at first
@@ -31,7 +31,7 @@ class LockFile {
 	token;
 	value = Buffer.alloc(0);
 	isLost = false;
-	mustStepDown = false;
+	reasonToStepDown = "";
 	onChange = () => {};
 
 	#options;
@@ -140,15 +140,15 @@ class LockFile {
 	}
 
 	noteSilence() {
-		const isQueued = this.#phase === "waiting" && this.#valueSize === undefined;
-		if (isQueued) return;
+		if (this.#isQueued) return;
 		this.#isDaemonSilent = true;
 		this.noteLoss();
 	}
 
-	noteDrain() {
-		if (!this.#options.isLeader || this.#phase === "closing") return;
-		this.mustStepDown = true;
+	/** @param {string} reason */
+	deposeIfLeader(reason) {
+		if (!this.#options.isLeader || this.#isQueued || this.#phase === "closing") return;
+		this.reasonToStepDown = reason;
 		this.onChange();
 	}
 
@@ -158,6 +158,10 @@ class LockFile {
 		} else {
 			void this.#pollForLoss();
 		}
+	}
+
+	get #isQueued() {
+		return this.#phase === "waiting" && this.#valueSize === undefined;
 	}
 
 	get #fd() {
@@ -174,7 +178,7 @@ class LockFile {
 		if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
 		if (this.#feed.isOpen) {
 			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
-			if (isLeader) alias += `,grace=${leaderGrace}`;
+			if (isLeader) alias += `,grace=${leaderGrace}ms`;
 		}
 		return alias;
 	}

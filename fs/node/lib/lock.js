@@ -105,9 +105,9 @@ class Lock {
 	}
 
 	#signalLoss() {
-		const { path, isLost, mustStepDown } = this.#grant;
-		if (!isLost && !mustStepDown) return;
-		const reason = isLost ? "the lock was lost" : "the daemon is shutting down";
+		const { path, isLost, reasonToStepDown } = this.#grant;
+		const reason = isLost ? "the lock was lost" : reasonToStepDown;
+		if (!reason) return;
 		this.#loss ??= new LostError(`${path}: ${reason}`);
 		this.#controller.abort(this.#loss);
 	}

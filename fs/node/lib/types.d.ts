@@ -26,9 +26,9 @@ export interface Grant {
 	readonly token: bigint | undefined;
 	readonly value: Buffer;
 	readonly isLost: boolean;
-	/** The holder is a leader, and its daemon is shutting down. */
-	readonly mustStepDown: boolean;
-	/** Called when isLost or mustStepDown is set. */
+	/** Why a leader must stop although it still has its lock, or "". */
+	readonly reasonToStepDown: string;
+	/** Called when isLost or reasonToStepDown is set. */
 	onChange: () => void;
 	/** If it rejects, isLost is up to date. */
 	commit(value: Buffer): Promise<void>;
@@ -60,7 +60,7 @@ export interface FeedMember {
 	noteLoss(): void;
 	/** The lease has run out without a word from the daemon. */
 	noteSilence(): void;
-	noteDrain(): void;
+	deposeIfLeader(reason: string): void;
 	/** The daemon has exited, or was downgraded to a version without feeds. */
 	noteFeedEnd(): void;
 }

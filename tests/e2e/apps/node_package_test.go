@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -52,6 +53,18 @@ func TestNodeHearsOfGrantsAndLossesAcrossVersions(t *testing.T) {
 		holder.expect("ready", "held", "LostError")
 		waiter.expect("ready", "held", "released")
 	}
+}
+
+// A successor does not wait for a leader whose lease has expired, so the loss itself is too late.
+func TestNodeLeaderStepsDownBeforeItsLeaseExpires(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 10 * time.Second})
+	leader := startNode(t, c.Hosts[1], "lead $M/leaders a")
+	leader.expect("ready", "leader")
+
+	c.Hosts[1].Pause(t)
+	defer c.Hosts[1].Continue()
+	leader.expect("ready", "leader", "deposed: this host's lease is about to expire")
 }
 
 // TestFeedSurvivesReload reads the feed itself, because the package would hide its end by polling.
