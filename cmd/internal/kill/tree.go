@@ -80,21 +80,34 @@ func (t *Tree) Members() []int { return slices.Collect(maps.Keys(t.walk(nil, nil
 
 // Signal sends a signal once to each process in the tree, parents first.
 func (t *Tree) Signal(sig unix.Signal) {
+	t.signalEach(func(p *Process) { _ = p.signal(sig) }) // Survivors reports failures
+}
+
+// signalEach calls send for each process, parents first. It skips the children that a process
+// starts after its turn, because those are doing its clean-up, as in a shell's trap.
+func (t *Tree) signalEach(send func(*Process)) {
 	// Record all members first, because a parent that dies of the signal orphans its children.
-	t.walk(nil, nil)
-	t.walk(func(p *Process) { _ = p.signal(sig) }, nil) // Survivors reports failures
+	predatesSignal := t.walk(nil, nil)
+	t.walk(func(p *Process) {
+		if !predatesSignal[p.PID] {
+			return
+		}
+		for _, child := range p.Children() {
+			predatesSignal[child] = true
+		}
+		send(p)
+	}, nil)
 }
 
 // SignalOwnGroup is like Signal, but signals only the processes in the caller's process group.
 func (t *Tree) SignalOwnGroup(sig unix.Signal) {
 	groupIn := func(status fields) string { return strings.Split(status.text("NSpgid"), "\t")[0] }
 	own := groupIn(readFields(unix.AT_FDCWD, "/proc/self/status"))
-	t.walk(nil, nil)
-	t.walk(func(p *Process) {
+	t.signalEach(func(p *Process) {
 		if groupIn(p.status()) == own {
 			_ = p.signal(sig) // ignore failures, as kill(2) does for a group
 		}
-	}, nil)
+	})
 }
 
 // HasHandler reports whether any live process in the tree catches sig, or blocks it as programs

@@ -107,6 +107,25 @@ func TestProcessRemainsMemberAfterParentExits(t *testing.T) {
 	s.end(t, tree)
 }
 
+func TestSignalSparesTheCleanUpThatItCauses(t *testing.T) {
+	s, worker := startScript(t, `trap 'sleep 1000 & echo cleaning; wait' TERM; sleep 1000 & echo $!; wait`)
+	tree := &Tree{Roots: []*Process{s.Process}}
+	var children []string
+	tree.signalEach(func(p *Process) {
+		must(t, p.signal(unix.SIGTERM))
+		if p.PID != s.PID {
+			children = append(children, strconv.Itoa(p.PID))
+			return
+		}
+		_, err := s.output.ReadString('\n') // let the trap run before the walk continues
+		must(t, err)
+	})
+	if !slices.Equal(children, []string{worker}) {
+		t.Errorf("signaled children = %v, want only %s", children, worker)
+	}
+	s.end(t, tree)
+}
+
 func TestCallerAndSparedProcessesSurvive(t *testing.T) {
 	spared, line := startScript(t, `sleep 1000 & echo $!; wait`)
 	s, _ := startScript(t, `echo started; exec sleep 1000`)
