@@ -61,6 +61,7 @@ func restore(dir string, r io.Reader, o RestoreOptions) error {
 		return err
 	}
 	s.ResetForRestore()
+	s.SkipTokensUntil(info.Created)
 	if err := s.SkipTokensForAge(time.Since(info.Created)); err != nil {
 		return err
 	}

@@ -18,6 +18,23 @@ const (
 var ErrTokensExhausted = errors.New("its fencing tokens are too close to 2^63 after many successive restores; " +
 	"create a new cluster, copy the values, and reset the tokens that your resources have stored")
 
+// tokenEpoch is the time from which SkipTokensUntil counts. It must never change.
+var tokenEpoch = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// SkipTokensUntil raises the fencing tokens as if the old cluster had issued skippedGrantsPerSecond
+// from tokenEpoch until the snapshot was saved. Call it between [State.ResetForRestore] and
+// [State.SkipTokensForAge]. The tokens then depend on the time of the restore, and not on the choice
+// of snapshot. By age alone, restoring a newer snapshot after an older one would lower them.
+//
+// The clock may be wrong, so it never skips more than a quarter of all tokens.
+func (s *State) SkipTokensUntil(saved time.Time) {
+	wanted := restoreTokenStep + min(grantsSkippedIn(saved.Sub(tokenEpoch)), grantSeqLimit/4)
+	if used := s.usedGrants(); used < wanted {
+		s.cur.tokenBase += wanted - used
+		s.changedParts |= partRest
+	}
+}
+
 // SkipTokensForAge raises the fencing tokens in proportion to the age of the snapshot that is being
 // restored. Call it after [State.ResetForRestore], whose fixed step alone would make two restores
 // of one snapshot issue the same tokens.
@@ -25,12 +42,20 @@ var ErrTokensExhausted = errors.New("its fencing tokens are too close to 2^63 af
 // The age comes from two wall clocks, and either may be wrong by decades. It therefore never takes
 // more than a quarter of the remaining tokens, which is about 17 years' worth in a new cluster.
 func (s *State) SkipTokensForAge(age time.Duration) error {
-	used := s.cur.tokenBase + max(s.cur.lastGrantSeq, s.cur.index)
+	used := s.usedGrants()
 	if used > grantSeqLimit-restoreTokenStep {
 		return ErrTokensExhausted
 	}
-	wanted := uint64(max(age, 0).Milliseconds()) * skippedGrantsPerSecond / 1000
-	s.cur.tokenBase += min(wanted, (grantSeqLimit-used)/4)
+	s.cur.tokenBase += min(grantsSkippedIn(age), (grantSeqLimit-used)/4)
 	s.changedParts |= partRest
 	return nil
+}
+
+// usedGrants returns an upper bound on the high part of the tokens issued or skipped so far.
+func (s *State) usedGrants() uint64 {
+	return s.cur.tokenBase + max(s.cur.lastGrantSeq, s.cur.index)
+}
+
+func grantsSkippedIn(d time.Duration) uint64 {
+	return uint64(max(d, 0).Milliseconds()) * skippedGrantsPerSecond / 1000
 }

@@ -25,10 +25,30 @@ func TestRestoreSkipsTokensByAge(t *testing.T) {
 	}
 }
 
+func TestLaterRestoreStartsHigherWithAnySnapshot(t *testing.T) {
+	now := tokenEpoch.AddDate(2, 0, 0)
+	var previous uint64
+	for _, age := range []time.Duration{24 * time.Hour, time.Hour, 48 * time.Hour, 0} {
+		now = now.Add(time.Minute)
+		s := New()
+		s.ResetForRestore()
+		s.SkipTokensUntil(now.Add(-age))
+		if err := s.SkipTokensForAge(age); err != nil {
+			t.Fatal(err)
+		}
+		base := s.View().TokenBase()
+		if want := previous + 60*4096; base < want {
+			t.Errorf("token base for the age %v = %d, want at least %d", age, base, want)
+		}
+		previous = base
+	}
+}
+
 func TestRestoresWithAWrongClockNeverOverflowTokens(t *testing.T) {
 	s := New()
 	for restores := 0; ; restores++ {
 		s.ResetForRestore()
+		s.SkipTokensUntil(tokenEpoch.AddDate(1000, 0, 0))
 		if err := s.SkipTokensForAge(math.MaxInt64); err != nil {
 			if !errors.Is(err, ErrTokensExhausted) || restores < 10 {
 				t.Errorf("after %d restores: %v", restores, err)
