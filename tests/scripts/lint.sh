@@ -30,6 +30,7 @@ lint_go() {
 # Debian has no ruff, so without micromamba flake8 checks the rules that the two have in common.
 lint_python() {
 	local ruff=0.16.9 mypy=2.3.0 bin files status=0
+	local mypy_flags=(--strict --no-error-summary --cache-dir "$tools/mypy-cache")
 	mapfile -t files < <(list_sources '*.py')
 	if conda_install "ruff-$ruff-mypy-$mypy" mypy "ruff=$ruff" "mypy=$mypy"; then
 		bin=$tools/ruff-$ruff-mypy-$mypy/bin
@@ -38,9 +39,11 @@ lint_python() {
 	else
 		bin=/usr/bin
 		apt_install flake8 mypy || return
-		"$bin/flake8" --max-line-length 100 --select E4,E501,E7,E9,F "${files[@]}" || status=1
+		# E704 contradicts ruff's format, and Debian 12's mypy does not know the module _queue.
+		"$bin/flake8" --max-line-length 100 --select E4,E501,E7,E9,F --ignore E704 "${files[@]}" || status=1
+		mypy_flags+=(--ignore-missing-imports)
 	fi
-	"$bin/mypy" --strict --no-error-summary --cache-dir "$tools/mypy-cache" fs/python/lockfs tests/e2e/apps/python/typed.py && return $status
+	"$bin/mypy" "${mypy_flags[@]}" fs/python/lockfs tests/e2e/apps/python/typed.py && return $status
 }
 
 lint_js() {

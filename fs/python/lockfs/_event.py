@@ -48,6 +48,7 @@ class Event(threading.Event):
             timeout = max(timeout, 0)
 
         wait_readable = _green_wait_function()
+        doorbell: Doorbell | _GreenDoorbell
         doorbell = _GreenDoorbell(wait_readable) if wait_readable else Doorbell()
         self.subscribe(doorbell.ring)
         try:
