@@ -14,6 +14,7 @@ cd "$(dirname "$0")/../.." || exit 1
 
 steps=(install build lint unit race e2e examples demo clean)
 
+umask 022 # some tests compare file modes, or share files with other users
 export LC_ALL=C.UTF-8
 export PATH=$PATH:/usr/local/go/bin:/usr/sbin:/sbin:$tools
 command -v go >/dev/null || {
@@ -44,18 +45,19 @@ step_lint() {
 # cluster, of which make race runs all tests, and step_race only a sample.
 without_race='/lockd/(queue|state|expiry|internal/(intrusive|table|pending|steps|sim))(/|$)|/lockfs/cluster$'
 
+# Without -e, one broken package would make go list print none of them.
 step_unit() {
 	local packages
 	mapfile -t packages < <(
-		go list ./lockd/... ./cluster | grep -E "$without_race"
-		go list ./tests/... | grep -v /tests/e2e/
+		go list -e ./lockd/... ./cluster | grep -E "$without_race"
+		go list -e ./tests/... | grep -v /tests/e2e/
 	)
 	LOCKFS_CLUSTER_SEEDS=12 go_test unit "${packages[@]}"
 }
 
 step_race() {
 	local packages
-	mapfile -t packages < <(go list ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$without_race")
+	mapfile -t packages < <(go list -e ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$without_race")
 	if ! command -v "$(go env CC)" >/dev/null; then
 		record skip "the race detector" "needs a C compiler"
 		go_test race "${packages[@]}"

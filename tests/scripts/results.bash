@@ -4,11 +4,13 @@ logs=build/tests
 # One line per test, with tabs between the result (pass, fail or skip), the name, and the reason for
 # a skip.
 results=$logs/results.tsv
-mkdir -p $logs
-: >$results
+if ! { mkdir -p $logs && : >$results; }; then
+	echo "cannot write to $logs; if root ran the tests before, run sudo make clean" >&2
+	exit 1
+fi
 
 # record RESULT NAME [REASON]
-record() { printf '%s\t%s\t%s\n' "$1" "$2" "${3:-}" >>$results; }
+record() { printf '%s\t%s\t%s\n' "$1" "$2" "${3:-}" >>$results || exit 1; }
 
 # count RESULT
 count() { grep -c "^$1" $results; }

@@ -49,6 +49,7 @@ func Main(m *testing.M, programs map[string]Program) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGINT)
 	}
 
+	syscall.Umask(0o022) // tests compare file modes, and share files with other users
 	UseLongSessions()
 	if Binary() != "" {
 		os.Exit(runTests(m))
