@@ -6,6 +6,7 @@ set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/mount.bash"
 lockfs_check_machine || exit 77 # make test counts this exit code as a skip
+lockfs_needs perl perl || exit 77
 lockfs_up 3 || exit 1
 export LOCKS LOCKS2=$lockfs_dir/b/locks LOCKS3=$lockfs_dir/c/locks
 

@@ -9,6 +9,7 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/invalidation"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // TestInvalidationAfterUnmountIsNoError checks that no error is logged for invalidations that are
@@ -49,6 +50,7 @@ func TestInvalidationAfterUnmountIsNoError(t *testing.T) {
 // that introduces its inode to the kernel is still in flight. The invalidation must wait for that
 // reply, or the kernel would cache the stale attributes.
 func TestInvalidationDoesNotOvertakeTheReplyWithANewInode(t *testing.T) {
+	fixture.NeedPrograms(t, "python3")
 	gate := make(chan struct{})
 	m := serveTest(t, func(fs *testFS, _ *Options) { fs.valid, fs.mknodGate = time.Hour, gate })
 	maker := m.shell(`python3 -SIc 'import os; os.mknod("new")'`)

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // A daemon is a `lockfs mount` process that mounts the lock, posix and dlmfs views.
@@ -125,6 +127,7 @@ func (d *daemon) kill() {
 // view's mount point.
 func (d *daemon) shell(t *testing.T, script string) string {
 	t.Helper()
+	fixture.NeedProgramsOf(t, script)
 	cmd := exec.Command("timeout", "-s", "KILL", "60", "bash", "-ec", script)
 	cmd.Env = append(os.Environ(), "PATH="+d.path, "M="+d.point("lock"))
 	out, err := cmd.CombinedOutput()
@@ -138,6 +141,7 @@ func (d *daemon) shell(t *testing.T, script string) string {
 // locks until release is called or the test ends.
 func (d *daemon) runHolder(t *testing.T, script string) (release func()) {
 	t.Helper()
+	fixture.NeedProgramsOf(t, script)
 	cmd := exec.Command("bash", "-ec", script+"; echo there; read -r")
 	cmd.Env = append(os.Environ(), "PATH="+d.path, "M="+d.point("lock"))
 	in, err := cmd.StdinPipe()

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // signalCounter is a Python program that waits for signals, and writes their numbers to the file
@@ -79,6 +81,9 @@ func TestRunLooksLikeFlock(t *testing.T) {
 	for _, s := range scenarios {
 		for _, wrapper := range []string{"flock", "lockfs run -q"} {
 			t.Run(s.name+"/"+wrapper, func(t *testing.T) {
+				for _, step := range s.steps {
+					fixture.NeedProgramsOf(t, step[0])
+				}
 				dir, file := t.TempDir(), lock
 				if wrapper == "flock" {
 					file = filepath.Join(dir, "lock")

@@ -98,7 +98,7 @@ func TestReleasedManuals(t *testing.T) {
 func TestReleasedExamples(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
-	fixture.NeedPrograms(t, "getfattr", "inotifywait")
+	fixture.NeedPrograms(t, "getfattr", "inotifywait", "perl")
 	for _, v := range released.Tested {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()

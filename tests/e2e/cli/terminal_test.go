@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -180,6 +181,7 @@ func (w *terminal) awaitCommand() {
 // awaitNoProcess waits until pgrep(1) finds nothing with these arguments.
 func (w *terminal) awaitNoProcess(args ...string) {
 	w.t.Helper()
+	fixture.NeedPrograms(w.t, "pgrep")
 	harness.WaitUntil(w.t, time.Minute, "no process for pgrep "+strings.Join(args, " "), func() (string, bool) {
 		pgrep := exec.Command("pgrep", append([]string{"-a"}, args...)...)
 		found, err := pgrep.CombinedOutput()

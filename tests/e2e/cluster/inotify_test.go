@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/fusectl"
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -443,6 +444,7 @@ done; echo done`
 // long-lived and short-lived watchers are running. Nothing may hang, and replaying a long-lived
 // watcher's events must yield the files that exist at the end.
 func testEventsUnderLoad(t *testing.T, c *harness.Cluster) {
+	fixture.NeedPrograms(t, "inotifywait")
 	makeDirOnAllHosts(t, c, "load")
 	changes := 160
 	if harness.Rounds(1) > 1 {

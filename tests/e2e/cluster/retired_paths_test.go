@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"os"
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -12,9 +11,6 @@ import (
 // terminated when their host learns at its start that the cluster was replaced.
 func TestRetirementReachesCommandsBehindLinksAndBindMounts(t *testing.T) {
 	t.Parallel()
-	if os.Geteuid() != 0 {
-		t.Skip("NOT TESTED: a bind mount needs root")
-	}
 	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
 	restored, old := c.Hosts[0], c.Hosts[1]
 	restored.MustRunScript(t, "$BIN snapshot save --data-dir $T/data $T/backup")
