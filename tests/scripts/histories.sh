@@ -2,7 +2,8 @@
 # make histories: fuzzes lockd/state with random logs at each format level, and then lists the
 # statements that none of the logs reached.
 #
-#   tests/scripts/histories.sh NEWEST OLDER    fuzz time for the newest and for each older level; 0 skips
+#   tests/scripts/histories.sh NEWEST OLDER    fuzz time for the newest and for each older level;
+#                                              0 skips
 set -eu
 cd "$(dirname "$0")/../../lockd/state"
 work=$(mktemp -d)

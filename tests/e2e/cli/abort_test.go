@@ -17,8 +17,8 @@ import (
 )
 
 // TestAbortedMountMakesTheDaemonExit aborts the FUSE connection of one mount. The daemon must log
-// that and exit with a code that makes examples/systemd/lockfs.service restart it. After the restart, the
-// mounts must work again.
+// that and exit with a code that makes examples/systemd/lockfs.service restart it. After the
+// restart, the mounts must work again.
 func TestAbortedMountMakesTheDaemonExit(t *testing.T) {
 	harness.NeedMounts(t)
 	bin := publicBinary(t)

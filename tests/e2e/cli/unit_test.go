@@ -10,9 +10,9 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-// TestSystemdUnitPreparesTheMountPoint runs the ExecStartPre commands of examples/systemd/lockfs.service.
-// They must not prevent a start, whether the mount point is missing, exists, or is the dead mount
-// of a killed daemon.
+// TestSystemdUnitPreparesTheMountPoint runs the ExecStartPre commands of
+// examples/systemd/lockfs.service. They must not prevent a start, whether the mount point is
+// missing, exists, or is the dead mount of a killed daemon.
 func TestSystemdUnitPreparesTheMountPoint(t *testing.T) {
 	harness.NeedMounts(t)
 	unit, err := os.ReadFile("../../../examples/systemd/lockfs.service")

@@ -1,6 +1,6 @@
-# Shared functions for the tests that install lockfs, such as tests/system/packages, tests/system/systemd and
-# tests/system/kubernetes. The sourcing script must run in the root of the checkout, and set dir to the
-# directory for logs.
+# Shared functions for the tests that install lockfs, such as tests/system/packages,
+# tests/system/systemd and tests/system/kubernetes. The sourcing script must run in the root of the
+# checkout, and set dir to the directory for logs.
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PATH=$PATH:/usr/sbin:/sbin:/usr/local/go/bin
 
 # step NAME COMMAND… runs a step in a subshell that exits at the first failing command. If the step

@@ -1,6 +1,7 @@
-# Boots several machines with systemd, for tests/system/failover and tests/system/ansible. The sourcing script
-# must run in its own namespaces, with a tmpfs on /run. It sets root to the machines' image, and
-# shared to a directory that they see as /shared. Machine N has the address 10.77.0.N.
+# Boots several machines with systemd, for tests/system/failover and tests/system/ansible. The
+# sourcing script must run in its own namespaces, with a tmpfs on /run. It sets root to the
+# machines' image, and shared to a directory that they see as /shared. Machine N has the address
+# 10.77.0.N.
 
 # make_network HOST… connects machines to a bridge, which has the address 10.77.0.1.
 make_network() {

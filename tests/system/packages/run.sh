@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Tests the output of `make dist`. It prints a line for each step and stops at the first failure.
 #
-#   tests/system/packages/run.sh         make test-packages: all steps. Needs root on Debian, podman and
-#                                 runc. Follows the installation page: it installs the packages in
-#                                 a fresh Debian below build/packages, in its own namespaces, runs
-#                                 the image in a container, and runs go install on this commit.
-#   tests/system/packages/run.sh quick   make test-dist: only the steps for this architecture that install
-#                                 nothing except a missing compiler.
-#   LIMIT=SECONDS                 timeout for the steps in the fresh Debian (default: 900)
+#   run.sh          make test-packages: all steps. Needs root on Debian, podman and runc. Follows
+#                   the installation page: it installs the packages in a fresh Debian below
+#                   build/packages, in its own namespaces, runs the image in a container, and runs
+#                   go install on this commit.
+#   run.sh quick    make test-dist: only the steps for this architecture that install nothing except
+#                   a missing compiler.
+#   LIMIT=SECONDS   timeout for the steps in the fresh Debian (default: 900)
 set -u
 cd "$(dirname "$0")/../../.." || exit 1
 . tests/system/packages/common.bash

@@ -1,5 +1,5 @@
-// Tests of fs/node. tests/e2e/apps runs them with the mount point in $M. The tests in contract() run on
-// the mount and on FakeLocks, so that the two cannot drift apart.
+// Tests of fs/node. tests/e2e/apps runs them with the mount point in $M. The tests in contract()
+// run on the mount and on FakeLocks, so that the two cannot drift apart.
 import assert from "node:assert/strict";
 import { createHook } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
