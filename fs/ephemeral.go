@@ -32,8 +32,8 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 
 // ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
 // attributes. It succeeds if the directory already behaves as requested. Otherwise it fails, unless
-// the directory is empty and does not have the attribute yet. This protects programs that rely on
-// the directory's current behavior.
+// the directory has nothing to keep and does not have the attribute yet. This protects programs
+// that rely on the directory's current behavior.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -51,7 +51,7 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 	}
 
 	_, hasSetting := n.Xattr(state.XattrEphemeral)
-	isDecided := hasSetting || dir == rootIno || v.HasChildren(dir)
+	isDecided := hasSetting || dir == rootIno || f.hasFilesToKeep(v, dir)
 	switch {
 	case !wanted && (isDecided || f.options.Restrictions.ReadOnly):
 		return fuse.OK
@@ -66,7 +66,20 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 	return f.setEphemeral(h, n, "1")
 }
 
-// setEphemeral sets the attribute of an empty directory. Normally only its owner may do that. A
+// hasFilesToKeep reports whether a directory contains anything but files that have only ever been
+// locked, as by a hold that came before the application's first start.
+func (f *FS) hasFilesToKeep(v *state.View, dir uint64) bool {
+	for _, n := range v.Entries(dir, "") {
+		isPlainFile := !n.Dir && !n.Symlink && len(n.Links) == 0 && !v.HasSlots(n)
+		hasData := n.Generation != 0 || len(n.Xattrs) > 0
+		if !isPlainFile || hasData || f.openNodes.HasWriter(n.Ino) {
+			return true
+		}
+	}
+	return false
+}
+
+// setEphemeral sets the attribute of a new directory. Normally only its owner may do that. A
 // team's directory, which has the set-group-ID bit, often belongs to root. Its members may set the
 // attribute too, because they could delete any file in it anyway.
 func (f *FS) setEphemeral(h *fuse.InHeader, dir *state.Node, value string) fuse.Status {

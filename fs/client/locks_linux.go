@@ -41,7 +41,7 @@ type keyDirectory struct {
 // ErrDisconnected if the cluster has no quorum. The result does not need to be closed.
 //
 // By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
-// if a non-ephemeral directory contains files or is set up to keep them. With KeepValues, the
+// if a non-ephemeral directory contains values or is set up to keep them. With KeepValues, the
 // directory must not be ephemeral. With Lazy, requests report these errors instead.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
@@ -50,7 +50,7 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 		err = d.prepare()
 	}
 	if err != nil {
-		return nil, &fs.PathError{Op: "open", Path: dir, Err: explainErrno(err, directoryErrors)}
+		return nil, &fs.PathError{Op: "open", Path: dir, Err: d.explain(err)}
 	}
 	return &Locks{dir: path, acquire: d.lock}, nil
 }
@@ -75,15 +75,53 @@ var errShortTTL = fmt.Errorf("%w before it could be used, because its TTL is too
 var keyErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
 	unix.EAGAIN: ErrBusy, unix.EDEADLK: ErrDeadlock, unix.ENOTTY: ErrNotMounted, unix.ENOLCK: errNoLocks,
+	unix.EACCES: errors.New("this user cannot lock or create the key's file; check its owner and mode"),
 }
 
 // directoryErrors maps the errnos that keyDirectory.prepare can return to descriptive errors.
 var directoryErrors = map[unix.Errno]error{
 	unix.EIO: ErrDisconnected, unix.ENOTCONN: ErrDisconnected, unix.ECONNABORTED: ErrDisconnected,
 	unix.ENOLCK: errNoLocks, unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
+	unix.EACCES:    errors.New("this user cannot create or write the directory; check its owner and mode"),
 	unix.EPERM:     errors.New("only the directory's owner can make it ephemeral; chown it"),
 	unix.ENOTEMPTY: errors.New("it has files to keep; use a new directory, or set KeepValues"),
 	unix.EEXIST:    errors.New("it is ephemeral and cannot keep values; use a new directory"),
+}
+
+// explain describes an error of prepare.
+func (d *keyDirectory) explain(err error) error {
+	err = explainErrno(err, directoryErrors)
+	if !errors.Is(err, unix.ENOTEMPTY) {
+		return err
+	}
+	entries, _ := os.ReadDir(d.path) // the error is also useful without an example
+	for _, entry := range entries {
+		if info, statErr := entry.Info(); statErr == nil && (info.IsDir() || info.Size() > 0) {
+			return fmt.Errorf("%w (found %s)", err, entry.Name())
+		}
+	}
+	return err
+}
+
+// makeDirectory is like os.MkdirAll, but a team keeps its access below its own directory.
+func makeDirectory(path string) error {
+	if _, err := os.Stat(path); !errors.Is(err, unix.ENOENT) {
+		return err
+	}
+	if err := makeDirectory(filepath.Dir(path)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(path, 0o777); errors.Is(err, unix.EEXIST) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+
+	parent, err := os.Stat(filepath.Dir(path))
+	if err != nil || parent.Mode()&(fs.ModeSetgid|fs.ModeSticky) != fs.ModeSetgid {
+		return err
+	}
+	return os.Chmod(path, parent.Mode())
 }
 
 // prepare checks the mount and the daemon's version, and sets up the directory.
@@ -104,7 +142,7 @@ func (d *keyDirectory) prepare() error {
 		return err
 	}
 
-	if err := os.MkdirAll(d.path, 0o777); err != nil {
+	if err := makeDirectory(d.path); err != nil {
 		return err
 	}
 	setting := "/.lock@nl,async,ephemeral=1"
@@ -229,7 +267,7 @@ func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
 			// The mount or the directory is gone, or the daemon was downgraded.
 		}
 		if err := d.prepare(); err != nil {
-			return -1, explainErrno(err, directoryErrors)
+			return -1, d.explain(err)
 		}
 		fd, err := lockfile.OpenExisting(alias, 0)
 		return fd, explainErrno(err, keyErrors)

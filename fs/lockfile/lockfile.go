@@ -97,13 +97,13 @@ func Open(path string, flags int) (int, error) {
 
 // create creates and opens a lock file.
 //
-// If root created a key's file in the usual way, the application that owns the directory would get
+// If root or a team member created a key's file in the usual way, the application would get
 // EACCES instead of waiting for the lock. The alias option create gives the file the directory's
 // owner and permissions. Its NL lock keeps an ephemeral file alive until the second open has pinned
 // it.
 func create(path string, flags int) (int, error) {
 	flags |= unix.O_CREAT
-	if os.Geteuid() != 0 || !IsKeyDirectory(filepath.Dir(path)) {
+	if !sharesNewFiles(filepath.Dir(path)) {
 		return open(path, flags)
 	}
 	alias, err := open(path+"@nl,create", unix.O_NONBLOCK)
@@ -122,6 +122,27 @@ func create(path string, flags int) (int, error) {
 		return open(path, flags)
 	}
 	return fd, err
+}
+
+// sharesNewFiles reports whether a new lock file should get its directory's permissions. A
+// directory of keys has no attribute until its application first runs, so this also applies to any
+// directory that was made for other users, unless the caller's umask hides files from its readers.
+func sharesNewFiles(dir string) bool {
+	var st unix.Stat_t
+	if unix.Stat(dir, &st) != nil || st.Mode&unix.S_ISVTX != 0 {
+		return false
+	}
+	isForTeam := st.Mode&unix.S_ISGID != 0 && st.Mode&unix.S_IWGRP != 0
+	isRootVisiting := os.Geteuid() == 0 && st.Uid != 0
+	if isForTeam || isRootVisiting {
+		readers := st.Mode & 0o444
+		if perm, err := NewFilePerm(); err == nil && perm&readers == readers {
+			return true
+		}
+	}
+	// The owner's own files in a directory that nobody else can write need no sharing.
+	hasOtherWriters := isRootVisiting || st.Mode&0o022 != 0
+	return hasOtherWriters && IsKeyDirectory(dir)
 }
 
 // IsKeyDirectory reports whether a directory is set up as the packages for applications do it. They

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// NewFilePerm returns the permissions that Open gives a new file: 0666 minus the umask. It reads
+// NewFilePerm returns the usual permissions of a new file: 0666 minus the umask. It reads
 // the umask from /proc, because umask(2) would temporarily change it for other threads.
 func NewFilePerm() (uint32, error) {
 	status, err := os.ReadFile("/proc/self/status")

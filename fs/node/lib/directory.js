@@ -28,6 +28,9 @@ const maxAttempts = 3;
 /** The mount or the directory is gone, or another daemon serves it. */
 const outdatedCodes = ["ENOENT", "EINVAL", "ENXIO"];
 
+const directoryDenied = "this user cannot create or write the directory; check its owner and mode:";
+const keyDenied = "this user cannot lock or create the key's file; check its owner and mode:";
+
 /** @implements {LockSource} */
 class Directory {
 	#keepValues;
@@ -102,6 +105,8 @@ class Directory {
 			const mayHaveExpired = file.wasOpened && now() - beganAt >= options.ttl;
 			if (code === "ENXIO" || code === "EINVAL") {
 				feed.retire(); // The daemon does not know this feed, or has no feeds.
+			} else if (code === "EACCES") {
+				throw systemError(code, path, keyDenied);
 			} else if (code === "EAGAIN") {
 				await this.#checkLease(feed); // A try-lock is also refused for lack of a lease.
 			} else if (code === "EIO" && mayHaveExpired) {
@@ -127,7 +132,7 @@ class Directory {
 		} catch (error) {
 			this.#device = undefined;
 			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
-			throw explain(error, this.path, directoryErrors);
+			throw this.#explain(error);
 		}
 	}
 
@@ -139,8 +144,33 @@ class Directory {
 		try {
 			return prepare(this.path, this.#keepValues);
 		} catch (error) {
-			throw explain(error, this.path, directoryErrors);
+			throw this.#explain(error);
 		}
+	}
+
+	/**
+	 * Describes an error of preparing the directory.
+	 * @param {unknown} error
+	 */
+	#explain(error) {
+		const code = codeOf(error);
+		if (code === "EACCES") return systemError(code, this.path, directoryDenied);
+		const explained = /** @type {Error} */ (explain(error, this.path, directoryErrors));
+		const example = code === "ENOTEMPTY" && findFileToKeep(this.path);
+		if (example) explained.message += ` (found ${example})`;
+		return explained;
+	}
+}
+
+/** @param {string} directory */
+function findFileToKeep(directory) {
+	try {
+		return fs.readdirSync(directory).find((name) => {
+			const stats = fs.lstatSync(`${directory}/${name}`);
+			return stats.isDirectory() || stats.size > 0;
+		});
+	} catch {
+		return undefined; // The error is also useful without an example.
 	}
 }
 

@@ -64,10 +64,10 @@ function codeOf(error) {
  * @param {keyof typeof constants.errno | number} reason an errno, or its name
  * @param {string} path
  */
-function systemError(reason, path) {
+function systemError(reason, path, text = "cannot lock") {
 	const errno = typeof reason === "number" ? -reason : -constants.errno[reason];
 	const code = codeOf({ errno });
-	return Object.assign(new Error(`${code}: cannot lock '${path}'`), { code, errno, path });
+	return Object.assign(new Error(`${code}: ${text} '${path}'`), { code, errno, path });
 }
 
 /**

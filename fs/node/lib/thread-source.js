@@ -21,6 +21,7 @@ function prepare(path, keepValues) {
 
 /**
  * Is mkdir -p, but only on lockfs. Node's own version reports a partition as ENOENT.
+ * A team keeps its access below its own directory.
  * @param {string} path
  */
 function makeDirectory(path) {
@@ -28,6 +29,9 @@ function makeDirectory(path) {
 		makeDirectory(dirname(path));
 		try {
 			fs.mkdirSync(path);
+			const mode = fs.statSync(dirname(path)).mode & 0o7777;
+			const isForTeam = (mode & 0o3000) === 0o2000; // set-group-ID, and not sticky
+			if (isForTeam) fs.chmodSync(path, mode);
 		} catch (/** @type {any} */ error) {
 			if (error.code !== "EEXIST") throw error;
 		}

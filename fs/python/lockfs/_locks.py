@@ -6,7 +6,7 @@ import asyncio
 import os
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
+from typing import SupportsFloat, TypeVar
 
 from ._backend import Directory, Options
 from ._claim import OUTAGE_PAUSE, Claim
@@ -132,6 +132,10 @@ class FakeLocks(Locks):
 
 
 def _checked_options(shared: bool, timeout: float | None, ttl: float | None) -> Options:
+    for name, seconds in (("timeout", timeout), ("ttl", ttl)):
+        if seconds is not None and not isinstance(seconds, (int, float, SupportsFloat)):
+            raise TypeError(f"{name} must be None or a number of seconds, not {seconds!r}")
+
     # The comparisons are negated so that they refuse NaN too.
     if timeout is not None and not timeout >= 0:
         raise ValueError(f"timeout must be None or at least 0 seconds, not {timeout}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 import os
 import select
+import stat
 import sys
 from contextlib import suppress
 
@@ -16,6 +17,9 @@ from ._watcher import watcher
 
 _READ_SIZE = 16384
 _MIN_DURATION = 0.001
+
+_DIRECTORY_DENIED = "this user cannot create or write the directory; check its owner and mode"
+_KEY_DENIED = "this user cannot lock or create the key's file; check its owner and mode"
 
 
 class MountedDirectory:
@@ -32,12 +36,24 @@ class MountedDirectory:
         try:
             # Only lockfs 0.7 and later has this name.
             os.stat(f"{_existing_ancestor(self.path)}/.lock@nl,nodlckwt")
-            os.makedirs(self.path, exist_ok=True)
+            _make_directory(self.path)
             alias = f"{self.path}/.lock@nl,async,ephemeral={int(not self._keep_values)}"
             close_descriptor(os.open(alias, os.O_RDONLY))
         except OSError as error:
-            raise translate(error, self.path, DIRECTORY_ERRORS) from None
+            raise self._explain(error) from None
         self._is_prepared = True
+
+    def _explain(self, error: OSError) -> Exception:
+        """Describe an error of prepare."""
+        if error.errno == errno.EACCES:
+            return PermissionError(errno.EACCES, _DIRECTORY_DENIED, self.path)
+        explained = translate(error, self.path, DIRECTORY_ERRORS)
+        if error.errno == errno.ENOTEMPTY:
+            with suppress(OSError), os.scandir(self.path) as entries:
+                for entry in entries:
+                    if entry.is_dir() or entry.stat().st_size > 0:
+                        return type(explained)(f"{explained} (found {entry.name})")
+        return explained
 
     def open(self, path: str, options: Options, listener: Listener) -> MountedFile:
         if not self._is_prepared:
@@ -50,6 +66,8 @@ class MountedDirectory:
             os.getxattr(self.path, "user.lockfs.generation")
             raise
         except OSError as error:
+            if error.errno == errno.EACCES:
+                raise PermissionError(errno.EACCES, _KEY_DENIED, path) from None
             if error.errno not in (errno.ENOENT, errno.EINVAL):
                 raise
 
@@ -206,6 +224,19 @@ def _alias(path: str, options: Options) -> str:
     if options.ttl is not None:
         alias += f",ttl={max(options.ttl, _MIN_DURATION):.3f}"
     return alias
+
+
+def _make_directory(path: str) -> None:
+    """Like os.makedirs, but a team keeps its access below its own directory."""
+    if os.path.exists(path):
+        return
+    parent = os.path.dirname(path)
+    _make_directory(parent)
+    with suppress(FileExistsError):
+        os.mkdir(path)
+        mode = stat.S_IMODE(os.stat(parent).st_mode)
+        if mode & stat.S_ISGID and not mode & stat.S_ISVTX:
+            os.chmod(path, mode)
 
 
 def _existing_ancestor(path: str) -> str:

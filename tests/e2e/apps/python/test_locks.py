@@ -111,6 +111,9 @@ class Contract:
     def test_bad_arguments_are_refused(self):
         for options in ({"timeout": -1}, {"timeout": float("nan")}, {"ttl": 0}):
             self.assertRaises(ValueError, self.locks.lock, "a", **options)
+        for name in ("timeout", "ttl"):
+            with self.assertRaisesRegex(TypeError, f"{name} must be .* seconds, not '5'"):
+                self.locks.lock("a", **{name: "5"})
         request = self.locks.lock("a", timeout=float("inf"))
         with request:
             self.assertRaises(RuntimeError, request.__enter__)

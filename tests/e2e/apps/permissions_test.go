@@ -1,0 +1,97 @@
+package apps
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+// startSharedMachine returns root's shell on a mount that is set up as in security.md.
+func startSharedMachine(t *testing.T) *harness.Shell {
+	t.Helper()
+	shell := harness.Start(t, "lock").Shell(t)
+	if r := shell.Run(asMember(1000) + "true"); r.Code != 0 {
+		t.Skipf("cannot change the user: %s", r.Out)
+	}
+	shell.MustRun("umask 022; setfattr -n user.lockfs.readerlocks -v 0 $M")
+	return shell
+}
+
+// mustFailWith runs a command that must fail and print all of the given texts.
+func mustFailWith(t *testing.T, shell *harness.Shell, command string, texts ...string) {
+	t.Helper()
+	out := shell.MustExit(1, command)
+	for _, text := range texts {
+		if !strings.Contains(out, text) {
+			t.Errorf("%s printed %q, want %q", command, out, text)
+		}
+	}
+}
+
+func TestHoldPausesOneKeyBeforeAndAfterFirstUse(t *testing.T) {
+	t.Parallel()
+	shell := startSharedMachine(t)
+	for _, l := range languages(t) {
+		for _, c := range []struct{ dir, access, holder string }{
+			{"orders", "-o 1000", ""},
+			{"kept", "-o 1000", ""},
+			{"team", "-m 2770 -g 50", asMember(1001)},
+		} {
+			dir := "$M/" + l.name + "/" + c.dir
+			lock := asMember(1000) + l.client + " lock " + dir
+			shell.MustRun("install -d " + c.access + " " + dir)
+			for _, key := range []string{"early", "late"} {
+				shell.MustRun(c.holder + "$BIN hold -q " + dir + "/" + key)
+				mustFailWith(t, shell, lock+" "+key+" 0 / /", "BusyError")
+			}
+			shell.MustRun(c.holder + "$BIN hold --release " + dir + "/early")
+			shell.MustRun(lock + " early 600 / /")
+		}
+	}
+}
+
+func TestLockFileStaysPrivateOutsideADirectoryOfKeys(t *testing.T) {
+	t.Parallel()
+	shell := startSharedMachine(t)
+	shell.MustRun("install -d -m 2770 -g 50 $M/team; (umask 077; $BIN run $M/team/a true)")
+	shell.MustRun("test $(stat -c %a $M/team/a) = 600")
+}
+
+func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
+	t.Parallel()
+	shell := harness.Start(t, "lock").Shell(t)
+	for _, fill := range []string{"echo 5 >b", "mkdir b", "setfattr -n user.note -v x a", "exec 9>b"} {
+		shell.MustRun("cd $(mktemp -d -p $M); $BIN run a true; " + fill)
+		mustFailWith(t, shell, "cat .lock@nl,async,ephemeral=1 2>&1", "not empty")
+	}
+	shell.MustRun("exec 9>&-; cd /")
+}
+
+func TestTeamCanUseADirectoryThatRootsPackageCreated(t *testing.T) {
+	t.Parallel()
+	shell := startSharedMachine(t)
+	shell.MustRun("install -d -m 2770 -g 50 $M/team; install -d -m 3770 -g 50 $M/sticky")
+	for _, l := range languages(t) {
+		lock := l.client + " lock $M/team/" + l.name + "/orders a 600 / /"
+		shell.MustRun(lock)
+		shell.MustRun(asMember(1000) + lock)
+
+		shell.MustRun(l.client + " lock $M/sticky/" + l.name + " a 600 / /")
+		shell.MustRun("test $(stat -c %a $M/sticky/" + l.name + ") = 2755")
+	}
+}
+
+func TestErrorsNameWhatIsInTheWay(t *testing.T) {
+	t.Parallel()
+	shell := startSharedMachine(t)
+	shell.MustRun("mkdir $M/roots; install -d -o 1000 $M/kept $M/used; flock $M/used/a true")
+	shell.MustRun("echo 5 >$M/used/total; echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
+	for _, l := range languages(t) {
+		lock := asMember(1000) + l.client + " lock "
+		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "(found total)")
+		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots", "write the directory")
+		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain", "the key's file")
+		shell.MustRun(lock + "$M/kept shared 600 / /")
+	}
+}
