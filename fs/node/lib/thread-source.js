@@ -48,6 +48,11 @@ const { parentPort, workerData } = require("node:worker_threads");
 
 const { isExiting, writerCount } = workerData;
 const buffer = Buffer.alloc(64 * 1024);
+const minIdleReadTime = 20; // ms
+
+function now() {
+	return Number(process.hrtime.bigint()) / 1e6;
+}
 ${prepareSource}
 /**
  * Fails with EAGAIN while a request waits, and with EIO once its lock is lost.
@@ -169,11 +174,15 @@ function readFeed(path, shouldStop) {
 	try {
 		parentPort?.postMessage({ report: { text: "", askedAt: 0 } });
 		while (!Atomics.load(shouldStop, 0)) {
-			const askedAt = Number(process.hrtime.bigint()) / 1e6;
+			const askedAt = now();
 			const length = fs.readSync(fd, buffer);
 			if (length === 0) return;
 			const text = buffer.toString("latin1", 0, length);
 			parentPort?.postMessage({ report: { text, askedAt } });
+
+			// At the user's memory limit, a read does not wait for news, so this loop would spin.
+			const hasNews = text.includes(" tag=");
+			if (!hasNews) Atomics.wait(shouldStop, 0, 0, askedAt + minIdleReadTime - now());
 		}
 	} finally {
 		fs.closeSync(fd);

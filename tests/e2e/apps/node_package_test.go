@@ -67,6 +67,14 @@ func TestNodeLeaderStepsDownBeforeItsLeaseExpires(t *testing.T) {
 	leader.expect("ready", "leader", "deposed: this host's lease is about to expire")
 }
 
+func TestNodeStaysIdleAtTheMemoryLimit(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "node")
+	args := func(int, string) []string { return []string{"--max-client-memory", "1MiB"} }
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: args}).Hosts[0]
+	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/memory-limit.mjs")
+}
+
 // TestFeedSurvivesReload reads the feed itself, because the package would hide its end by polling.
 func TestFeedSurvivesReload(t *testing.T) {
 	t.Parallel()
