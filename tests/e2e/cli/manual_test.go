@@ -182,6 +182,9 @@ func runPage(t *testing.T, p page) {
 		}
 		// Like a person, wait for the expected output before typing the next command.
 		got, ok := out.wait(i+1, regexp.MustCompile("^"+want+"$"), func(text string) string {
+			if !waitNotice.MatchString(shown(steps)) {
+				text = waitNotice.ReplaceAllString(text, "")
+			}
 			return strings.NewReplacer(d.point("lock"), "/locks", d.point("posix"), "/posix", d.point("dlmfs"), "/dlmfs", net, "127.0.0.").Replace(text)
 		})
 		if !ok {
@@ -189,6 +192,10 @@ func runPage(t *testing.T, p page) {
 		}
 	}
 }
+
+// waitNotice matches what a command prints after it has waited for a second. On a busy machine, any
+// request can take that long.
+var waitNotice = regexp.MustCompile(`(?m)^lockfs: .*: waiting for .*\n`)
 
 // The types function reports whether any of a manual page's example commands starts with the given
 // text.
