@@ -49,7 +49,7 @@ func runKeyClient(args []string, isBare bool) error {
 	}
 
 	fmt.Println("ready")
-	if _, err := io.ReadAll(os.Stdin); err != nil {
+	if _, err := fmt.Scanln(); err != nil {
 		return err
 	}
 	end := time.Now().Add(duration)
@@ -64,7 +64,8 @@ func runKeyClient(args []string, isBare bool) error {
 	}
 	group.Wait()
 	fmt.Println(count.Load())
-	return errors.Join(errs...)
+	_, err = io.ReadAll(os.Stdin)
+	return errors.Join(append(errs, err)...)
 }
 
 func openAndClose(alias string) error {

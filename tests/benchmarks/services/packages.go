@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log"
 	"os"
 	"os/exec"
@@ -18,8 +19,9 @@ import (
 //
 //	DIR KEY TASKS SECONDS
 //
-// It prints "ready" and waits for the end of its input. Each of its tasks then locks KEY, or a new
-// key every time if KEY is empty. After SECONDS, it prints how many locks they took.
+// It prints "ready" and waits for a line of input. Each of its tasks then locks KEY, or a new key
+// every time if KEY is empty. After SECONDS, it prints how many locks they took. It exits only at the
+// end of its input, because an interpreter's exit would take the CPU from those that are still timed.
 type packageClient struct {
 	name    string
 	command []string
@@ -117,14 +119,12 @@ func (o options) medianRates(ctx context.Context, cluster *service, w packageWor
 func (o options) measureClient(ctx context.Context, cluster *service, w packageWorkload, c packageClient) (rate float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.duration+5*time.Minute)
 	defer cancel()
-	input, start, err := os.Pipe()
-	if err != nil {
-		return 0, err
-	}
+	var inputs []io.WriteCloser
 	var processes []*exec.Cmd
 	defer func() {
-		_ = input.Close()
-		_ = start.Close()
+		for _, input := range inputs {
+			_ = input.Close()
+		}
 		for _, p := range processes {
 			err = errors.Join(err, p.Wait())
 		}
@@ -137,8 +137,12 @@ func (o options) measureClient(ctx context.Context, cluster *service, w packageW
 		p := exec.CommandContext(ctx, c.command[0], c.command[1:]...)
 		p.Args = append(p.Args, dir, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()))
 		p.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(o.checkout, "fs/python"))
-		p.Stdin = input
 		p.Stderr = os.Stderr
+		input, err := p.StdinPipe()
+		if err != nil {
+			return 0, err
+		}
+		inputs = append(inputs, input)
 		pipe, err := p.StdoutPipe()
 		if err != nil {
 			return 0, err
@@ -156,8 +160,10 @@ func (o options) measureClient(ctx context.Context, cluster *service, w packageW
 	}
 
 	began := time.Now()
-	if err := start.Close(); err != nil {
-		return 0, err
+	for _, input := range inputs {
+		if _, err := fmt.Fprintln(input); err != nil {
+			return 0, fmt.Errorf("start the client: %w", err)
+		}
 	}
 	total := 0
 	for _, output := range outputs {

@@ -19,7 +19,7 @@ async function lockUntil(end) {
 async function main() {
 	await locks.using("warm-up", () => {}); // This starts the package's threads.
 	console.log("ready");
-	await once(process.stdin.resume(), "end");
+	await once(process.stdin, "data"); // The input then keeps the process alive until it ends.
 	const end = Date.now() + Number(seconds) * 1000;
 	await Promise.all(Array.from({ length: Number(tasks) }, () => lockUntil(end)));
 	console.log(String(count));

@@ -24,7 +24,8 @@ def lock_until(end: float) -> None:
 with locks.lock("warm-up"):  # This starts the package's threads.
     pass
 print("ready", flush=True)
-sys.stdin.read()
+sys.stdin.readline()
 with ThreadPoolExecutor(int(tasks)) as pool:
     list(pool.map(lock_until, [time.monotonic() + float(seconds)] * int(tasks)))
 print(next(numbers), flush=True)
+sys.stdin.read()
