@@ -124,22 +124,14 @@ func create(path string, flags int) (int, error) {
 	return fd, err
 }
 
-// sharesNewFiles reports whether a new lock file should get its directory's permissions. A
-// directory of keys has no attribute until its application first runs, so this also applies to any
-// directory that was made for other users, unless the caller's umask hides files from its readers.
+// sharesNewFiles reports whether a new lock file should get its directory's permissions. That
+// applies only to keys. Elsewhere, other users must not gain control of the caller's lock.
 func sharesNewFiles(dir string) bool {
 	var st unix.Stat_t
 	if unix.Stat(dir, &st) != nil || st.Mode&unix.S_ISVTX != 0 {
 		return false
 	}
-	isForTeam := st.Mode&unix.S_ISGID != 0 && st.Mode&unix.S_IWGRP != 0
 	isRootVisiting := os.Geteuid() == 0 && st.Uid != 0
-	if isForTeam || isRootVisiting {
-		readers := st.Mode & 0o444
-		if perm, err := NewFilePerm(); err == nil && perm&readers == readers {
-			return true
-		}
-	}
 	// The owner's own files in a directory that nobody else can write need no sharing.
 	hasOtherWriters := isRootVisiting || st.Mode&0o022 != 0
 	return hasOtherWriters && IsKeyDirectory(dir)

@@ -41,12 +41,14 @@ func TestHoldPausesOneKeyBeforeAndAfterFirstUse(t *testing.T) {
 			dir := "$M/" + l.name + "/" + c.dir
 			lock := asMember(1000) + l.client + " lock " + dir
 			shell.MustRun("install -d " + c.access + " " + dir)
-			for _, key := range []string{"early", "late"} {
-				shell.MustRun(c.holder + "$BIN hold -q " + dir + "/" + key)
-				mustFailWith(t, shell, lock+" "+key+" 0 / /", "BusyError")
-			}
-			shell.MustRun(c.holder + "$BIN hold --release " + dir + "/early")
-			shell.MustRun(lock + " early 600 / /")
+			shell.MustRun(c.holder + "$BIN hold -q " + dir + "/early")
+			shell.MustRun(lock + " other 600 / /")
+			mustFailWith(t, shell, lock+" early 0 / /", "the key's file")
+
+			shell.MustRun(c.holder + "$BIN hold -q " + dir + "/late")
+			mustFailWith(t, shell, lock+" late 0 / /", "BusyError")
+			shell.MustRun(c.holder + "$BIN hold --release " + dir + "/late")
+			shell.MustRun(lock + " late 600 / /")
 		}
 	}
 }
@@ -56,6 +58,8 @@ func TestLockFileStaysPrivateOutsideADirectoryOfKeys(t *testing.T) {
 	shell := startSharedMachine(t)
 	shell.MustRun("install -d -m 2770 -g 50 $M/team; (umask 077; $BIN run $M/team/a true)")
 	shell.MustRun("test $(stat -c %a $M/team/a) = 600")
+	shell.MustRun("install -d -o 1000 $M/user; $BIN run $M/user/a true")
+	shell.MustRun("test $(stat -c %u:%a $M/user/a) = 0:644")
 }
 
 func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
