@@ -101,7 +101,7 @@ func findMount(op, path string, mounts []Mount) (Mount, string, error) {
 				return Mount{}, "", err
 			}
 			return Mount{}, "", &exit.Error{Op: op, What: "several lockfs daemons have mounts on this host",
-				Do: "pass a path in one of them, or set LOCKFS_MOUNT", Code: exit.Usage}
+				Do: "set LOCKFS_MOUNT to the mount point of one of them", Code: exit.Usage}
 		}
 		return PreferUnrestricted(op, mounts), "", nil
 	}
