@@ -80,7 +80,7 @@ func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ 
 		if h.lock.Mode() == queue.None && h.lock.Err() == nil {
 			continue
 		}
-		if !owner.Has(process.Descriptor{Opener: h.lock.Opener, File: h.lock.File, Opened: h.lock.Opened}) {
+		if !owner.Has(h.holderDescriptor()) {
 			continue
 		}
 		switch {
@@ -100,6 +100,14 @@ func (f *FS) ownLockAmong(owner lockd.Owner, handles []*handle) (own *handle, _ 
 		return nil, syscall.EIO
 	}
 	return nil, syscall.EINVAL
+}
+
+// holderDescriptor identifies the handle's open file. For a write lock, it also names the opener's
+// process, because the opening thread may have exited, or have been ended by execve(2).
+func (h *handle) holderDescriptor() process.Descriptor {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return process.Descriptor{Opener: h.lock.Opener, FallbackThread: h.holderPID, File: h.lock.File, Opened: h.lock.Opened}
 }
 
 func (h *handle) sequencer() (sequencer.Sequencer, syscall.Errno) {

@@ -17,6 +17,9 @@ func TestHeldAliasInScripts(t *testing.T) {
 	for i, test := range []struct{ name, script, want string }{
 		{"flock", `flock $F sh -c 'echo 1 >$W'; cat $F`, "1"},
 		{"run", `$BIN run $F -- sh -c 'echo 1 >>$LOCKFS_PATH@pw,held'; cat $F`, "100 1"},
+		// The exec usually ends the thread that opened the lock.
+		{"run --no-fork", `for i in 1 2 3 4; do $BIN run -F $F -- sh -c "echo $i >>$W; (echo child >>$W); true"; done; cat $F`,
+			"100 1 child 2 child 3 child 4 child"},
 		{"directory", `mkdir $F.d; exec 9<$F.d@ex; echo 1 >$F.d@pw,held; cat $F.d/.lock`, "1"},
 		{"replaces the lock's truncation", `(flock 9; echo 1 >$W) 9>$F; cat $F`, "1"},
 		{"tee", `exec 9<>$F; echo 1 | tee $W; cat <&9`, "1 1"},
