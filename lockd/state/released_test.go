@@ -53,9 +53,9 @@ var stepEdits = map[released.Version][]released.Edit{
 	released.V07: {exportSpentSteps},
 }
 
-var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "// spend counts", New: `
+var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `
 	func (s *State) SpentSteps() [3]int { return [3]int{s.commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
-	// spend counts`}
+	func (s *State) spend`}
 
 // startReleased builds and starts the state machine of the released version.
 func startReleased(t *testing.T, v released.Version) *releasedState {
