@@ -230,6 +230,41 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
+// If a follower's log ends at the leader's first entry, the leader cannot send that entry for
+// comparison. It must send a snapshot, or a diverged follower would keep its own state.
+func TestFollowerWithNothingToCompareGetsASnapshot(t *testing.T) {
+	simulateFault(t, 3, func(o *simOptions) { o.ttl = 10 * time.Minute }, func(s *simulation, hosts []*simHost) {
+		leader, followers := s.settle()
+		s.pause(5 * time.Second) // until the short session of the last write has expired
+		behind := followers[0]
+		end := behind.node().replica.raft.LastIndex()
+		behind.kill()
+		for leader.node().replica.raft.LastIndex() < end+s.options.limits.TrailingEntries-1 {
+			proposeEmpty(leader.node(), 1)
+			s.pause(100 * time.Millisecond)
+		}
+
+		others := []*simHost{leader, followers[1]}
+		for _, h := range others {
+			must(t, h.node().Snapshot())
+			if first, err := h.node().data.Log.FirstIndex(); err != nil || first != end {
+				s.fail("the log of %s starts at %d (%v), want %d", h, first, err, end)
+			}
+		}
+		for _, h := range others {
+			h.kill() // drops the compacted entries from its cache
+		}
+		for _, h := range hosts {
+			h.start()
+		}
+		s.awaitCommit(commitLimit)
+		s.awaitCatchUp(commitLimit, hosts...)
+		if behind.node().Status().Snapshot == 0 {
+			s.fail("%s has caught up without a snapshot", behind)
+		}
+	})
+}
+
 // A host that keeps its log in memory must notice if the cluster has lost entries that the host had
 // applied. In this test, the host restarts from a snapshot that includes the lost entries. The
 // cluster's new log is longer, and has the same term at the snapshot's index. The only detectable

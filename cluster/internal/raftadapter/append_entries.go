@@ -85,6 +85,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 // sendParts makes one attempt to send req, split into messages of at most MessageBytes.
 func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
+	if t.isOverlapCompacted(req) {
+		return t.stepBackToSnapshot(id, at, req, resp)
+	}
+
 	start := time.Now()
 	part, rest := splitMessage(req)
 	err := t.sendPart(id, at, part, resp)

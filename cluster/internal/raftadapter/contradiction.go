@@ -20,7 +20,8 @@ import (
 //     later entries.
 //   - An applied entry is never replaced, even after a restart (applied_index.go).
 //   - Two entries with the same index and term have the same contents and append time. To give the
-//     follower an entry to compare, a leader or relay that contacts it starts one entry early.
+//     follower an entry to compare, a leader or relay that contacts it starts one entry early. A
+//     leader whose log is too short for that sends a snapshot.
 //   - A host that restarts without its log compares the one entry in its storage.AppliedMark.
 //
 // Package cluster covers the cases in which the two logs do not overlap (divergence.go).
@@ -191,4 +192,33 @@ func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.Appen
 	longer := *req
 	longer.PrevLogEntry, longer.PrevLogTerm, longer.Entries = before.Index, before.Term, append([]*raft.Log{&previous}, req.Entries...)
 	return &longer
+}
+
+// isOverlapCompacted reports whether req starts so early in this host's log that addPreviousEntry
+// must fail, and a snapshot can be sent instead. A diverged follower whose log ends right there
+// would have nothing to compare, and would apply req on top of its own history.
+func (t *Transport) isOverlapCompacted(req *raft.AppendEntriesRequest) bool {
+	if len(req.Entries) == 0 || req.PrevLogEntry <= 1 {
+		return false
+	}
+	var before raft.Log
+	if t.log.cache.GetLog(req.PrevLogEntry-1, &before) == nil {
+		return false
+	}
+	// Without this check, a follower that has just installed the snapshot would get it again.
+	return req.PrevLogEntry < entryInStats(t.raft().Stats(), "last_snapshot").index
+}
+
+// stepBackToSnapshot makes it look as if the follower had rejected req. Raft then steps back to an
+// entry that is compacted, and sends its snapshot. Raft counts any response as contact with the
+// follower, so the response comes from a real heartbeat.
+func (t *Transport) stepBackToSnapshot(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
+	heartbeat := &raft.AppendEntriesRequest{RPCHeader: req.RPCHeader, Term: req.Term}
+	if err := t.sendPart(id, at, heartbeat, resp); err != nil {
+		return err
+	}
+	resp.Success = false
+	resp.NoRetryBackoff = true
+	return nil
 }
