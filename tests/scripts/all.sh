@@ -41,15 +41,15 @@ step_lint() {
 	done
 }
 
-# The race detector has nothing to find in packages without goroutines. It is too slow for package
-# cluster, of which make race runs all tests, and step_race only a sample.
-without_race='/lockd/(queue|state|expiry|internal/(intrusive|table|pending|steps|sim))(/|$)|/lockfs/cluster$'
+# The race detector has nothing to find in packages without goroutines. It is too slow for cluster
+# and gossip, of which make race runs all tests, and step_race only a sample.
+without_race='/lockd/(queue|state|expiry|internal/(intrusive|table|pending|steps|sim))(/|$)|/lockfs/cluster(/internal/gossip)?$'
 
 # Without -e, one broken package would make go list print none of them.
 step_unit() {
 	local packages
 	mapfile -t packages < <(
-		go list -e ./lockd/... ./cluster | grep -E "$without_race"
+		go list -e ./lockd/... ./cluster/... | grep -E "$without_race"
 		go list -e ./tests/... | grep -v /tests/e2e/
 	)
 	LOCKFS_CLUSTER_SEEDS=12 go_test unit "${packages[@]}"
