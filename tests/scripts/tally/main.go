@@ -46,6 +46,8 @@ type packageRun struct {
 	counts    map[string]int      // by result: pass, fail or skip
 	outputs   map[string][]string // by test; "" is the package itself
 	lastShown time.Time
+	// ranSubtest has an entry for each test with subtests. It is false if all of them were skipped.
+	ranSubtest map[string]bool
 }
 
 func main() {
@@ -80,10 +82,11 @@ func (t *tally) add(e event) {
 	p := t.packages[e.Package]
 	if p == nil {
 		p = &packageRun{
-			name:      strings.TrimPrefix(e.Package, "github.com/lockfs/lockfs/"),
-			counts:    map[string]int{},
-			outputs:   map[string][]string{},
-			lastShown: e.Time,
+			name:       strings.TrimPrefix(e.Package, "github.com/lockfs/lockfs/"),
+			counts:     map[string]int{},
+			outputs:    map[string][]string{},
+			lastShown:  e.Time,
+			ranSubtest: map[string]bool{},
 		}
 		t.packages[e.Package] = p
 	}
@@ -105,6 +108,19 @@ func (t *tally) add(e event) {
 }
 
 func (t *tally) finishTest(p *packageRun, e event) {
+	// Go reports a test as passed even if all of its subtests were skipped.
+	ranSubtest, hasSubtests := p.ranSubtest[e.Test]
+	if e.Action == "pass" && hasSubtests && !ranSubtest {
+		delete(p.outputs, e.Test)
+		return
+	}
+	for i, c := range e.Test {
+		if c == '/' {
+			parent := e.Test[:i]
+			p.ranSubtest[parent] = p.ranSubtest[parent] || e.Action != "skip"
+		}
+	}
+
 	reason := ""
 	switch e.Action {
 	case "fail":

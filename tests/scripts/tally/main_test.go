@@ -12,9 +12,10 @@ func TestSummarize(t *testing.T) {
 {"Action":"output","Package":"b","Test":"Dies","Output":"panic\n"}
 {"Action":"pass","Package":"a","Test":"Good"}
 {"Action":"fail","Package":"a","Test":"Bad"}
-{"Action":"output","Package":"a","Test":"Left","Output":"    a_test.go:7: needs root\n"}
-{"Action":"output","Package":"a","Test":"Left","Output":"    a_test.go:9: cleaning up\n"}
-{"Action":"skip","Package":"a","Test":"Left"}
+{"Action":"output","Package":"a","Test":"Left/part","Output":"    a_test.go:7: needs root\n"}
+{"Action":"output","Package":"a","Test":"Left/part","Output":"    a_test.go:9: cleaning up\n"}
+{"Action":"skip","Package":"a","Test":"Left/part"}
+{"Action":"pass","Package":"a","Test":"Left"}
 {"Action":"fail","Package":"a"}
 {"Action":"fail","Package":"b"}
 {"Action":"skip","Package":"without tests"}
@@ -30,7 +31,7 @@ syntax error
 FAIL  c                                           0 s  0 passed
 go: complaint
 `
-	const wantResults = "pass\ta Good\t\nfail\ta Bad\t\nskip\ta Left\tneeds root\nfail\tb\t\nfail\tc\t\n"
+	const wantResults = "pass\ta Good\t\nfail\ta Bad\t\nskip\ta Left/part\tneeds root\nfail\tb\t\nfail\tc\t\n"
 	var out, results strings.Builder
 	if err := (&tally{out: &out, results: &results}).read(strings.NewReader(in)); err != nil {
 		t.Fatal(err)
