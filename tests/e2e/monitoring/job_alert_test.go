@@ -33,7 +33,7 @@ func TestPrometheusAlertsOnJobs(t *testing.T) {
 	prometheus := startPrometheus(t, address[1], alertmanager.Listener.Addr().String())
 
 	d.MustRunScript(t, `cd $M; job() { $BIN run --once-per month "$@"; }
-		job good true; job failed false; job --ttl 0.5s interrupted sleep 100; job --overdue-after 1ms overdue true`)
+		job good true; ! job failed false; ! job --ttl 0.5s interrupted sleep 100; job --overdue-after 1ms overdue true`)
 	fixture.Eventually(t, "the alert for three states", func() bool {
 		return slices.Equal(firingJobStates(t, prometheus), []string{"failed", "interrupted", "overdue"})
 	})
