@@ -12,7 +12,7 @@
 // that exits releases its locks automatically.
 //
 //   - [Locks] gives an application one lock per key, such as an order ID, with a timeout and a TTL.
-//     It can also lock several keys at once.
+//     It can also lock several keys together.
 //   - [Lock] waits for a lock, and [TryLock] fails if the lock is busy.
 //   - [LockSlot] is a counting semaphore: it lets at most N processes work at a time.
 //   - [LockReentrant] lets nested function calls take the same lock.
