@@ -14,7 +14,7 @@
 //
 //	trips    counts the round trips of the operations in package trips, with 3 and 5 voters
 //	         ─► round-trips.md
-//	network  runs W3, W6, W8 and W9 with 1 ms added to each round trip and each fsync; it also
+//	network  runs W3, W6 and W8 with 1 ms added to each round trip and each fsync; it also
 //	         covers Redis with fsync, whose clients connect through a proxy
 //	         ─► network/table.md
 //

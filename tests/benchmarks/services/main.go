@@ -30,7 +30,11 @@ type options struct {
 	rounds, outages int
 	locks           int
 	duration, limit time.Duration
+	warmUpTime      time.Duration
 }
+
+// allWorkloads ends with W5, because the servers that it restarts are not warmed up again.
+const allWorkloads = "W2,W1,W3,W6,W7,W8,W9,flock,kept,sure,mixed,W4,W5"
 
 func main() {
 	log.SetFlags(log.Ltime)
@@ -72,16 +76,21 @@ func main() {
 	flag.StringVar(&o.parts, "parts", "loopback,packages,trips,network", "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
-	flag.StringVar(&o.workloads, "workloads", "W1,W2,W3,W4,W5,W6,W7,W8,W9,flock,kept,sure,mixed", "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
-	flag.IntVar(&o.rounds, "rounds", 5, "make `N` rounds; what is shown is the one in the middle")
+	flag.StringVar(&o.workloads, "workloads", allWorkloads, "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
+	flag.IntVar(&o.rounds, "rounds", 3, "run `N` rounds, and show their median and spread")
 	flag.IntVar(&o.outages, "outages", 3, "take each leader down `N` times (W5)")
 	flag.IntVar(&o.locks, "locks", 100000, "hold `N` locks (W4)")
-	flag.DurationVar(&o.duration, "for", 2*time.Second, "let a round last `DURATION`")
-	flag.DurationVar(&o.limit, "limit", 40*time.Minute, "begin no measurement after `DURATION`")
+	flag.DurationVar(&o.duration, "for", 5*time.Second, "let a round last `DURATION`")
+	flag.DurationVar(&o.warmUpTime, "warm-up", 75*time.Second, "keep ZooKeeper's JVM busy for `DURATION` before measuring it")
+	flag.DurationVar(&o.limit, "limit", time.Hour, "begin no measurement after `DURATION`")
 	flag.Parse()
 
 	if *short {
-		o.rounds, o.outages, o.locks, o.duration = 1, 1, 2000, 300*time.Millisecond
+		o.rounds = 1
+		o.outages = 1
+		o.locks = 2000
+		o.duration = 300 * time.Millisecond
+		o.warmUpTime = time.Second
 	}
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	err := o.measureParts(ctx)
@@ -110,7 +119,7 @@ func findProgram(program, of string) (string, error) {
 // The "network" part of the benchmark runs these workloads, and adds this delay to each round trip
 // and each fsync.
 const (
-	networkWorkloads = "W3,W6,W8,W9"
+	networkWorkloads = "W3,W6,W8"
 	networkDelay     = time.Millisecond
 )
 
@@ -160,6 +169,9 @@ func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 		r := newResults(o)
 		for _, s := range all {
 			r.add(s)
+			if err := o.warmUp(ctx, s); err != nil {
+				return err
+			}
 		}
 		if err := o.measureAll(ctx, r, all); err != nil {
 			return err
@@ -222,6 +234,8 @@ func (o options) measureAll(ctx context.Context, r *results, all []*service) err
 
 		counts, rounds := w.Clients, o.rounds
 		switch w.Name {
+		case "W2":
+			counts = []int{64}
 		case "W4":
 			rounds = 1
 		case "W5":

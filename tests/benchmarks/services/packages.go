@@ -74,13 +74,13 @@ func (o options) measurePackages(ctx context.Context) error {
 		text += "\n|---|" + strings.Repeat("--:|", len(clients)) + "\n"
 
 		for _, w := range packageWorkloads {
-			rates, err := o.medianRates(ctx, cluster, w, clients)
+			rates, err := o.measureRates(ctx, cluster, w, clients)
 			if err != nil {
 				return err
 			}
-			text += fmt.Sprintf("| %s | %s |", w.name, formatNumber(rates[0]))
+			text += fmt.Sprintf("| %s | %s |", w.name, rates[0].format(formatNumber))
 			for _, rate := range rates[1:] {
-				text += fmt.Sprintf(" %s (%.2f) |", formatNumber(rate), rate/rates[0])
+				text += fmt.Sprintf(" %s (%.2f) |", rate.format(formatNumber), rate.median()/rates[0].median())
 			}
 			text += "\n"
 		}
@@ -89,9 +89,9 @@ func (o options) measurePackages(ctx context.Context) error {
 	})
 }
 
-// medianRates returns each client's locks per second. Every round starts with a different client.
-func (o options) medianRates(ctx context.Context, cluster *service, w packageWorkload, clients []packageClient) ([]float64, error) {
-	rounds := make([][]float64, len(clients))
+// measureRates returns each client's locks per second. Every round starts with a different client.
+func (o options) measureRates(ctx context.Context, cluster *service, w packageWorkload, clients []packageClient) ([]sample, error) {
+	rounds := make([]sample, len(clients))
 	for round := range max(o.rounds, 1) {
 		for turn := range clients {
 			i := (turn + round) % len(clients)
@@ -105,13 +105,7 @@ func (o options) medianRates(ctx context.Context, cluster *service, w packageWor
 			rounds[i] = append(rounds[i], rate)
 		}
 	}
-
-	var medians []float64
-	for _, rates := range rounds {
-		slices.Sort(rates)
-		medians = append(medians, rates[len(rates)/2])
-	}
-	return medians, nil
+	return rounds, nil
 }
 
 // measureClient runs one round. The processes are spread over the hosts, beginning with the second,

@@ -103,9 +103,13 @@ func (r *results) fail(workload string, clients int, s *service, err error) {
 	r.skip(workload, clients, s, "failed: "+strings.SplitN(err.Error(), "\n", 2)[0])
 }
 
+func (c *cell) isMeasured() bool {
+	return c != nil && len(c.Rounds) > 0 && !strings.HasPrefix(c.SkippedBecause, "failed")
+}
+
 // median returns the cell's median round. It returns false if the cell is nil, empty or failed.
 func (c *cell) median() (measurement, bool) {
-	if c == nil || len(c.Rounds) == 0 || strings.HasPrefix(c.SkippedBecause, "failed") {
+	if !c.isMeasured() {
 		return measurement{}, false
 	}
 	of := make([]load.Figures, len(c.Rounds))

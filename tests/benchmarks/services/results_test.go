@@ -21,7 +21,7 @@ func exampleResults() *results {
 		r.add(s)
 	}
 	for s, v := range map[*service]float64{us: 1000, fair: 10, unfair: 20, memory: 500} {
-		for _, off := range []float64{0, -5, 5} { // the median is v
+		for _, off := range []float64{0, -5, 8} { // the median is v
 			r.addRound("W1", 1, s, measurement{Figures: load.Figures{OpsPerSecond: v + off}})
 		}
 	}
@@ -43,7 +43,7 @@ func TestTable(t *testing.T) {
 	}
 	table := r.table()
 	for _, want := range []string{
-		"| W1 | 1 | pairs/s | 1,000 | 10.0 | 20.0 | 500 |\n",
+		"| W1 | 1 | pairs/s | 1,000 ±1% | 10.0 ±80% | 20.0 ±40% | 500 ±2% |\n",
 		"| W3 | 16 | hand-offs/s | 100 | 10.0 | 90.0 | failed |\n",
 		"| W1, 1: pairs/s | at least 30 times the best replicated peer (unfair) | 50 times | met |\n",
 		"| W1, 1: pairs/s | at least 3 times Redis in memory (memory) | 2 times | **missed** |\n",

@@ -20,6 +20,8 @@ type service struct {
 	dial load.Dial
 	// unsupported maps each workload that the service cannot run to the reason.
 	unsupported map[string]string
+	// needsWarmUp is set if the servers run on a JVM.
+	needsWarmUp bool
 	// findLeader returns a function that kills the current leader. It also returns the addresses of
 	// the other servers. The field is nil if the service has no leader.
 	findLeader func(s *service) (outage func() error, others []string, err error)

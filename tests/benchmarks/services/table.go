@@ -51,7 +51,6 @@ var rows = []row{
 	{"W1", 1, "pairs/s", perSecond, formatNumber, false, []goal{
 		{"the best replicated peer", isReplicated, 30, false}, {"Redis in memory", isMemory, 3, false},
 		{"the loopback", isLoopback, 1 / 0.7, false}}},
-	{"W2", 16, "pairs/s", perSecond, formatNumber, false, nil},
 	{"W2", 64, "pairs/s", perSecond, formatNumber, false, []goal{
 		{"the best replicated peer", isReplicated, 8, false}, {"Redis in memory", isMemory, 1.5, false}}},
 	{"W3", 16, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best fair replicated peer", isReplicated, 10, true}}},
@@ -110,8 +109,8 @@ func (r *results) hasFigures(w row) bool {
 	return false
 }
 
-// figure returns the value of a row for a service, if it was measured.
-func (r *results) figure(w row, s *service) (float64, bool) {
+// cellOf returns the measurements behind a row's value for a service, or nil if there are none.
+func (r *results) cellOf(w row, s *service) *cell {
 	workload := w.workload
 	if workload == "floor" && isFloor(s) {
 		workload = "W6"
@@ -119,11 +118,32 @@ func (r *results) figure(w row, s *service) (float64, bool) {
 	if other, ok := comparedWith[workload]; ok && s.Kind != ownService {
 		workload = other
 	}
-	m, ok := r.findCell(workload, w.clients, s.Name).median()
+	return r.findCell(workload, w.clients, s.Name)
+}
+
+// sampleOf returns a row's values for a service, if it was measured.
+func (r *results) sampleOf(w row, s *service) (sample, bool) {
+	if isFloor(s) && w.lowerIsBetter { // the baseline in floor.go measures only a rate
+		return nil, false
+	}
+	c := r.cellOf(w, s)
+	if !c.isMeasured() {
+		return nil, false
+	}
+	var values sample
+	for _, m := range c.Rounds {
+		values = append(values, w.value(m))
+	}
+	return values, true
+}
+
+// figure returns the median value of a row for a service, if it was measured.
+func (r *results) figure(w row, s *service) (float64, bool) {
+	values, ok := r.sampleOf(w, s)
 	if !ok {
 		return 0, false
 	}
-	return w.value(m), !isFloor(s) || !w.lowerIsBetter // the baseline in floor.go measures only a rate
+	return values.median(), true
 }
 
 // ratio returns how many times better the value a is than b, taking lowerIsBetter into account.
@@ -161,7 +181,7 @@ func (r *results) isFair(s *service) bool {
 // table returns the results as Markdown.
 func (r *results) table() string {
 	b := &strings.Builder{}
-	fmt.Fprintf(b, "%s, %d cores, Linux %s; rounds of %s, the middle of %d; all on one machine, in one run, in turns.\n\n", r.Date, r.Cores,
+	fmt.Fprintf(b, "%s, %d cores, Linux %s; rounds of %s, the median of %d ± the largest deviation; all on one machine, in one run, in turns.\n\n", r.Date, r.Cores,
 		r.Kernel, r.For, r.Rounds)
 	if disturbed, all := r.countDisturbed(); disturbed > 0 {
 		fmt.Fprintf(b, "In %d of %d rounds the host of this virtual machine took away more than %.0f%% of the processors' busy time.\n\n",
@@ -202,8 +222,8 @@ func (r *results) table() string {
 }
 
 func (r *results) formatCell(w row, s *service) string {
-	if v, ok := r.figure(w, s); ok {
-		return w.format(v)
+	if values, ok := r.sampleOf(w, s); ok {
+		return values.format(w.format)
 	}
 	if c := r.findCell(w.workload, w.clients, s.Name); c != nil && strings.HasPrefix(c.SkippedBecause, "failed") {
 		return "failed"

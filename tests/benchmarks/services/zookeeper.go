@@ -39,6 +39,7 @@ func zookeeper(t topology) *service {
 	s := &service{Name: "ZooKeeper", What: "three nodes; the lock recipe, which is fair", Kind: replicated}
 	s.start = func(s *service, dir string) error { return startZooKeeper(s, dir, t) }
 	s.dial = dialZooKeeper
+	s.needsWarmUp = true
 	var dead *server
 	s.findLeader = func(s *service) (func() error, []string, error) {
 		for i, address := range s.addresses {
