@@ -52,8 +52,12 @@ help: ## show this list
 ## Development
 
 .PHONY: lint
-lint: ## run the linters (golangci-lint, ruff, eslint, helm), including on tests, and the type checkers (mypy, tsc)
+lint: ## run the linters (golangci-lint, ruff, eslint, shellcheck, actionlint, helm), including on tests, and the type checkers (mypy, tsc)
 	@tests/scripts/lint.sh
+
+.PHONY: vulncheck
+vulncheck: ## look for known vulnerabilities in the code that lockfs calls; needs the network
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./...
 
 .PHONY: golden
 golden: ## regenerate the golden help texts

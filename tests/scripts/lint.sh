@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# make lint: runs the linters on all Go, Python and JavaScript code, including the tests, and the
-# type checkers on the Python and Node.js packages, and renders the Helm chart. It installs the
-# tools first.
+# make lint: runs the linters on all Go, Python, JavaScript and shell code, including the tests, and
+# the type checkers on the Python and Node.js packages. It also checks the Helm chart and the GitHub
+# workflows. It installs the tools first.
 #
 #   tests/scripts/lint.sh              all languages
 #   tests/scripts/lint.sh LANGUAGE…    only these
@@ -12,7 +12,7 @@ set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/scripts/tools.bash
 
-languages=(python js helm go)
+languages=(python js shell workflows helm go)
 
 # Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
 lint_go() {
@@ -43,7 +43,7 @@ lint_python() {
 		"$bin/flake8" --max-line-length 100 --select E4,E501,E7,E9,F --ignore E704 "${files[@]}" || status=1
 		mypy_flags+=(--ignore-missing-imports)
 	fi
-	"$bin/mypy" "${mypy_flags[@]}" fs/python/lockfs tests/e2e/apps/python/typed.py && return $status
+	"$bin/mypy" "${mypy_flags[@]}" fs/python/lockfs tests/e2e/apps/python/typed.py && return "$status"
 }
 
 lint_js() {
@@ -60,7 +60,40 @@ lint_js() {
 	"$modules/.bin/prettier" --check --log-level warn --config tests/scripts/linters/prettier.json --ignore-path /dev/null \
 		'{fs,tests/e2e/apps}/node/**/*.{js,mjs,ts,mts}' "$tools/js/thread.js" || status=1
 	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
-	"$modules/.bin/tsc" --project tests/scripts/linters && return $status
+	"$modules/.bin/tsc" --project tests/scripts/linters && return "$status"
+}
+
+install_shellcheck() {
+	local version=0.11.0
+	PATH=$tools/shellcheck-$version/bin:$PATH
+	conda_install "shellcheck-$version" shellcheck "shellcheck=$version" || command -v shellcheck >/dev/null || apt_install shellcheck
+}
+
+# Scripts in testdata are left out, because they are fragments that a test puts together.
+list_shell_scripts() {
+	{
+		list_sources '*.sh' '*.bash'
+		list_sources | grep -E '/[^./]+$' | xargs -d '\n' grep -lIE '^#!.*\<(ba)?sh\>'
+	} | grep -v /testdata/
+}
+
+lint_shell() {
+	local exempt=tests/scripts/linters/shellcheck-errors-only.txt files status=0
+	install_shellcheck || return
+	mapfile -t files < <(list_shell_scripts | grep -vxFf "$exempt")
+	shellcheck "${files[@]}" || status=1
+	mapfile -t files < <(grep -v '^#' "$exempt")
+	shellcheck --severity=error "${files[@]}" && return "$status"
+}
+
+lint_workflows() {
+	local version=1.7.12
+	local bin=$tools/actionlint-$version/bin
+	install_shellcheck || return # actionlint runs it on each step
+	if ! conda_install "actionlint-$version" actionlint "actionlint=$version"; then
+		GOBIN=$bin go install "github.com/rhysd/actionlint/cmd/actionlint@v$version" || return
+	fi
+	"$bin/actionlint" .github/workflows/*.yml
 }
 
 lint_helm() {
@@ -86,8 +119,8 @@ for language; do
 	"lint_$language"
 	case $? in
 	0) ;;
-	77) [ $exit_code = 1 ] || exit_code=77 ;;
+	77) [ "$exit_code" = 1 ] || exit_code=77 ;;
 	*) exit_code=1 ;;
 	esac
 done
-exit $exit_code
+exit "$exit_code"

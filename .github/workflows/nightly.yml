@@ -1,0 +1,46 @@
+name: Nightly
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  longer-run:
+    name: make ${{ matrix.target }}
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [fuzz, histories, sim-long, deadlocks, race, vulncheck]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 300
+    # The same container as in ci.yml, because some tests of make race need root and FUSE.
+    container:
+      image: golang:1.26-bookworm
+      options: --privileged --init --cgroupns=host
+    env:
+      GOTOOLCHAIN: auto
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # some tests compare with earlier releases
+          persist-credentials: false
+      - name: Trust the checkout, which belongs to the runner's user
+        run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install the programs that the tests need
+        if: matrix.target == 'race'
+        run: NO_SKIPS=1 tests/scripts/all.sh install
+      - run: make ${{ matrix.target }}
+      - name: Keep the inputs and logs that reproduce a failure
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}
+          if-no-files-found: ignore
+          path: |
+            build/sim
+            **/testdata/fuzz
+            **/testdata/rapid
