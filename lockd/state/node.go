@@ -54,7 +54,8 @@ func (n *Node) SetContents(c Contents) {
 // its copy of the value is current.
 func (n *Node) advanceCtime(now int64) { n.Ctime = max(now, n.Ctime+1) }
 
-// size returns the number of bytes that the node counts against the cluster's byte limit.
-func (n *Node) size() uint64 {
+// payloadBytes returns the size of the node's value and extended attributes, without the overhead
+// that [Node.Size] adds.
+func (n *Node) payloadBytes() uint64 {
 	return uint64(len(n.Value)) + xattrsSize(n.Xattrs)
 }
