@@ -9,14 +9,14 @@ func (f *File) Check(isDelayed bool) error {
 	var reach, writes ownersReach
 	for e := range f.Locks.All {
 		r := &e.Range
-		if r.Start > r.End || r.End > MaxOffset {
+		if !r.hasValidBounds() {
 			return fmt.Errorf("%+v is not a valid range", *r)
 		}
-		if l, ok := last[r.OwnerKey()]; ok && (r.Start <= l.End || r.Start == l.End+1 && r.Write == l.Write) {
+		if l, ok := last[r.OwnerKey()]; ok && r.overlapsOrContinues(&l) {
 			return fmt.Errorf("%+v overlaps or continues %+v", *r, l)
 		}
 		last[r.OwnerKey()] = *r
-		if r.Write && reach.endOfOthers(r.OwnerKey()) > r.Start || writes.endOfOthers(r.OwnerKey()) > r.Start {
+		if (r.Write && reach.endOfOthers(r.OwnerKey()) > r.Start) || writes.endOfOthers(r.OwnerKey()) > r.Start {
 			return fmt.Errorf("%+v conflicts with another", *r)
 		}
 		reach.add(r)
@@ -28,7 +28,9 @@ func (f *File) Check(isDelayed bool) error {
 	overtakers := map[OwnerKey]bool{}
 	for w := range f.Waits.All {
 		blocker, _ := f.FindBlocker(&w.Range, w.Place)
-		if w.Start > w.End || w.End > MaxOffset || w.ID == 0 || f.FindWait(w.Session, w.ID) != w || blocker == nil && !isDelayed {
+		isWellFormed := w.hasValidBounds() && w.ID != 0
+		isGrantable := blocker == nil && !isDelayed
+		if !isWellFormed || f.FindWait(w.Session, w.ID) != w || isGrantable {
 			return fmt.Errorf("%+v is not a valid wait", *w)
 		}
 		if _, hasLock := last[w.OwnerKey()]; hasLock {
@@ -42,6 +44,15 @@ func (f *File) Check(isDelayed bool) error {
 		return fmt.Errorf("the trees and the overtakers count %v, want %v", got, want)
 	}
 	return nil
+}
+
+func (r *Range) hasValidBounds() bool { return r.Start <= r.End && r.End <= MaxOffset }
+
+// overlapsOrContinues reports whether r overlaps the range that starts before it, or directly
+// follows that range in the same mode.
+func (r *Range) overlapsOrContinues(previous *Range) bool {
+	isAdjacent := r.Start == previous.End+1
+	return r.Start <= previous.End || (isAdjacent && r.Write == previous.Write)
 }
 
 // ownersReach tracks the two owners whose byte ranges extend furthest into a file. Check uses it to

@@ -108,7 +108,9 @@ func (f *File) EntriesOfSession(session uint64) (list []*Entry) {
 func (f *File) HasSession(session uint64) bool {
 	key := OwnerKey{session: session}.key()
 	lock, wait := f.locksByOwner.Next(key), f.waitsByOwner.Next(key)
-	return lock != nil && lock.Session == session || wait != nil && wait.Session == session
+	hasLock := lock != nil && lock.Session == session
+	hasWait := wait != nil && wait.Session == session
+	return hasLock || hasWait
 }
 
 // UsedByOthers reports whether any other session holds or is waiting for a lock on the file.

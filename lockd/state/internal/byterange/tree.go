@@ -243,7 +243,10 @@ const AnyPlace = math.MaxUint64
 func (q *Query) matches(e *Entry) bool { return e.Place < q.Before && e.excludes(q.Want) }
 
 func (t *Tree[O]) mayMatch(q *Query) bool {
-	return t != nil && t.firstPlace < q.Before && (t.writeReach > q.Want.Start || q.Want.Write && t.reach > q.Want.Start)
+	if t == nil || t.firstPlace >= q.Before {
+		return false
+	}
+	return t.writeReach > q.Want.Start || (q.Want.Write && t.reach > q.Want.Start)
 }
 
 // Search yields the entries that match, in order.
@@ -259,7 +262,16 @@ func (t *Tree[O]) search(q *Query, yield func(*Entry) bool) (wantsMore bool) {
 	case q.from != nil && order.Compare(q.from, t.entry) > 0:
 		return t.right.search(q, yield)
 	}
-	return t.left.search(q, yield) && t.entry.Start <= q.Want.End && (!q.matches(t.entry) || yield(t.entry)) && t.right.search(q, yield)
+	if !t.left.search(q, yield) {
+		return false
+	}
+	if t.entry.Start > q.Want.End {
+		return false
+	}
+	if q.matches(t.entry) && !yield(t.entry) {
+		return false
+	}
+	return t.right.search(q, yield)
 }
 
 // Extract calls the take callback for each matching entry, in order. It returns a tree without the
