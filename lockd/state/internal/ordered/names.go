@@ -47,7 +47,10 @@ func (e NameEntry) compare(name string) int { return strings.Compare(e.Name, nam
 // NewNames returns an empty index.
 func NewNames() Names {
 	return Names{blocks: btree.NewG(Degree/2, func(a, b *nameBlock) bool {
-		return a.dir < b.dir || a.dir == b.dir && a.last < b.last
+		if a.dir != b.dir {
+			return a.dir < b.dir
+		}
+		return a.last < b.last
 	})}
 }
 
@@ -74,7 +77,10 @@ func (x *Names) After(dir uint64, name string) iter.Seq[NameEntry] {
 	return func(yield func(NameEntry) bool) {
 		x.blocks.AscendGreaterOrEqual(&nameBlock{dir: dir, last: name}, func(b *nameBlock) bool {
 			for e := range b.entries {
-				if b.dir != dir || e.Name > name && !yield(e) {
+				if b.dir != dir {
+					return false
+				}
+				if e.Name > name && !yield(e) {
 					return false
 				}
 			}
@@ -166,9 +172,12 @@ func (b *nameBlock) entries(yield func(NameEntry) bool) {
 	for rest, long := b.packed, b.longNames; rest != ""; rest = rest[inoBytes:] {
 		var name string
 		if length := rest[0]; length == longName {
-			name, long, rest = long[0], long[1:], rest[1:]
+			name = long[0]
+			long = long[1:]
+			rest = rest[1:]
 		} else {
-			name, rest = rest[1:1+length], rest[1+length:]
+			name = rest[1 : 1+length]
+			rest = rest[1+length:]
 		}
 		if !yield(NameEntry{name, binary.LittleEndian.Uint64([]byte(rest[:inoBytes]))}) {
 			return
