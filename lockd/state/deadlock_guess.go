@@ -157,7 +157,7 @@ func (s *State) findBlocker(w, other *Report) (blocker *Report) {
 	p, looks := resourceMode{w.WaitsAt, w.neededMode()}, 0
 	visit := func(h *Report) bool {
 		looks++
-		blocks := h.Ino == p.ino && h.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(h.Mode, p.mode) || h.blocksByIntent(&s.cur, p)
+		blocks := (h.Ino == p.ino && h.Flags&queue.NoDlckBlk == 0 && !queue.Compatible(h.Mode, p.mode)) || h.blocksByIntent(&s.cur, p)
 		if blocks && isOwnLock(other, h) && !isOwnLock(w, h) && !slices.Contains(w.HeldByParents, h.ReportKey) {
 			blocker = h
 		}

@@ -16,7 +16,7 @@ import "github.com/lockfs/lockfs/lockd/queue"
 func (f *cycleFinder) visitLocksBelow(w *Report) {
 	p := resourceMode{w.WaitsAt, w.neededMode()}
 	n := f.state.cur.Node(p.ino)
-	if f.searchedBelow[p] || n == nil || !n.Dir || queue.Compatible(queue.CR, p.mode) && queue.Compatible(queue.CW, p.mode) {
+	if f.searchedBelow[p] || n == nil || !n.Dir || (queue.Compatible(queue.CR, p.mode) && queue.Compatible(queue.CW, p.mode)) {
 		return
 	}
 
@@ -24,7 +24,7 @@ func (f *cycleFinder) visitLocksBelow(w *Report) {
 	visit := func(to *Report) bool {
 		f.stepsLeft--
 		if to.hasBlockingIntent(&f.state.cur, p) {
-			if w.Tgid != 0 && isSameProcess(w, to) || f.rejected[waitEdge{w.ReportKey, to.ReportKey}] || !f.keepsIntent(w, to, p.ino) {
+			if (w.Tgid != 0 && isSameProcess(w, to)) || f.rejected[waitEdge{w.ReportKey, to.ReportKey}] || !f.keepsIntent(w, to, p.ino) {
 				all = false
 			} else {
 				f.visitWait(w, to, CycleLink{Cause: CauseWait, Blocker: to.ReportKey})

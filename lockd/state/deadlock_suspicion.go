@@ -112,7 +112,7 @@ func (x *Suspicion) sessions() (list []uint64) {
 
 // includes reports whether a report is part of the cycle.
 func (x *Suspicion) includes(k ReportKey) bool {
-	return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Wait == k || l.Cause != CauseRange && l.Blocker == k })
+	return slices.ContainsFunc(x.Links, func(l CycleLink) bool { return l.Wait == k || (l.Cause != CauseRange && l.Blocker == k) })
 }
 
 // replyOf returns a session's reply in the current round, if it has sent one.
