@@ -6,10 +6,14 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // unlinked file is available only to the sessions that are keeping it alive.
 func (s *State) writableNode(ino, session uint64) *Node {
 	n := s.cur.Node(ino)
-	if n == nil || n.IsUnlinked() && !s.cur.IsRetainedBy(ino, session) {
+	if n == nil || !s.cur.isAvailableTo(n, session) {
 		return nil
 	}
 	return n
+}
+
+func (v *View) isAvailableTo(n *Node, session uint64) bool {
+	return !n.IsUnlinked() || v.IsRetainedBy(n.Ino, session)
 }
 
 func (s *State) setAttr(op *statepb.SetAttr, done *Change) {

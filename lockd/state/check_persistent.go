@@ -15,7 +15,9 @@ func (v *View) checkPersistentLocks() error {
 	modes := make(persistentModes)
 	for p := range v.AllPersistentLocks() {
 		n := v.Node(p.Ino)
-		if !v.HasPersistentLocks() || n == nil || n.IsUnlinked() || p.ID == 0 || p.IsOrphan() && p.ID > v.lastGrantSeq {
+		isInTree := n != nil && !n.IsUnlinked()
+		isIDValid := p.ID != 0 && (!p.IsOrphan() || p.ID <= v.lastGrantSeq)
+		if !v.HasPersistentLocks() || !isInTree || !isIDValid {
 			return fmt.Errorf("persistent lock %+v at level %d", *p, v.level)
 		}
 		for ino, mode := range v.modesOnPath(p) {
@@ -29,7 +31,9 @@ func (v *View) checkPersistentLocks() error {
 		modes.add(v, p, 1)
 	}
 
-	if v.clock < 0 || v.clock > maxClock || !v.HasTimedLocks() && (v.clock != 0 || v.clockSetAt != 0) {
+	isClockInRange := v.clock >= 0 && v.clock <= maxClock
+	isClockSet := v.clock != 0 || v.clockSetAt != 0
+	if !isClockInRange || (isClockSet && !v.HasTimedLocks()) {
 		return fmt.Errorf("invalid clock reading %d at level %d", v.clock, v.level)
 	}
 
@@ -45,24 +49,29 @@ func (v *View) checkPersistentLocks() error {
 // lock, the lock's expiry countdown must not be running, and the TTL recorded in its options must
 // be at least that session's TTL.
 func (v *View) checkHoldOptions(p *PersistentLock) error {
-	t := p.Options
-	if t == nil {
-		return nil
-	}
-
-	isValid := v.HasTimedLocks() && t.expiresAt >= 0 && t.sessionTTL <= MaxTTL && t.expiresAt <= v.clock+t.orphanLifetime()
-	switch x := v.findSession(p.Session); {
-	case t.Key == 0:
-		isValid = isValid && !t.IsRevoked && t.sessionTTL == 0
-	case x != nil:
-		isValid = isValid && t.expiresAt == 0 && t.sessionTTL >= x.TTL
-	default:
-		isValid = isValid && t.sessionTTL >= MinTTL
-	}
-	if !isValid {
+	if t := p.Options; t != nil && !v.hasValidHoldOptions(p) {
 		return fmt.Errorf("persistent lock %+v has invalid hold options %+v at level %d and clock %v", *p, *t, v.level, v.clock)
 	}
 	return nil
+}
+
+func (v *View) hasValidHoldOptions(p *PersistentLock) bool {
+	t := p.Options
+	if !v.HasTimedLocks() || t.sessionTTL > MaxTTL {
+		return false
+	}
+	if t.expiresAt < 0 || t.expiresAt > v.clock+t.orphanLifetime() {
+		return false
+	}
+
+	switch x := v.findSession(p.Session); {
+	case t.Key == 0:
+		return !t.IsRevoked && t.sessionTTL == 0
+	case x != nil:
+		return t.expiresAt == 0 && t.sessionTTL >= x.TTL
+	default:
+		return t.sessionTTL >= MinTTL
+	}
 }
 
 func (s *State) checkPersistentIndexes() error {
@@ -70,7 +79,8 @@ func (s *State) checkPersistentIndexes() error {
 		return errors.New("the modes of persistent locks are miscounted")
 	}
 
-	v, indexed, timed := &s.cur, 0, 0
+	v := &s.cur
+	var indexed, timed int
 	for p := range v.AllPersistentLocks() {
 		if p.isTimed() {
 			timed++

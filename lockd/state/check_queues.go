@@ -55,11 +55,13 @@ func (c *contendedLock) checkWaiters() error {
 	if gs := again.SetCeiling(again.Ceiling()); len(gs) > 0 {
 		return fmt.Errorf("session %d waits for %v, which could be granted", gs[0].Holder, gs[0].Mode)
 	}
-	waiters, tries := c.waitersInOrder(), 0
+	waiters := c.waitersInOrder()
+	tries := 0
 	for e := range c.q.WaitingEntries() {
 		w := waiters[e.Place-1]
-		if e.Holder != w.session || e.Wanted != w.wanted || e.Flags&queue.StateWaitMask != w.flags || e.Convert != w.convert ||
-			e.Convert && e.Mode == queue.None {
+		isSameWait := e.Holder == w.session && e.Wanted == w.wanted &&
+			e.Flags&queue.StateWaitMask == w.flags && e.Convert == w.convert
+		if !isSameWait || (e.Convert && e.Mode == queue.None) {
 			return fmt.Errorf("the wait %+v is %+v in the queue", *w, e)
 		}
 		tries += w.tryLockCount()

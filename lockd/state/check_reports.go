@@ -14,8 +14,7 @@ func (v *View) checkReports() error {
 		counts[r.Session]++
 		_, ok := parseReport(r.Session, r.ToProto(), r.ReportDetails)
 		switch {
-		case !ok || r.Ino == 0 || r.Ino >= v.nextIno || v.Node(r.Ino) == nil && !v.BoundsEntryWork():
-			// Reports may outlive their node; see dropNodeReports.
+		case !ok || !v.mayHaveReports(r.Ino):
 			bad = fmt.Errorf("report %v of session %d", r.ToProto(), r.Session)
 		case r.IsWait() != (r.FirstIndex > 0) || r.FirstIndex > v.index:
 			bad = fmt.Errorf("report %v of session %d and entry %d at index %d", r.ToProto(), r.Session, r.FirstIndex, v.index)
@@ -35,12 +34,34 @@ func (v *View) checkReports() error {
 	if len(counts) > 0 {
 		return fmt.Errorf("%d unknown sessions have reports", len(counts))
 	}
-	return v.checkSuspicions()
+	return v.checkDeadlockDetection()
+}
+
+func (v *View) checkDeadlockDetection() error {
+	for _, check := range []func() error{v.checkSuspicions, v.checkDeadlocks, v.checkDeferredSearches} {
+		if err := check(); err != nil {
+			return err
+		}
+	}
+	if len(v.suspicions) > maxSuspicions || len(v.deadlocks) > maxDeadlocks {
+		return fmt.Errorf("%d suspicions, %d deadlocks", len(v.suspicions), len(v.deadlocks))
+	}
+	return nil
+}
+
+func (v *View) mayHaveReports(ino uint64) bool {
+	if ino == 0 || ino >= v.nextIno {
+		return false
+	}
+	// Reports may outlive their node; see dropNodeReports.
+	return v.Node(ino) != nil || v.BoundsEntryWork()
 }
 
 func (v *View) checkSuspicions() error {
 	for i, x := range v.suspicions {
-		if i > 0 && v.suspicions[i-1].ID >= x.ID || x.ID>>suspicionBits > v.index || len(x.Links) == 0 || len(x.Links) > maxCycleLinks {
+		isOutOfOrder := i > 0 && v.suspicions[i-1].ID >= x.ID
+		isLengthValid := len(x.Links) > 0 && len(x.Links) <= maxCycleLinks
+		if isOutOfOrder || x.ID>>suspicionBits > v.index || !isLengthValid {
 			return fmt.Errorf("suspicion %d of %d links at index %d", x.ID, len(x.Links), v.index)
 		}
 		for j := range x.Links {
@@ -71,23 +92,28 @@ func (v *View) checkSuspicions() error {
 			return fmt.Errorf("suspicion %d is confirmed but was not ended", x.ID)
 		}
 	}
+	return nil
+}
+
+func (v *View) checkDeadlocks() error {
 	for i, c := range v.deadlocks {
-		if i > 0 && v.deadlocks[i-1].ID == c.ID || c.Index > v.index || len(c.Members) == 0 || len(c.Members) > maxDeadlockMembers {
+		isDuplicate := i > 0 && v.deadlocks[i-1].ID == c.ID
+		isLengthValid := len(c.Members) > 0 && len(c.Members) <= maxDeadlockMembers
+		if isDuplicate || c.Index > v.index || !isLengthValid {
 			return fmt.Errorf("deadlock %d of index %d", c.ID, c.Index)
 		}
 	}
+	return nil
+}
 
+func (v *View) checkDeferredSearches() error {
 	seen := make(map[ReportKey]bool)
 	for _, k := range v.deferredSearches {
 		// With BoundsEntryWork, a wait that no longer exists may remain in the list.
-		if v.Report(k) == nil && !v.BoundsEntryWork() || seen[k] {
+		if (v.Report(k) == nil && !v.BoundsEntryWork()) || seen[k] {
 			return fmt.Errorf("a search for deadlocks through %v", k)
 		}
 		seen[k] = true
-	}
-
-	if len(v.suspicions) > maxSuspicions || len(v.deadlocks) > maxDeadlocks {
-		return fmt.Errorf("%d suspicions, %d deadlocks", len(v.suspicions), len(v.deadlocks))
 	}
 	return nil
 }
