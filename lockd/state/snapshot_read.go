@@ -171,6 +171,21 @@ func (r *snapshotReader) readTrailer() error {
 	return nil
 }
 
+// The kinds of records, in the order in which they follow the header of a snapshot.
+const (
+	rankSession = iota + 2
+	rankNode
+	rankLock
+	rankRanges
+	rankDelay
+	rankHost
+	rankReport
+	rankSuspicion
+	rankDeadlock
+	rankUnsearched
+	rankPersistent
+)
+
 // loadRecord adds a record to the state. It also checks the order of the records, which
 // [State.Check] cannot do afterwards.
 func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
@@ -185,33 +200,43 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 	case *statepb.Record_Header:
 		return r.loadHeader(x.Header)
 	case *statepb.Record_Session:
-		return r.loadInOrder(2, x.Session.Id, x.Session, func() error { return v.loadSession(x.Session) })
+		return r.loadInOrder(rankSession, x.Session.Id, x.Session, func() error {
+			return v.loadSession(x.Session)
+		})
 	case *statepb.Record_Node:
-		return r.loadInOrder(3, x.Node.Ino, x.Node, func() error { return v.loadNode(x.Node) })
+		return r.loadInOrder(rankNode, x.Node.Ino, x.Node, func() error { return v.loadNode(x.Node) })
 	case *statepb.Record_Lock:
-		return r.loadInOrder(4, x.Lock.Ino, x.Lock, func() error { return v.loadLock(x.Lock) })
+		return r.loadInOrder(rankLock, x.Lock.Ino, x.Lock, func() error { return v.loadLock(x.Lock) })
 	case *statepb.Record_Ranges:
-		return r.loadInOrder(5, x.Ranges.Ino, x.Ranges, func() error { return v.loadRanges(x.Ranges) })
+		return r.loadInOrder(rankRanges, x.Ranges.Ino, x.Ranges, func() error { return v.loadRanges(x.Ranges) })
 	case *statepb.Record_Delay:
-		return r.loadInOrder(6, x.Delay.Ino, x.Delay, func() error {
+		return r.loadInOrder(rankDelay, x.Delay.Ino, x.Delay, func() error {
 			v.delays.Set(x.Delay.Ino, lockDelay{duration: x.Delay.Left, until: x.Delay.Until, clockID: x.Delay.Clock})
 			return nil
 		})
 	case *statepb.Record_Host:
-		return r.loadInOrder(7, uint64(v.hosts.Len()), x.Host, func() error { return v.loadHost(x.Host) })
+		return r.loadInOrder(rankHost, uint64(v.hosts.Len()), x.Host, func() error { return v.loadHost(x.Host) })
 	case *statepb.Record_Report:
-		return r.loadInOrder(8, x.Report.GetReport().GetIno(), x.Report, func() error { return v.loadReport(x.Report, &r.reports) })
+		return r.loadInOrder(rankReport, x.Report.GetReport().GetIno(), x.Report, func() error {
+			return v.loadReport(x.Report, &r.reports)
+		})
 	case *statepb.Record_Suspicion:
-		return r.loadInOrder(9, x.Suspicion.Id, x.Suspicion, func() error { return v.loadSuspicion(x.Suspicion) })
+		return r.loadInOrder(rankSuspicion, x.Suspicion.Id, x.Suspicion, func() error {
+			return v.loadSuspicion(x.Suspicion)
+		})
 	case *statepb.Record_Deadlock:
-		return r.loadInOrder(10, uint64(len(v.deadlocks)), x.Deadlock, func() error { return v.loadDeadlock(x.Deadlock) })
+		return r.loadInOrder(rankDeadlock, uint64(len(v.deadlocks)), x.Deadlock, func() error {
+			return v.loadDeadlock(x.Deadlock)
+		})
 	case *statepb.Record_Unsearched:
-		return r.loadInOrder(11, uint64(len(v.deferredSearches)), x.Unsearched, func() error {
+		return r.loadInOrder(rankUnsearched, uint64(len(v.deferredSearches)), x.Unsearched, func() error {
 			v.deferredSearches = append(v.deferredSearches, ReportKey{Ino: x.Unsearched.Ino, Session: x.Unsearched.Session, ID: x.Unsearched.Id})
 			return nil
 		})
 	case *statepb.Record_Persistent:
-		return r.loadInOrder(12, uint64(v.persistent.Len()), x.Persistent, func() error { return v.loadPersistentLock(x.Persistent) })
+		return r.loadInOrder(rankPersistent, uint64(v.persistent.Len()), x.Persistent, func() error {
+			return v.loadPersistentLock(x.Persistent)
+		})
 	}
 	return fmt.Errorf("%w: empty", ErrCorrupt)
 }
@@ -227,11 +252,21 @@ func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, 
 	if err := checkFields(m); err != nil {
 		return err
 	}
-	if stage < r.stage || stage == r.stage && (number < r.lastNumber || number == r.lastNumber && stage != 5 && stage != 8) {
+	if !r.isInOrder(stage, number) {
 		return fmt.Errorf("%w: out of order", ErrCorrupt)
 	}
 	r.stage, r.lastNumber = stage, number
 	return load()
+}
+
+func (r *snapshotReader) isInOrder(stage int, number uint64) bool {
+	if stage != r.stage {
+		return stage > r.stage
+	}
+	if number != r.lastNumber {
+		return number > r.lastNumber
+	}
+	return stage == rankRanges || stage == rankReport
 }
 
 func (r *snapshotReader) loadHeader(h *statepb.Header) error {
@@ -254,9 +289,17 @@ func (r *snapshotReader) loadHeader(h *statepb.Header) error {
 
 	v := &r.s.cur
 	v.level = max(h.Level, FirstLevel)
-	v.index, v.formatted, v.nextIno, v.lastSession = h.Index, h.Formatted, h.NextIno, h.LastSession
-	v.lastGrantSeq, v.tokenBase, v.limits, v.unlinkedDeletions = h.Raises, h.TokenBase, l, h.OrphanEnds
-	v.nextDelay, v.clock, v.clockSetAt = h.NextDelay, time.Duration(h.Clock), h.ClockSetAt
+	v.index = h.Index
+	v.formatted = h.Formatted
+	v.nextIno = h.NextIno
+	v.lastSession = h.LastSession
+	v.lastGrantSeq = h.Raises
+	v.tokenBase = h.TokenBase
+	v.limits = l
+	v.unlinkedDeletions = h.OrphanEnds
+	v.nextDelay = h.NextDelay
+	v.clock = time.Duration(h.Clock)
+	v.clockSetAt = h.ClockSetAt
 	v.dismissed = h.DismissedHosts
 	v.sweep = searchSweep{passes: h.SweepPasses, next: ReportKey{Ino: h.SweepIno, Session: h.SweepSession, ID: h.SweepId}}
 	if !v.loadFloors(h) {
