@@ -57,7 +57,9 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ [
 
 	wasDeferred := s.cur.HasDeferredSearch()
 	s.entryIndex, s.cur.index = index, index
-	s.suspicionCount, s.searchSteps, s.workSteps = 0, maxSteps, s.stepsPerEntry
+	s.suspicionCount = 0
+	s.searchSteps = maxSteps
+	s.workSteps = s.stepsPerEntry
 	s.changedParts |= partRest
 	s.changes = slices.Grow(changes, changesPerCommand*len(decoded.Commands))
 

@@ -23,10 +23,12 @@ func (v *View) BlockingOrphanLocks(ino uint64, mode queue.Mode) iter.Seq[*Persis
 		}
 
 		visit := func(p *PersistentLock) bool {
-			return !p.IsOrphan() || queue.Compatible(p.ModeAt(ino), mode) || !v.isWithin(p.Ino, ino) || yield(p)
+			isBlocker := p.IsOrphan() && !queue.Compatible(p.ModeAt(ino), mode) && v.isWithin(p.Ino, ino)
+			return !isBlocker || yield(p)
 		}
 		if v.HasChildren(ino) && v.persistent.Len() <= maxScannedBelow {
-			v.AllPersistentLocks()(visit)
+			scanLocks := v.AllPersistentLocks()
+			scanLocks(visit)
 			return
 		}
 
@@ -68,7 +70,8 @@ func (v *View) reportsAtAndBelow(wait *Report) iter.Seq[*Report] {
 
 		w.walkBelow(wait.WaitsAt)
 		if wantsMore {
-			v.locksAndOwnWaits(wait)(yield)
+			scanReports := v.locksAndOwnWaits(wait)
+			scanReports(yield)
 		}
 	}
 }

@@ -47,7 +47,9 @@ func (v *View) NextLockExpiry() (end time.Duration, ok bool) {
 // lock has no duration, or is a keyed lock that a process still holds.
 func (v *View) ExpiryOf(p *PersistentLock, now time.Time) time.Time {
 	switch t := p.Options; {
-	case t == nil || t.Duration == 0 || t.Key != 0 && !p.IsOrphan():
+	case t == nil || t.Duration == 0:
+		return time.Time{}
+	case t.Key != 0 && !p.IsOrphan():
 		return time.Time{}
 	case t.expiresAt == 0:
 		return now.Add(t.orphanLifetime())

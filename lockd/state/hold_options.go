@@ -88,7 +88,9 @@ func parseHoldOptions(x *statepb.Terms) (_ *HoldOptions, ok bool) {
 	if t.Key == 0 {
 		t.owner = ParseHoldLabel(t.Note).Owner
 	}
-	return t, t.Duration >= 0 && t.Duration <= MaxHoldDuration && len(t.Note) <= MaxNote && (t.Key == 0 || t.Duration > 0)
+	isDurationInRange := t.Duration >= 0 && t.Duration <= MaxHoldDuration
+	hasKeyWithoutDuration := t.Key != 0 && t.Duration == 0
+	return t, isDurationInRange && !hasKeyWithoutDuration && len(t.Note) <= MaxNote
 }
 
 // forSession returns the options that a lock has once a session with the given TTL takes it. The
@@ -160,6 +162,8 @@ func loadHoldOptions(x *statepb.SavedTerms) (*HoldOptions, error) {
 	if !ok || t == nil {
 		return nil, ErrCorrupt
 	}
-	t.IsRevoked, t.sessionTTL, t.expiresAt = x.Revoked, time.Duration(x.SessionTtl), time.Duration(x.Ends)
+	t.IsRevoked = x.Revoked
+	t.sessionTTL = time.Duration(x.SessionTtl)
+	t.expiresAt = time.Duration(x.Ends)
 	return t, nil
 }

@@ -101,7 +101,7 @@ func (s *State) acquireLock(op *statepb.Step, of *statepb.Acquire, session uint6
 		return TooMany
 	}
 
-	if !ok || l.contended == nil && l.holder == session { // no other session is involved
+	if !ok || l.isSoleLockOf(session) { // no other session is involved
 		s.setSoleLock(op.Ino, session, want)
 		return OK
 	}
@@ -265,7 +265,7 @@ func (s *State) raiseLock(ino, session uint64, mode queue.Mode) {
 	have := l.grantedMode(session)
 	switch {
 	case have.Covers(mode):
-	case !ok || l.contended == nil && l.holder == session:
+	case !ok || l.isSoleLockOf(session):
 		s.setSoleLock(ino, session, queue.Join(have, mode))
 	default:
 		c := s.writableLock(ino)

@@ -126,5 +126,9 @@ func (l *resourceLock) eachHostLock(ino uint64, yield func(HostLock) bool) bool 
 }
 
 func (x *HostLock) setWait(w *lockWaiter, place int) {
-	x.Wanted, x.Place, x.Since, x.Convert, x.IsTryLock = w.wanted, place, w.since, w.convert, w.isTryLock
+	x.Wanted = w.wanted
+	x.Place = place
+	x.Since = w.since
+	x.Convert = w.convert
+	x.IsTryLock = w.isTryLock
 }

@@ -201,7 +201,8 @@ func (s *State) dropNodeLocks(ino uint64) {
 // removeIfEphemeral removes a file that has no locks left, if it is in an ephemeral directory.
 func (s *State) removeIfEphemeral(ino uint64) {
 	n := s.cur.Node(ino)
-	if n == nil || n.Dir || n.Parent == 0 || !s.cur.Node(n.Parent).Ephemeral {
+	isNamedFile := n != nil && !n.Dir && n.Parent != 0
+	if !isNamedFile || !s.cur.Node(n.Parent).Ephemeral {
 		return
 	}
 	if _, ok := s.cur.ranges.Get(ino); ok {

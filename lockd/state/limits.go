@@ -68,9 +68,18 @@ func (l Limits) merge(op *statepb.SetLimits) (Limits, bool) {
 	set(&l.HostLocks, op.HostLocks)
 	set(&l.UserNodes, op.UserNodes)
 	set(&l.UserBytes, op.UserBytes)
-	l.UserNodes, l.UserBytes = l.UserNodes%NoUserLimit, l.UserBytes%NoUserLimit
-	return l, l.NameLen <= maxNameLen && l.Depth <= maxDepth && l.ValueLen <= maxValueLen && l.XattrLen <= maxXattrLen &&
-		l.XattrsLen <= maxXattrLen && l.Sessions <= maxSessions
+	if l.UserNodes == NoUserLimit {
+		l.UserNodes = 0
+	}
+	if l.UserBytes == NoUserLimit {
+		l.UserBytes = 0
+	}
+	return l, l.isWithinUpperBounds()
+}
+
+func (l Limits) isWithinUpperBounds() bool {
+	return l.NameLen <= maxNameLen && l.Depth <= maxDepth && l.ValueLen <= maxValueLen &&
+		l.XattrLen <= maxXattrLen && l.XattrsLen <= maxXattrLen && l.Sessions <= maxSessions
 }
 
 // toProto returns the limits as a snapshot stores them.

@@ -74,7 +74,9 @@ func (s *State) removeLink(n *Node, name string, session uint64) *Node {
 // least one name both before and after.
 func (s *State) setNames(old *Node, parent uint64, names []string) *Node {
 	n, contents := *old, *old.Contents
-	n.Parent, n.Name, contents.Links = parent, names[0], nil
+	n.Parent = parent
+	n.Name = names[0]
+	contents.Links = nil
 	if len(names) > 1 {
 		contents.Links = names[1:]
 	}
@@ -106,7 +108,8 @@ func (v *View) checkLinks(n *Node) error {
 	}
 	names := n.Names()
 	slices.Sort(names)
-	if !v.HasLinks() || n.Dir || n.Parent == 0 || len(names) > MaxNames || len(slices.Compact(names)) != 1+len(n.Links) {
+	mayHaveLinks := v.HasLinks() && !n.Dir && n.Parent != 0
+	if !mayHaveLinks || len(names) > MaxNames || len(slices.Compact(names)) != 1+len(n.Links) {
 		return fmt.Errorf("node %d (symbolic link: %v) has the names %q at level %d", n.Ino, n.Symlink, n.Names(), v.level)
 	}
 	if n.Symlink && (!isValidTarget(n.Value) || n.Generation != 0) {

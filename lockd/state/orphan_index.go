@@ -99,7 +99,10 @@ func (v *View) OldestOrphanLocks(ino uint64) iter.Seq[*PersistentLock] {
 // FindOrphanLock returns an orphan lock on ino that has the given mode and token, or nil. If pid is
 // not 0, only a lock whose last holder had that PID matches.
 func (v *View) FindOrphanLock(ino uint64, mode queue.Mode, token uint64, pid uint32) *PersistentLock {
-	isMeant := func(p *PersistentLock) bool { return p.Mode == mode && p.Token == token && (pid == 0 || p.PID == pid) }
+	isMeant := func(p *PersistentLock) bool {
+		isPIDMatch := pid == 0 || p.PID == pid
+		return p.Mode == mode && p.Token == token && isPIDMatch
+	}
 	if oldest := v.firstPersistentLock(ino, OrphanHolder); oldest == nil || isMeant(oldest) {
 		return oldest
 	}

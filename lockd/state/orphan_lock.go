@@ -42,7 +42,9 @@ func (s *State) makeOrphanLock(key PersistentKey) *PersistentLock {
 	if !ok {
 		return nil
 	}
-	p.Session, p.ID, p.Since = OrphanHolder, s.nextGrantSeq(), max(p.Since, s.commandTime)
+	p.Session = OrphanHolder
+	p.ID = s.nextGrantSeq()
+	p.Since = max(p.Since, s.commandTime)
 	s.addPersistent(&p)
 	for ino := range s.cur.modesOnPath(&p) {
 		c := s.writableLock(ino)
@@ -97,8 +99,12 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 		s.storeRequest(ino, c, done.Session, have != queue.None)
 	}
 
-	p, x := *orphan, s.writableSession(done.Session)
-	p.Session, p.ID, p.Since, p.Options = done.Session, uint64(op.Id), s.commandTime, p.Options.forSession(x.TTL)
+	p := *orphan
+	x := s.writableSession(done.Session)
+	p.Session = done.Session
+	p.ID = uint64(op.Id)
+	p.Since = s.commandTime
+	p.Options = p.Options.forSession(x.TTL)
 	p.setHolder(x.Host, op.Holder)
 	s.addPersistent(&p)
 	s.removeOrphanLock(orphan)
@@ -108,7 +114,9 @@ func (s *State) adoptLock(op *statepb.Adopt, done *Change) {
 // Otherwise it returns the reason for refusing.
 func (s *State) checkAdoption(op *statepb.Adopt, orphan *PersistentLock, session uint64) Code {
 	switch {
-	case orphan == nil || uint32(orphan.Mode) != op.Mode || orphan.Key() != op.Key || !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):
+	case orphan == nil || uint32(orphan.Mode) != op.Mode || orphan.Key() != op.Key:
+		return NotFound
+	case !slices.Equal(op.Path, s.cur.Ancestors(nil, orphan.Ino)):
 		return NotFound
 	case s.cur.PersistentLock(PersistentKey{Ino: orphan.Ino, Session: session, ID: uint64(op.Id)}) != nil:
 		return Exists

@@ -232,7 +232,8 @@ func (s *State) persistLock(op *statepb.Persist, done *Change) {
 
 	p, exists := s.deletePersistent(key)
 	if !exists {
-		uid, limit := op.Holder.GetUid(), quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
+		uid := op.Holder.GetUid()
+		limit := quota.Limit{Total: cmp.Or(op.Limit, s.cur.limits.HostLocks), PerUser: op.UserLimit}
 		if s.cur.checkLimit(limit, uid, uint64(s.cur.persistent.Len()), s.cur.UsageOf(uid).PersistentLocks, 1) != OK {
 			done.Code = TooMany
 			return

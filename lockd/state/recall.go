@@ -126,14 +126,17 @@ func (c *contendedLock) firstRecalls(blocked iter.Seq[uint64]) (r [2]recall, ste
 	steps = c.waiters.Len() / stepLookup // in the worst case, the queue scans all waiters
 	for session := range blocked {
 		steps += stepLookup
-		w, k := c.findWaiter(session), recallWait
+		w := c.findWaiter(session)
+		k := recallWait
 		if w.isTryLock {
 			k = recallTryLock
 		}
 		if r[k].waiter == 0 {
 			r[k] = recall{waiter: session, wanted: w.wanted}
 		}
-		if (r[recallWait].waiter != 0 || c.tryLockCount == c.waiters.Len()) && (r[recallTryLock].waiter != 0 || c.tryLockCount == 0) {
+		needsWaitRecall := r[recallWait].waiter == 0 && c.tryLockCount != c.waiters.Len()
+		needsTryLockRecall := r[recallTryLock].waiter == 0 && c.tryLockCount != 0
+		if !needsWaitRecall && !needsTryLockRecall {
 			break
 		}
 	}
@@ -159,8 +162,11 @@ func (s *State) refuseTryLock(op *statepb.InUse, done *Change) {
 
 	s.spendSteps(l.contended.holders.Len())
 	isTry := l.contended.findWaiter(op.Waiter).isTryLock
-	if !isTry && !s.cur.HasAskInUse() || !lockBlocks(l.contended, done.Session, op.Waiter) {
-		return // the request is no longer a try-lock, or this lock no longer blocks it
+	if !isTry && !s.cur.HasAskInUse() {
+		return // the request is no longer a try-lock
+	}
+	if !lockBlocks(l.contended, done.Session, op.Waiter) {
+		return // this lock no longer blocks it
 	}
 
 	refused.Wanted = l.contended.q.WantedMode(op.Waiter)

@@ -60,7 +60,7 @@ func (s *State) setWatches(op *statepb.Watch, done *Change) {
 // ascending, must not contain 0, and may have at most MaxWatches elements.
 func validWatches(inos []uint64) bool {
 	for i, ino := range inos {
-		if ino == 0 || i > 0 && inos[i-1] >= ino {
+		if ino == 0 || (i > 0 && inos[i-1] >= ino) {
 			return false
 		}
 	}
@@ -94,8 +94,20 @@ func parseNotice(t *statepb.Told) (Change, bool) {
 		Kind: NoticeRelayed, Event: Event(min(t.Event, 255)), Ino: t.Ino, Mode: queue.Mode(min(t.Mode, 255)), Token: t.Token,
 		PID: t.Pid, Name: string(t.Comm), Wanted: queue.Mode(min(t.Wanted, 255)), Host: string(t.Host), NewName: string(t.Reason),
 	}
-	ok := c.Event >= EventGranted && c.Event <= EventBlocking && c.Ino != 0 && c.Mode.Valid() && c.Mode <= queue.EX &&
-		c.Wanted <= queue.EX && (c.Wanted == queue.None) == (c.Event != EventBlocking) &&
-		len(c.Name) <= maxComm && len(c.Host) <= maxNameLen && len(c.NewName) <= maxNameLen
-	return c, ok
+	isValid := isValidNotice(&c)
+	return c, isValid
+}
+
+func isValidNotice(c *Change) bool {
+	if c.Event < EventGranted || c.Event > EventBlocking || c.Ino == 0 {
+		return false
+	}
+	if !c.Mode.Valid() || c.Wanted > queue.EX {
+		return false
+	}
+	hasWantedMode := c.Wanted != queue.None
+	if hasWantedMode != (c.Event == EventBlocking) {
+		return false
+	}
+	return len(c.Name) <= maxComm && len(c.Host) <= maxNameLen && len(c.NewName) <= maxNameLen
 }

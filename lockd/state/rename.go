@@ -17,7 +17,8 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 		return // both names lead to the same node
 	}
 
-	if op.Posix && s.cur.ForbidsPosixRename(n, target, op.NewParent) || !s.mayMoveFence(op, n, done.Session) {
+	isPosixForbidden := op.Posix && s.cur.ForbidsPosixRename(n, target, op.NewParent)
+	if isPosixForbidden || !s.mayMoveFence(op, n, done.Session) {
 		done.Code = Stale
 		return
 	}
@@ -44,7 +45,9 @@ func (s *State) renameNode(op *statepb.Rename, done *Change) {
 	if target != nil {
 		s.unlinkNode(target, string(op.NewName), replaced)
 	}
-	name, newName, names := string(op.Name), string(op.NewName), n.Names()
+	name := string(op.Name)
+	newName := string(op.NewName)
+	names := n.Names()
 	names[slices.Index(names, name)] = newName
 	m := s.setNames(n, op.NewParent, names)
 	s.touchDirectory(op.Parent)

@@ -133,9 +133,15 @@ func parseReport(session uint64, p *statepb.Reported, near *ReportDetails) (*Rep
 		r.HeldLocks, r.HeldByParents = parseKeys(session, p.Holds), parseKeys(session, p.Stalls)
 	}
 
-	ok := r.ID != 0 && r.Kind >= ReportHeld && r.Kind <= ReportRange && r.Mode <= queue.EX && r.Mode.Valid() &&
-		p.Flags <= 1<<16-1 && len(r.Comm) <= maxComm && len(r.HeldLocks) <= maxListedLocks && len(r.HeldByParents) <= maxListedLocks
-	return r, ok
+	return r, r.isWellFormed() && p.Flags <= 1<<16-1
+}
+
+func (r *Report) isWellFormed() bool {
+	isKindValid := r.Kind >= ReportHeld && r.Kind <= ReportRange
+	if r.ID == 0 || !isKindValid || !r.Mode.Valid() {
+		return false
+	}
+	return len(r.Comm) <= maxComm && len(r.HeldLocks) <= maxListedLocks && len(r.HeldByParents) <= maxListedLocks
 }
 
 func parseKeys(session uint64, list []*statepb.ReportKey) (keys []ReportKey) {
@@ -296,24 +302,28 @@ func (v *View) Blockers(w *Report) iter.Seq[*Report] {
 		}
 
 		for r := range reports {
-			mode := r.Mode
-			if r.Ino != w.WaitsAt {
-				mode = mode.Intent()
-			}
-			var blocks bool
-			switch {
-			case r.ReportKey == w.ReportKey || r.Kind == ReportRange:
-			case !r.IsWait():
-				blocks = mode != queue.None && !queue.Compatible(mode, w.neededMode()) && !isOwnLock(w, r)
-			case r.hasBlockingIntent(v, resourceMode{w.WaitsAt, w.neededMode()}):
-				blocks = true
-			default:
-				blocks = r.WaitsAt == w.WaitsAt && r.Session == w.Session && w.ID != 0 && r.comparePlace(w) < 0
-			}
-			if blocks && !yield(r) {
+			if v.blocksWait(r, w) && !yield(r) {
 				return
 			}
 		}
+	}
+}
+
+// blocksWait reports whether r, a lock or wait on or below w.WaitsAt, blocks the wait w.
+func (v *View) blocksWait(r, w *Report) bool {
+	mode := r.Mode
+	if r.Ino != w.WaitsAt {
+		mode = mode.Intent()
+	}
+	switch {
+	case r.ReportKey == w.ReportKey || r.Kind == ReportRange:
+		return false
+	case !r.IsWait():
+		return mode != queue.None && !queue.Compatible(mode, w.neededMode()) && !isOwnLock(w, r)
+	case r.hasBlockingIntent(v, resourceMode{w.WaitsAt, w.neededMode()}):
+		return true
+	default:
+		return isSameQueue(r, w) && w.ID != 0 && r.comparePlace(w) < 0
 	}
 }
 
@@ -335,7 +345,10 @@ func (v *View) locksAndOwnWaits(w *Report) iter.Seq[*Report] {
 			looks := 0
 			v.reports.ScanFrom(ReportKey{Ino: w.WaitsAt, Session: w.Session}, func(r *Report) bool {
 				looks++
-				return r.Session == w.Session && looks <= maxOwnReports && (!r.IsWait() || yield(r))
+				if r.Session != w.Session || looks > maxOwnReports {
+					return false
+				}
+				return !r.IsWait() || yield(r)
 			})
 		}
 	}

@@ -214,10 +214,17 @@ func (g *reportIndex) waitsOfHolders(h *Report) iter.Seq[*Report] {
 			}
 		}
 		g.delayedReleases.AscendGreaterOrEqual(delayedRelease{lock: h.ReportKey, wait: &minReport}, func(x delayedRelease) bool {
-			return x.lock == h.ReportKey && (h.Tgid != 0 && x.wait.Tgid == h.Tgid || yield(x.wait))
+			if x.lock != h.ReportKey {
+				return false
+			}
+			isAlreadyYielded := hasSameKnownTgid(h, x.wait)
+			return isAlreadyYielded || yield(x.wait)
 		})
 	}
 }
+
+// hasSameKnownTgid reports whether two reports of one session are known to come from one process.
+func hasSameKnownTgid(a, b *Report) bool { return a.Tgid != 0 && a.Tgid == b.Tgid }
 
 func isEmpty(waits iter.Seq[*Report]) bool {
 	for range waits {
@@ -274,7 +281,8 @@ func (g *reportIndex) eachDelayedLock(v *View, w *Report, f func(*Report) bool) 
 // eachAcquiredLock calls f with each lock that w's process acquired, as opposed to inherited. If f
 // returns false, eachAcquiredLock stops and returns false.
 func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bool) {
-	if more = true; w.Tgid == 0 {
+	more = true
+	if w.Tgid == 0 {
 		return more
 	}
 	// Do not use processKey here: f may call it, and the B-tree rereads the key at every node.
@@ -294,7 +302,11 @@ func (g *reportIndex) eachAcquiredLock(w *Report, f func(*Report) bool) (more bo
 // waiting for it to exit. Locks that w's own process acquired are skipped.
 func eachListedLock(v *View, w *Report, f func(*Report) bool) {
 	for k := range w.delayedKeys() {
-		if h := v.Report(k); h != nil && !h.IsWait() && (h.Tgid != w.Tgid || w.Tgid == 0) && !f(h) {
+		h := v.Report(k)
+		if h == nil || h.IsWait() || hasSameKnownTgid(w, h) {
+			continue
+		}
+		if !f(h) {
 			return
 		}
 	}

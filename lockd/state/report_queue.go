@@ -35,9 +35,15 @@ func (g *reportIndex) eachWaitOfSession(at, session uint64, f func(*Report) bool
 // until f returns false.
 func (g *reportIndex) eachWaitAhead(w *Report, f func(*Report) bool) {
 	g.waits.DescendLessOrEqual(w, func(r *Report) bool {
-		return r == w || r.WaitsAt == w.WaitsAt && r.Session == w.Session && f(r)
+		if r == w {
+			return true
+		}
+		return isSameQueue(r, w) && f(r)
 	})
 }
+
+// isSameQueue reports whether two waits are queued at the same resource on the same host.
+func isSameQueue(a, b *Report) bool { return a.WaitsAt == b.WaitsAt && a.Session == b.Session }
 
 func (g *reportIndex) hasWaits(at uint64) bool {
 	found := false
@@ -52,7 +58,9 @@ func (g *reportIndex) hasWaits(at uint64) bool {
 func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 	found := false
 	isOther := func(r *Report) bool {
-		found = found || r.WaitsAt == at && r.Session != session
+		if r.WaitsAt == at && r.Session != session {
+			found = true
+		}
 		return false
 	}
 	g.waits.AscendGreaterOrEqual(firstWaitKey(at), isOther)
@@ -63,19 +71,25 @@ func (g *reportIndex) hasWaitsOfOthers(at, session uint64) bool {
 // hasWaitsBehind reports whether w may block another wait: either one behind it in its host's queue
 // or, if w is first in that queue, one on another host.
 func (g *reportIndex) hasWaitsBehind(w *Report) bool {
-	return waitBehind(g.waits, w) != nil || waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
+	if waitBehind(g.waits, w) != nil {
+		return true
+	}
+	return waitAhead(g.waits, w) == nil && g.hasWaitsOfOthers(w.WaitsAt, w.Session)
 }
 
 // isFirstWait reports whether no other process is waiting ahead of w in its host's queue. Waits
 // with the NoDlckBlk flag are ignored.
 func (g *reportIndex) isFirstWait(w *Report) bool {
 	head := waitAhead(g.streakHeads, w)
-	return head == nil || isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil
+	if head == nil {
+		return true
+	}
+	return isSameStreak(head, w) && waitAhead(g.streakHeads, head) == nil
 }
 
 // isSameStreak reports whether two adjacent waits in a queue come from the same process. A run of
 // such waits is called a streak. It returns false if either wait is nil.
-func isSameStreak(a, b *Report) bool { return a != nil && b != nil && a.Tgid != 0 && a.Tgid == b.Tgid }
+func isSameStreak(a, b *Report) bool { return a != nil && b != nil && hasSameKnownTgid(a, b) }
 
 func (g *reportIndex) addToStreak(w *Report) {
 	if w.Flags&queue.NoDlckBlk != 0 {
@@ -123,7 +137,7 @@ func waitBehind(waits *btree.BTreeG[*Report], w *Report) (behind *Report) {
 // in the same queue as w, the callback stores it in *neighbour.
 func findNeighbor(w *Report, neighbour **Report) btree.ItemIteratorG[*Report] {
 	return func(r *Report) bool {
-		if r != w && r.WaitsAt == w.WaitsAt && r.Session == w.Session {
+		if r != w && isSameQueue(r, w) {
 			*neighbour = r
 		}
 		return r == w

@@ -51,13 +51,16 @@ var endReasons = [...]Reason{
 func (s *State) endSession(op *statepb.EndSession) {
 	x := s.liveSession(op.Session)
 	reason := endReasons[op.Reason]
-	if x == nil || reason == ReasonExpired && x.Renewed > op.RenewedIndex {
+	if x == nil {
+		return
+	}
+	if reason == ReasonExpired && x.Renewed > op.RenewedIndex {
 		return
 	}
 
 	s.emit(Change{Kind: SessionEnded, Session: x.ID, Host: x.Host, Reason: reason})
 	steps := stepChange * s.sessionIndex.useCount(x.ID)
-	if !s.cur.BoundsEntryWork() || steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths() {
+	if s.canDropSessionAtOnce(steps) {
 		s.spendSteps(steps)
 		s.dropSession(x.ID, reason)
 		return
@@ -65,6 +68,15 @@ func (s *State) endSession(op *statepb.EndSession) {
 
 	x.teardown = sessionTeardown{stage: stageProtect, reason: reason}
 	s.cur.closingSessions.Set(x.ID, struct{}{})
+}
+
+// canDropSessionAtOnce reports whether a session whose cleanup costs the given number of steps can
+// be dropped by the current command, rather than in stages.
+func (s *State) canDropSessionAtOnce(steps int) bool {
+	if !s.cur.BoundsEntryWork() {
+		return true
+	}
+	return steps <= max(s.workSteps, 0) && !s.cur.mayDelayPaths()
 }
 
 // dropSession removes a session and everything that it holds in a single pass. Its persistent locks

@@ -25,7 +25,10 @@ type heightCount struct {
 
 func buildSubtreeHeights(v *View) subtreeHeights {
 	x := subtreeHeights{btree.NewG(ordered.Degree, func(a, b heightCount) bool {
-		return a.dir < b.dir || a.dir == b.dir && a.height < b.height
+		if a.dir != b.dir {
+			return a.dir < b.dir
+		}
+		return a.height < b.height
 	})}
 	var countEntries func(dir uint64) int32
 	countEntries = func(dir uint64) int32 {

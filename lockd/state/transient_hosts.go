@@ -24,7 +24,10 @@ func (v *View) dismiss(id string) {
 // slot. The host may come back to reclaim such a lock after its session has ended.
 func (v *View) HasReclaimableLocks(host string) bool {
 	for p := range v.AllPersistentLocks() {
-		if p.Host == host && !p.IsHold() && (p.Key() != 0 || v.isSlot(v.Node(p.Ino))) {
+		if p.Host != host || p.IsHold() {
+			continue
+		}
+		if p.Key() != 0 || v.isSlot(v.Node(p.Ino)) {
 			return true
 		}
 	}

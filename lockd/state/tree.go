@@ -28,7 +28,9 @@ func (v *View) checkName(parent uint64, name []byte) Code {
 		return NameTooLong
 	case bytes.IndexByte(name, '/') >= 0 || bytes.IndexByte(name, 0) >= 0:
 		return Invalid
-	case string(name) == LockName && v.ReservesLockName() || parent == Root && string(name) == ControlName:
+	case string(name) == LockName && v.ReservesLockName():
+		return Reserved
+	case parent == Root && string(name) == ControlName:
 		return Reserved
 	}
 	return OK
@@ -260,7 +262,9 @@ func (s *State) formatRoot(uid, gid uint32) {
 	s.cur.formatted = true
 	n := *s.cur.Node(Root)
 	n.UID, n.GID = uid, gid
-	n.Atime, n.Mtime, n.Ctime = s.commandTime, s.commandTime, s.commandTime
+	n.Atime = s.commandTime
+	n.Mtime = s.commandTime
+	n.Ctime = s.commandTime
 	s.setNode(&n)
 	s.emit(Change{Kind: AttrChanged, Ino: Root})
 }

@@ -103,7 +103,7 @@ func (d *treeDiff) addXattrChanges(a, b *Node) {
 	for i < len(a.Xattrs) || k < len(b.Xattrs) {
 		var name string
 		switch {
-		case k == len(b.Xattrs) || i < len(a.Xattrs) && a.Xattrs[i].Name < b.Xattrs[k].Name:
+		case k == len(b.Xattrs) || (i < len(a.Xattrs) && a.Xattrs[i].Name < b.Xattrs[k].Name):
 			name = a.Xattrs[i].Name
 			i++
 		case i == len(a.Xattrs) || b.Xattrs[k].Name < a.Xattrs[i].Name:

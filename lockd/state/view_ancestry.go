@@ -9,8 +9,12 @@ func (v *View) CanDescendFrom(earlier *View) bool {
 		return true
 	}
 	for s := range v.Sessions() {
+		if s.ID > earlier.index {
+			continue
+		}
 		was, existed := earlier.Session(s.ID)
-		if s.ID <= earlier.index && (!existed || was.Nonce != s.Nonce || was.Seq > s.Seq || was.Renewed > s.Renewed) {
+		isSameSession := existed && was.Nonce == s.Nonce
+		if !isSameSession || was.Seq > s.Seq || was.Renewed > s.Renewed {
 			return false
 		}
 	}
