@@ -35,39 +35,17 @@ func (t *Table) EndSession() {
 	}
 
 	t.resetWriteCounts(0)
-	t.session, t.grantsFrozen, t.inJeopardy = 0, true, false
+	t.session = 0
+	t.grantsFrozen = true
+	t.inJeopardy = false
 	t.refuseAdoptions()
-	t.pendingOrphans, t.blockedOrphans = nil, nil
+	t.pendingOrphans = nil
+	t.blockedOrphans = nil
 
-	var lost, waiting []*Lock
-	for r := t.allResources.First(); r != nil; r = r.links.Next() {
-		for e := range r.q.All() {
-			if e.Holder.resource == r && e.Holder.Mode != queue.None {
-				lost = append(lost, e.Holder)
-			}
-		}
-	}
-	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
-		if l.Mode == queue.None {
-			waiting = append(waiting, l)
-		}
-	}
+	lost, waiting := t.collectLocks()
 
 	// All host locks are gone, so discard every resource instead of updating each one.
-	t.waitingLocks, t.waitCount, t.lockCount = intrusive.List[Lock]{}, quota.Counter{}, quota.Counter{}
-	for r := t.allResources.First(); r != nil; r = r.links.Next() {
-		r.isRemoved = true
-	}
-	clear(t.resources)
-	clear(t.firstWaitingFor)
-	clear(t.ownLockUsers)
-	clear(t.tryLocks)
-	clear(t.waitIntents)
-	t.allResources, t.idle, t.idleCount = intrusive.List[resource]{}, intrusive.List[resource]{}, 0
-	t.pendingCommands, t.passedLocks, t.deferredQueues, t.dirtyResources, t.recalledResources = nil, nil, nil, nil, nil
-	t.unusedModes, t.lowerChecksLeft = nil, 0
-	t.recallCount, t.pinCount = 0, 0
-	t.output.Proposals = nil
+	t.discardResources()
 
 	for _, l := range lost {
 		t.unindexLock(l)
@@ -77,16 +55,69 @@ func (t *Table) EndSession() {
 
 	// Resubmit the waiting requests to the empty table, in their original order.
 	for _, l := range waiting {
-		mode, flags, since := l.waiting.mainMode, l.Flags, l.Since
-		try := l.isTryLock() && l.waiting.alternates&waitAfterAlternates == 0
-		resetLock(l)
-		if try {
-			t.emit(Event{Kind: Refused, Lock: l, Reason: Busy})
-			continue
-		}
-		t.Request(l, mode, flags, OwnLocks{})
-		l.Since = since
+		t.resubmitRequest(l)
 	}
+}
+
+// collectLocks returns the held locks, and the waiting requests for new locks in order of arrival.
+func (t *Table) collectLocks() (held, waiting []*Lock) {
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
+		for e := range r.q.All() {
+			if e.Holder.resource == r && e.Holder.Mode != queue.None {
+				held = append(held, e.Holder)
+			}
+		}
+	}
+	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
+		if l.Mode == queue.None {
+			waiting = append(waiting, l)
+		}
+	}
+	return held, waiting
+}
+
+// discardResources drops every resource, along with the lists, counts and commands that refer to
+// them. The caller must reset their locks.
+func (t *Table) discardResources() {
+	t.waitingLocks = intrusive.List[Lock]{}
+	t.waitCount = quota.Counter{}
+	t.lockCount = quota.Counter{}
+	for r := t.allResources.First(); r != nil; r = r.links.Next() {
+		r.isRemoved = true
+	}
+	clear(t.resources)
+	clear(t.firstWaitingFor)
+	clear(t.ownLockUsers)
+	clear(t.tryLocks)
+	clear(t.waitIntents)
+	t.allResources = intrusive.List[resource]{}
+	t.idle = intrusive.List[resource]{}
+	t.idleCount = 0
+	t.pendingCommands = nil
+	t.passedLocks = nil
+	t.deferredQueues = nil
+	t.dirtyResources = nil
+	t.recalledResources = nil
+	t.unusedModes = nil
+	t.lowerChecksLeft = 0
+	t.recallCount = 0
+	t.pinCount = 0
+	t.output.Proposals = nil
+}
+
+// resubmitRequest repeats a request whose resource was discarded. A try-lock is refused instead.
+func (t *Table) resubmitRequest(l *Lock) {
+	mode := l.waiting.mainMode
+	flags := l.Flags
+	since := l.Since
+	try := l.isTryLock() && l.waiting.alternates&waitAfterAlternates == 0
+	resetLock(l)
+	if try {
+		t.emit(Event{Kind: Refused, Lock: l, Reason: Busy})
+		return
+	}
+	t.Request(l, mode, flags, OwnLocks{})
+	l.Since = since
 }
 
 // resetLock clears all fields that the table has set.
