@@ -18,11 +18,15 @@ func (t *Table) tryNextAlternate(l *Lock) bool {
 	last := false
 	switch {
 	case l.waiting.alternates&queue.AltPR != 0:
-		mode, l.waiting.alternates = queue.PR, l.waiting.alternates&^queue.AltPR
+		mode = queue.PR
+		l.waiting.alternates &^= queue.AltPR
 	case l.waiting.alternates&queue.AltCW != 0:
-		mode, l.waiting.alternates = queue.CW, l.waiting.alternates&^queue.AltCW
+		mode = queue.CW
+		l.waiting.alternates &^= queue.AltCW
 	case l.waiting.alternates&waitAfterAlternates != 0:
-		mode, l.waiting.alternates, last = l.waiting.mainMode, 0, true
+		mode = l.waiting.mainMode
+		l.waiting.alternates = 0
+		last = true
 	default:
 		return false
 	}
@@ -31,7 +35,8 @@ func (t *Table) tryNextAlternate(l *Lock) bool {
 		return t.tryNextAlternate(l)
 	}
 
-	was, own := l.waiting, l.copyOwn()
+	was := l.waiting
+	own := l.copyOwn()
 	t.withdrawRequest(l)
 	l.waiting = &waitState{rank: was.rank, isConversion: was.isConversion, mainMode: was.mainMode, alternates: was.alternates}
 	t.replaceOwnLocks(l, own)

@@ -148,7 +148,9 @@ func (t *Table) restoreHostLock(h state.HostLock) {
 		r.recall.usedElsewhere = true
 	}
 	if r.host.pendingRaises == 0 && h.Wanted != queue.None {
-		r.host.raiseMode, r.host.raiseIsTryLock, r.host.raiseIsConversion = h.Wanted, h.IsTryLock, h.Convert
+		r.host.raiseMode = h.Wanted
+		r.host.raiseIsTryLock = h.IsTryLock
+		r.host.raiseIsConversion = h.Convert
 	}
 	t.markDirty(r)
 }

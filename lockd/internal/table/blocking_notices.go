@@ -123,7 +123,7 @@ func (t *Table) ReportedWaitsBlockedBy(l *Lock, v *state.View) iter.Seq2[queue.M
 // each ancestor. There is one event for a conflicting recall, and one for the first blocked local
 // request in each mode.
 func (t *Table) notifyFirstBlocked(l *Lock) {
-	if w := l.resource; w.recall.mode != queue.None && !queue.Compatible(l.Mode, w.recall.mode) {
+	if w := l.resource; w.recall.conflictsWith(l.Mode) {
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: w.recall.mode, Requester: w.recall.details.requester, Ino: w.ino})
 	}
 	if r := l.resource; r.q.WaiterCount() > 0 {
@@ -141,7 +141,7 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 		return
 	}
 	for a := l.resource.parent; a != nil; a = a.parent {
-		if a.recall.mode != queue.None && !queue.Compatible(intent, a.recall.mode) {
+		if a.recall.conflictsWith(intent) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: a.recall.mode, Requester: a.recall.details.requester, Ino: a.ino})
 		}
 		if a.q.WaiterCount() > 0 {
@@ -182,7 +182,7 @@ func (t *Table) IsBlocking(l *Lock) bool {
 		return false
 	}
 	blocksAt := func(r *resource, m queue.Mode, blocked []*Lock) bool {
-		return len(blocked) > 0 || r.recall.mode != queue.None && !queue.Compatible(m, r.recall.mode)
+		return len(blocked) > 0 || r.recall.conflictsWith(m)
 	}
 	if intent := l.Mode.Intent(); intent != queue.None {
 		for a := l.resource.parent; a != nil; a = a.parent {

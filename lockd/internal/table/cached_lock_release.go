@@ -31,12 +31,12 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 	// repeat forever. Instead, the next Tick responds that the lock is in use.
 	converts := waiting && next.Convert && has.Covers(next.Wanted)
 	for _, try := range r.recall.tryLocks() {
-		if use == queue.None || wouldUnblock(try.wanted) && !converts { // even NL blocks a removal
+		if use == queue.None || (wouldUnblock(try.wanted) && !converts) { // even NL blocks a removal
 			return true
 		}
 	}
 
-	if r.recall.mode == queue.None || queue.Compatible(has, r.recall.mode) {
+	if !r.recall.conflictsWith(has) {
 		return false
 	}
 	if !wouldUnblock(r.recall.mode) {
@@ -45,8 +45,11 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 		return r.recall.cohortEnded && (!waiting || !has.Covers(next.Wanted))
 	}
 	// While the cohort lasts, a request that waits only for a local lock goes ahead of the recall.
-	cohort := waiting && !r.recall.cohortEnded && !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
-	return !cohort
+	if !waiting || r.recall.cohortEnded {
+		return true
+	}
+	waitsOnlyForLocalLock := !t.grantsFrozen && !t.isPinned(r) && has.Covers(next.Wanted)
+	return !waitsOnlyForLocalLock
 }
 
 // cacheOrRelease decides what happens to a resource that no process is using: its host lock either
@@ -54,7 +57,8 @@ func (t *Table) shouldLower(r *resource, use, has queue.Mode, next queue.Entry[*
 func (t *Table) cacheOrRelease(r *resource) {
 	// A raise in flight may stop at an ancestor, which leaves this resource's old host lock in
 	// place. The resource is therefore not idle until the result arrives.
-	if !r.q.Empty() || r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.pins > 0 {
+	isBeingRaised := r.host.raiseMode != queue.None || r.host.pendingRaises > 0
+	if !r.q.Empty() || isBeingRaised || r.pins > 0 {
 		t.removeIdle(r)
 		return
 	}
@@ -72,7 +76,8 @@ func (t *Table) cacheOrRelease(r *resource) {
 	}
 
 	t.removeIdle(r)
-	if r.host.pendingLowers == 0 && r.host.mode == queue.None && r.firstChild == nil && r.lockCount == 0 {
+	isReleased := r.host.pendingLowers == 0 && r.host.mode == queue.None
+	if isReleased && r.firstChild == nil && r.lockCount == 0 {
 		p := r.parent
 		t.removeResource(r)
 		if p != nil {
@@ -85,7 +90,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 // the case if the lock bounces between hosts, if its only use committed a value, or if the file is
 // in an ephemeral directory.
 func (t *Table) isUncacheable(r *resource) bool {
-	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.parent != nil && r.parent.ephemeral
+	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || (r.parent != nil && r.parent.ephemeral)
 }
 
 // addIdle appends r to the idle list as the most recently used, unless it is already there.
@@ -119,7 +124,14 @@ func (t *Table) ReleaseIdle() { t.releaseIdleBefore = t.now + int64(time.Millise
 // NeedsTick reports whether Tick should be called soon. That is the case if a host lock may have to
 // be released or lowered within Config.ShortIdleTimeout.
 func (t *Table) NeedsTick() bool {
-	return t.session != 0 && (t.isLoweringDueSoon() || t.idle.First() != nil && t.isIdleExpired(t.idle.First()))
+	if t.session == 0 {
+		return false
+	}
+	if t.isLoweringDueSoon() {
+		return true
+	}
+	oldest := t.idle.First()
+	return oldest != nil && t.isIdleExpired(oldest)
 }
 
 // releaseExpiredIdle releases idle host locks that have timed out or exceed Config.MaxIdle, least

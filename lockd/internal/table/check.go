@@ -169,7 +169,9 @@ func (c *checker) countLock(l *Lock) {
 	c.seen.Add(l.UID, 1)
 	c.require(l.resource != nil && !l.resource.isRemoved && l.resource.ino == l.Ino, "inode %d: a lock belongs to a removed resource", l.Ino)
 	c.require(l.waiting == nil || l.waitResource() != nil, "inode %d: a lock has a wait state but does not wait", l.Ino)
-	c.require(l.IsPersistent() || !l.isPersisting && !l.isBecomingOrphan, "inode %d: a non-persistent lock is persisting or becoming an orphan", l.Ino)
+	isRecordChanging := l.isPersisting || l.isBecomingOrphan
+	c.require(l.IsPersistent() || !isRecordChanging,
+		"inode %d: a non-persistent lock is persisting or becoming an orphan", l.Ino)
 	c.require(!l.IsHeld() || c.t.HasLock(l.Ino, l.Mode, l.Token, func(o *Lock) bool { return o == l }),
 		"inode %d: a lock is not found by its token", l.Ino)
 	if l.isBecomingOrphan {
@@ -255,17 +257,29 @@ func (c *checker) checkResource(r *resource) {
 			r.host.mode, r.recall.isListed)
 	}
 
-	var last queue.Entry[*Lock]
-	for e := range r.q.WaitingEntries() {
-		before := last.Holder == nil || last.Convert && !e.Convert ||
-			last.Convert == e.Convert && last.Holder.waiting.place < e.Holder.waiting.place
-		c.require(before, "inode %d: requests for %v and %v wait in this order, but the second has the lower place", r.ino, last.Wanted, e.Wanted)
-		last = e
-	}
-
+	c.checkWaitOrder(r)
 	c.require((r.recall.details != nil) == (r.recall.mode != queue.None || len(r.recall.tryLocks()) > 0),
 		"inode %d: recalled for %v, with details %v", r.ino, r.recall.mode, r.recall.details)
 	c.checkHead(r)
+}
+
+// checkWaitOrder checks that the order of r's queue agrees with the places of its waiters.
+func (c *checker) checkWaitOrder(r *resource) {
+	var last queue.Entry[*Lock]
+	for e := range r.q.WaitingEntries() {
+		c.require(last.Holder == nil || isPlacedBefore(last, e),
+			"inode %d: requests for %v and %v wait in this order, but the second has the lower place",
+			r.ino, last.Wanted, e.Wanted)
+		last = e
+	}
+}
+
+// isPlacedBefore reports whether the waiter a belongs ahead of b. Conversions go first.
+func isPlacedBefore(a, b queue.Entry[*Lock]) bool {
+	if a.Convert != b.Convert {
+		return a.Convert
+	}
+	return a.Holder.waiting.place < b.Holder.waiting.place
 }
 
 // checkHead checks that r's first waiter is actually blocked by something, to catch lost wakeups.

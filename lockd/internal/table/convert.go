@@ -48,9 +48,14 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	}
 
 	// A stronger mode may need stronger intents on the ancestors.
-	r, old, intent := l.resource, l.Mode.Intent(), mode.Intent()
-	climb := intent != queue.None && !old.Covers(intent)
-	if t.grantsFrozen || climb && !t.takeIntents(l, r, intent) {
+	r := l.resource
+	old := l.Mode.Intent()
+	intent := mode.Intent()
+	needsIntents := intent != queue.None && !old.Covers(intent)
+	if t.grantsFrozen {
+		return false
+	}
+	if needsIntents && !t.takeIntents(l, r, intent) {
 		return false
 	}
 
@@ -58,14 +63,14 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	out, _, grants := r.q.Convert(req)
 	t.noteGrants(r, grants)
 	if out != queue.Granted {
-		if climb {
+		if needsIntents {
 			t.returnIntents(r, nil, intent)
 		}
 		return false
 	}
 
 	l.Flags = flags
-	t.replaceGrant(l, mode, climb)
+	t.replaceGrant(l, mode, needsIntents)
 	t.countGrant(r, mode)
 	t.afterRelease(r)
 	t.notifyFirstBlocked(l)
@@ -75,7 +80,8 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 
 // mustBeConvertible panics unless l is held and has no request pending.
 func (t *Table) mustBeConvertible(l *Lock) {
-	if l.resource == nil || l.Mode == queue.None || l.waitResource() != nil || l.isPersisting {
+	isHeld := l.resource != nil && l.IsHeld()
+	if !isHeld || l.IsWaiting() || l.isPersisting {
 		panic(fmt.Sprintf("table: conversion of inode %d: the lock is not held, or waits", l.Ino))
 	}
 }

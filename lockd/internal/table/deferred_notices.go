@@ -128,7 +128,7 @@ func (t *Table) notifyOfCause(l *Lock) {
 		held = held.Intent()
 	}
 	switch {
-	case held == queue.None || l.resource != c.top && !l.resource.isBelow(c.top):
+	case held == queue.None || !l.resource.isAtOrBelow(c.top):
 	case c.wanted == queue.None:
 		t.notifyFirstBlockedAbove(l)
 	case queue.Compatible(held, c.wanted):

@@ -30,11 +30,14 @@ type exemptions struct {
 // exemptionBy determines how much of another lock of the same process a request may ignore at r.
 // The request is l, and the other lock is o.
 func (t *Table) exemptionBy(l, o *Lock, r *resource) exemption {
-	if o.resource == nil || o.resource == l.resource && r == l.resource {
+	if o.resource == nil || r.isResourceOfBoth(l, o) {
 		return exemption{}
 	}
 	return exemption{isEntry: o.resource == r || o.waitResource() == r, intents: t.unindexedIntents(l, o, r)}
 }
+
+// isResourceOfBoth reports whether both l and o lock or request r itself.
+func (r *resource) isResourceOfBoth(l, o *Lock) bool { return l.resource == r && o.resource == r }
 
 // unindexedIntents returns the CR and CW intent counts that the lock o has at r. It omits any
 // intent that is already counted in the [ProcessIndex] of the request l. Both must belong to the
@@ -50,10 +53,14 @@ func (t *Table) unindexedIntents(l, o *Lock, r *resource) [2]uint32 {
 // isExemptFrom reports whether l may ignore o, a conflicting lock at r, because they have the same
 // owner.
 func (t *Table) isExemptFrom(l, o *Lock, r *resource) bool {
-	if o.resource == l.resource && r == l.resource {
+	if r.isResourceOfBoth(l, o) {
 		return false
 	}
-	return t.listsAsOwn(l, o) || o.resource != r && t.isIndexedFor(l, o) && (l.Task == 0 || o.Task == 0 || l.Task == o.Task)
+	if t.listsAsOwn(l, o) {
+		return true
+	}
+	isOtherTask := l.Task != 0 && o.Task != 0 && l.Task != o.Task
+	return o.resource != r && t.isIndexedFor(l, o) && !isOtherTask
 }
 
 // updateQueuedExemptions tells the queue which locks and intents the request l may ignore because

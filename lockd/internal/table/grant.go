@@ -102,7 +102,8 @@ func (t *Table) recordGrant(l *Lock, mode queue.Mode) {
 // from the total. So the total must be the first to increase and the last to decrease. Otherwise
 // the queue could overlook another process's intent and grant a conflicting lock.
 func (t *Table) replaceGrant(l *Lock, mode queue.Mode, taken bool) {
-	old, now, since := l.Mode.Intent(), mode.Intent(), l.Since
+	old, now := l.Mode.Intent(), mode.Intent()
+	since := l.Since
 	if l.Mode != queue.None {
 		t.countUse(l.resource, l.Mode, since)
 	}

@@ -47,9 +47,11 @@ func (t *Table) ExportHostLocks() (list []HostLockHandover) {
 // The view v must be the last one that the previous table saw. The unanswered slice lists the
 // session's commands that were still pending in that view.
 func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHandover, unanswered []*statepb.Command) {
-	t.session, t.tokenBase = session, v.TokenBase()
+	t.session = session
+	t.tokenBase = v.TokenBase()
 	t.resetWriteCounts(session)
-	t.isReloading, t.grantsFrozen = true, false
+	t.isReloading = true
+	t.grantsFrozen = false
 
 	for h := range v.AllHostLocks() {
 		if h.Session == session {
@@ -63,12 +65,15 @@ func (t *Table) ImportSession(session uint64, v *state.View, locks []HostLockHan
 			continue
 		}
 		if r.host.grantSeq == x.GrantSeq {
-			r.host.tokenCount, r.host.grantCount = x.TokenCount, x.GrantCount
+			r.host.tokenCount = x.TokenCount
+			r.host.grantCount = x.GrantCount
 			if r.host.mode != queue.None {
 				*r.usage.forMode(r.host.mode) |= min(modeUsage(x.GrantCount), frequentUseCount)
 			}
 		}
-		r.host.ignoredRaises, r.recall.bounces, r.recall.usedElsewhere = x.IgnoredRaises, x.Bounces, x.UsedElsewhere
+		r.host.ignoredRaises = x.IgnoredRaises
+		r.recall.bounces = x.Bounces
+		r.recall.usedElsewhere = x.UsedElsewhere
 		t.markDirty(r)
 	}
 
@@ -152,9 +157,13 @@ func (t *Table) RestoreLock(l *Lock, held HeldLockHandover) bool {
 	}
 
 	t.updateWriteCounts(l.Ino, queue.None, held.Mode)
-	l.Mode, l.Flags, l.Since, l.Token = held.Mode, held.Flags, held.Since, held.Token
+	l.Mode = held.Mode
+	l.Flags = held.Flags
+	l.Since = held.Since
+	l.Token = held.Token
 	t.byToken.add(l)
-	l.persistentID, t.lastPersistentID = held.PersistentID, max(t.lastPersistentID, held.PersistentID)
+	l.persistentID = held.PersistentID
+	t.lastPersistentID = max(t.lastPersistentID, held.PersistentID)
 	l.isBecomingOrphan = held.IsLeaving
 	if l.isBecomingOrphan {
 		t.pendingOrphans = append(t.pendingOrphans, l)

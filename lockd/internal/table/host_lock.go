@@ -50,6 +50,12 @@ func (h *hostLock) effectiveMode() queue.Mode {
 	return h.mode
 }
 
+// isKept reports whether the host has the lock, and no pending command may lower it.
+func (h *hostLock) isKept() bool { return h.mode != queue.None && h.pendingLowers == 0 }
+
+// isRaiseQueued reports whether a raise has been applied and is waiting in the state's queue.
+func (h *hostLock) isRaiseQueued() bool { return h.raiseMode != queue.None && h.pendingRaises == 0 }
+
 // reconcileHostLock updates r's host lock to match what its local queue needs. It sets the
 // strongest mode that the queue may grant, proposes a raise if the next waiter needs one, and
 // lowers or caches a host lock that is not needed.
@@ -73,9 +79,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 	}
 
 	next, waiting := t.nextToRaiseFor(r, has)
-	if t.retreatForConversion(r, next, waiting) ||
-		r.recall.cohortEnded && !queue.Compatible(has, r.recall.mode) && !queue.Compatible(use, r.recall.mode) &&
-			t.retreatForHost(r, r.recall.mode) {
+	if t.retreatForConversion(r, next, waiting) || t.retreatForRecall(r, use, has) {
 		t.markDirty(r)
 		return
 	}
@@ -87,7 +91,9 @@ func (t *Table) reconcileHostLock(r *resource) {
 	}
 	if waiting && r.host.raiseMode == queue.None && !t.isPinned(r) {
 		need := queue.Join(use, next.Wanted)
-		if (mustLower || !has.Covers(need) || t.isTokenCountFull(r, next.Wanted)) && !t.raiseIsFutile(r, next, mustLower && has.Covers(need)) {
+		needsRaise := mustLower || !has.Covers(need) || t.isTokenCountFull(r, next.Wanted)
+		givesUpNeededMode := mustLower && has.Covers(need)
+		if needsRaise && !t.raiseIsFutile(r, next, givesUpNeededMode) {
 			t.proposeRaise(r, use, need, next)
 			// A raise also lowers the host lock to the mode in use and replaces any earlier raise.
 			mustLower, mustCancel = false, false
@@ -110,7 +116,10 @@ func (t *Table) reconcileHostLock(r *resource) {
 // mode of the host lock. It can be weaker, or None, for example during jeopardy or a recall, while
 // r is pinned (see Table.Pin), or when the fencing tokens have run out.
 func (t *Table) ceilingOf(r *resource) queue.Mode {
-	if t.grantsFrozen || r.isDeferred || r.recall.removable || t.pinCount > 0 && t.isPinned(r) {
+	if t.grantsFrozen || r.isDeferred || r.recall.removable {
+		return queue.None
+	}
+	if t.pinCount > 0 && t.isPinned(r) {
 		return queue.None
 	}
 	m := r.host.effectiveMode()
@@ -208,7 +217,7 @@ func (t *Table) dropStaleRaise(r *resource, use queue.Mode, next queue.Entry[*Lo
 // requestNull requests the host lock in NL while a raise to a stronger mode is still queued in the
 // state. NL conflicts with nothing, so a local NL request should not have to wait for that raise.
 func (t *Table) requestNull(r *resource) {
-	if r.host.raiseMode == queue.None || r.host.pendingRaises > 0 || r.host.nullRequested || r.host.effectiveMode() != queue.None {
+	if !r.host.isRaiseQueued() || r.host.nullRequested || r.host.effectiveMode() != queue.None {
 		return
 	}
 	if l, ok := r.q.FirstWaiterFor(queue.NL); ok { // only the ceiling blocks it

@@ -125,8 +125,7 @@ func (o *Lock) intentsAt(r *resource) (n [2]uint32) {
 		return n
 	}
 	n = intentsOf(o.Mode)
-	if m := o.Wanted.Intent(); m != queue.None && o.waitResource() != nil && o.waitResource() != r && o.waitResource().isBelow(r) &&
-		!o.Mode.Intent().Covers(m) {
+	if m := o.Wanted.Intent(); m != queue.None && o.waitsBelow(r) && !o.Mode.Intent().Covers(m) {
 		n[intentIndex(m)]++ // the request has passed r already
 	}
 	return n

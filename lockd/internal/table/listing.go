@@ -40,7 +40,10 @@ func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 			}
 		}
 		for l := first; ; l = l.waiting.nextSame {
-			if l.waitResource() != r && !yield(l) || l.waiting.nextSame == first {
+			if l.waitResource() != r && !yield(l) {
+				return
+			}
+			if l.waiting.nextSame == first {
 				return
 			}
 		}
@@ -197,7 +200,8 @@ func (t *Table) IsBlockedBy(l, other *Lock) bool {
 			return true
 		}
 	}
-	return other.resource == r && !queue.Compatible(other.Mode, mode) || r.q.IsAhead(other, l)
+	holdsConflictingMode := other.resource == r && !queue.Compatible(other.Mode, mode)
+	return holdsConflictingMode || r.q.IsAhead(other, l)
 }
 
 // HostLockInfo describes the host lock of a resource.

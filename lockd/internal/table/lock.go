@@ -91,6 +91,12 @@ func (l *Lock) waitResource() *resource {
 	return l.waiting.resource
 }
 
+// waitsBelow reports whether l is waiting in the queue of one of r's descendants.
+func (l *Lock) waitsBelow(r *resource) bool {
+	at := l.waitResource()
+	return at != nil && at != r && at.isBelow(r)
+}
+
 // ownLocks returns the other locks of l's process, as recorded for l's pending request. They are
 // recorded only while a request is pending; at other times the result is nil.
 func (l *Lock) ownLocks() []*Lock {

@@ -39,7 +39,10 @@ func (t *Table) SampleOwnLocks(l *Lock, own []*Lock) []*Lock {
 	}
 	counts := make(map[kind]int)
 	return slices.DeleteFunc(own, func(o *Lock) bool {
-		if o.IsWaiting() || o.Ino != l.Ino && isOnPath[o.Ino] {
+		if o.IsWaiting() {
+			return false
+		}
+		if isOnAncestor := o.Ino != l.Ino && isOnPath[o.Ino]; isOnAncestor {
 			return false
 		}
 		k := kind{o.resource, o.Mode, o.Flags & queue.NoDlckBlk}

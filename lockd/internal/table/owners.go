@@ -81,7 +81,10 @@ func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.S
 		return nil
 	}
 	isHolder := func(o *Lock) bool {
-		return o.resource == r && o.IsHeld() || o.waitResource() != r && o.intentsAt(r) != [2]uint32{}
+		if o.resource == r && o.IsHeld() {
+			return true
+		}
+		return o.waitResource() != r && o.intentsAt(r) != [2]uint32{}
 	}
 	for _, o := range candidates {
 		if o != l && isHolder(o) {
@@ -157,7 +160,7 @@ func (t *Table) SetOwnLocks(l *Lock, own OwnLocks) {
 	}
 	own = OwnLocks{slices.Clip(own.Locks), cmp.Or(own.Index, l.processIndex())}
 	for _, o := range l.ownLocks() {
-		if o.resource != nil && o.resource != at && !o.resource.isBelow(at) {
+		if o.resource != nil && !o.resource.isAtOrBelow(at) {
 			own.Locks = append(own.Locks, o)
 		}
 	}
@@ -179,7 +182,9 @@ func (t *Table) replaceOwnLocks(l *Lock, own OwnLocks) {
 	for _, o := range l.ownLocks() {
 		t.removeOwnLockUser(o, l)
 	}
-	l.waiting.ownLocks, l.waiting.exemptions, l.waiting.processIndex = nil, nil, own.Index
+	l.waiting.ownLocks = nil
+	l.waiting.exemptions = nil
+	l.waiting.processIndex = own.Index
 	for _, o := range own.Locks {
 		if o != l && o.resource != nil {
 			t.addOwnLock(l, o)
@@ -225,8 +230,14 @@ func (t *Table) recheckWaiting(l *Lock) {
 //   - The intents of waiting requests are ignored, because they yield to conversions (see
 //     retreat.go).
 func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
-	return t.indexedIntentsAt(l, r) != [2]uint32{} || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
-		return o.resource == r && l.resource != r && o.Mode >= queue.CR || o.Mode.Intent() != queue.None && o.resource.isBelow(r)
+	if t.indexedIntentsAt(l, r) != [2]uint32{} {
+		return true
+	}
+	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+		if o.resource == r && l.resource != r && o.Mode >= queue.CR {
+			return true
+		}
+		return o.Mode.Intent() != queue.None && o.resource.isBelow(r)
 	})
 }
 
@@ -234,15 +245,20 @@ func (t *Table) ownerHoldsAt(l *Lock, r *resource) bool {
 // new requests. It does if l already has a lock or intent at r, or if another lock of the same
 // process does (see ownerHoldsAt). The resource r must be l's own or one of its ancestors.
 func (t *Table) convertsAt(l *Lock, r *resource) bool {
-	return r == l.resource && l.isConversion() || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
+	isConversionHere := r == l.resource && l.isConversion()
+	return isConversionHere || l.Mode.Intent() != queue.None || t.ownerHoldsAt(l, r)
 }
 
 // ownerCoversIntent reports whether l's owner already has a lock or an intent at r that is at least
 // as strong as the given intent.
 func (t *Table) ownerCoversIntent(l *Lock, r *resource, mode queue.Mode) bool {
 	covers := func(n [2]uint32) bool { return n[intentIndex(queue.CW)] > 0 || n[intentIndex(mode)] > 0 }
-	return covers(t.indexedIntentsAt(l, r)) || slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
-		return o.resource == r && o.Mode.Covers(mode) || covers(o.intentsAt(r))
+	if covers(t.indexedIntentsAt(l, r)) {
+		return true
+	}
+	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+		holdsCoveringLock := o.resource == r && o.Mode.Covers(mode)
+		return holdsCoveringLock || covers(o.intentsAt(r))
 	})
 }
 

@@ -166,7 +166,9 @@ func (t *Table) EndPersistence(l *Lock) {
 }
 
 func (l *Lock) forgetRecord() {
-	l.persistentID, l.isPersisting, l.isBecomingOrphan = 0, false, false
+	l.persistentID = 0
+	l.isPersisting = false
+	l.isBecomingOrphan = false
 	l.Flags &^= queue.Persistent
 }
 

@@ -68,7 +68,9 @@ func (t *Table) addNextSteps(l *Lock, r *resource, a *acquireBuilder) {
 			continue
 		}
 		use := s.q.GroupMode()
-		if s.host.raiseMode != queue.None || s.q.WaiterCount() > 0 || s.pins > 0 || s.adoptions > 0 || !queue.Compatible(use, mode) {
+		hasEarlierRequest := s.host.raiseMode != queue.None || s.q.WaiterCount() > 0
+		isPinnedOrAdopting := s.pins > 0 || s.adoptions > 0
+		if hasEarlierRequest || isPinnedOrAdopting || !queue.Compatible(use, mode) {
 			return
 		}
 		t.removeIdle(s)
@@ -111,7 +113,10 @@ func (a *acquireBuilder) addStep(r *resource, l *Lock, use, want queue.Mode, con
 	if l.isTryLock() {
 		flags |= queue.Try
 	}
-	r.host.raiseMode, r.host.raiseWaiter, r.host.raiseIsTryLock, r.host.raiseIsConversion = want, l, l.isTryLock(), convert
+	r.host.raiseMode = want
+	r.host.raiseWaiter = l
+	r.host.raiseIsTryLock = l.isTryLock()
+	r.host.raiseIsConversion = convert
 	r.host.keptMode = use
 	r.host.pendingLowers++
 	r.host.pendingRaises++
@@ -178,7 +183,7 @@ func (t *Table) applyResult(c state.Change) {
 // failRefusedRequest passes the state's refusal to raise r's host lock on to the local request l.
 // It does nothing if l is nil, which can happen after a reload.
 func (t *Table) failRefusedRequest(l *Lock, r *resource, code state.Code) {
-	if l == nil || l.waitResource() == nil || l.resource != r && !l.resource.isBelow(r) {
+	if l == nil || !l.IsWaiting() || !l.resource.isAtOrBelow(r) {
 		return
 	}
 	switch code {

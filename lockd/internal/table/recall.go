@@ -73,6 +73,11 @@ func (s *recallState) dueMode() queue.Mode {
 	return queue.None
 }
 
+// conflictsWith reports whether another host is waiting for a mode that conflicts with m.
+func (s *recallState) conflictsWith(m queue.Mode) bool {
+	return s.mode != queue.None && !queue.Compatible(m, s.mode)
+}
+
 // clearTryLocks forgets the recalls for other hosts' try-locks, so that this host will not respond
 // to them.
 func (s *recallState) clearTryLocks() {
@@ -110,7 +115,9 @@ func (t *Table) applyRecall(c state.Change) {
 			t.startCohort(r)
 		}
 		details := r.recall.ensureDetails()
-		r.recall.mode, details.requester, details.notifiedModes = c.Wanted, requesterOf(&c), [queue.EX + 1]bool{}
+		r.recall.mode = c.Wanted
+		details.requester = requesterOf(&c)
+		details.notifiedModes = [queue.EX + 1]bool{}
 	}
 
 	if !r.recall.isListed {

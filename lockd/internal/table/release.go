@@ -76,12 +76,18 @@ func (t *Table) afterRelease(r *resource) {
 	t.noteUnusedMode(r)
 	t.recheckOrphanBlockers(r)
 	switch {
-	case r.recall.mode != queue.None || r.host.raiseMode != queue.None || len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0:
+	case r.hasPendingRequests():
 		t.markDirty(r)
 	case !r.q.Empty():
-	case r.host.mode != queue.None && r.host.pendingLowers == 0 && r.pins == 0 && !t.isUncacheable(r):
+	case r.host.isKept() && r.pins == 0 && !t.isUncacheable(r):
 		t.addIdle(r)
 	default:
 		t.markDirty(r)
 	}
+}
+
+// hasPendingRequests reports whether a request of this host or another one is waiting for r.
+func (r *resource) hasPendingRequests() bool {
+	return r.recall.mode != queue.None || r.host.raiseMode != queue.None ||
+		len(r.recall.tryLocks()) > 0 || r.q.WaiterCount() > 0
 }

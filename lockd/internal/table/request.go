@@ -60,7 +60,9 @@ func (t *Table) Cancel(l *Lock) (granted bool) {
 // lock on the resource. The request also goes ahead of any host that has recalled the host lock. l
 // must not be a conversion.
 func (t *Table) LetOvertake(l *Lock) {
-	mode, flags, own := l.Wanted, l.Flags|queue.HeadQue, l.copyOwn()
+	mode := l.Wanted
+	flags := l.Flags | queue.HeadQue
+	own := l.copyOwn()
 	t.withdrawRequest(l)
 	l.waiting = &waitState{rank: t.lastRank, mainMode: mode, mayOvertake: true}
 	t.replaceOwnLocks(l, own)
@@ -151,12 +153,16 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 
 	mode := l.modeAt(r)
 	req := t.exemptionsAt(l, r)
-	req.Mode, req.Flags, req.Paused = mode, l.Flags&queue.TableRequestMask, t.isPausedAt(l, r)
+	req.Mode = mode
+	req.Flags = l.Flags & queue.TableRequestMask
+	req.Paused = t.isPausedAt(l, r)
 	req.CountsAsConversion = l.waiting.mayOvertake
 
 	if r != l.resource {
-		req.Intent, req.Flags = true, l.Flags&queue.IntentMask
-		if !t.grantsFrozen && r.pins == 0 && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {
+		req.Intent = true
+		req.Flags = l.Flags & queue.IntentMask
+		mayGrant := !t.grantsFrozen && r.pins == 0
+		if mayGrant && t.ownerCoversIntent(l, r, mode) && !t.isBlockedByOtherTask(l, r) {
 			r.q.AddIntent(mode)
 			return true
 		}
@@ -187,8 +193,11 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 		return
 	}
 	// If r has other locks (compare contestedResource), ask the caller to check their owners.
-	if hasPassed && (blocked || r.q.GroupMode() != queue.None || r.q.WaiterCount() > 1) {
-		t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
+	if hasPassed {
+		hasOtherLocks := blocked || r.q.GroupMode() != queue.None || r.q.WaiterCount() > 1
+		if hasOtherLocks {
+			t.emit(Event{Kind: Waiting, Lock: l, Ino: r.ino})
+		}
 	}
 
 	if !blocked {
@@ -250,13 +259,17 @@ func (t *Table) isBlockedByHolder(l *Lock, r *resource) bool {
 
 // completeRequest grants a request after every queue in its requestPath has accepted it.
 func (t *Table) completeRequest(l *Lock) {
-	mode, oldMode, wasConversion := l.Wanted, l.Mode, l.isConversion()
+	mode := l.Wanted
+	oldMode := l.Mode
+	wasConversion := l.isConversion()
 	if l.waitResource() != nil {
 		t.removeWaiting(l)
 		t.setWaitResource(l, nil)
 	}
 
-	l.Wanted, l.waiting.isConversion, l.waiting.isTryLock = queue.None, false, false
+	l.Wanted = queue.None
+	l.waiting.isConversion = false
+	l.waiting.isTryLock = false
 	t.replaceGrant(l, mode, !l.Mode.Intent().Covers(mode.Intent()))
 	t.replaceOwnLocks(l, OwnLocks{})
 	l.waiting = nil
@@ -334,7 +347,9 @@ func (t *Table) refuseRequest(l *Lock, reason Reason) {
 func (t *Table) addWaiting(l *Lock) {
 	t.waitingLocks.PushBack(l, &l.waiting.links)
 	if first := t.firstWaitingFor[l.Ino]; first == nil {
-		t.firstWaitingFor[l.Ino], l.waiting.prevSame, l.waiting.nextSame = l, l, l
+		t.firstWaitingFor[l.Ino] = l
+		l.waiting.prevSame = l
+		l.waiting.nextSame = l
 	} else {
 		last := first.waiting.prevSame
 		l.waiting.prevSame, l.waiting.nextSame = last, first

@@ -28,7 +28,7 @@ import (
 //   - The request converts a lock that already has an intent on r.
 //   - The request's process already holds a lock on r, or a lock with an intent on r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
-	if request == conversion || conversion != nil && t.listsAsOwn(conversion, request) {
+	if request == conversion || (conversion != nil && t.listsAsOwn(conversion, request)) {
 		return false
 	}
 	return !t.convertsAt(request, r)
@@ -81,6 +81,19 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 	return t.retreatAll(r, conversion, blocking)
 }
 
+// retreatForRecall calls retreatForHost if it is the recalling host's turn and local locks or
+// intents still block it. use is their combined mode, and has is the mode of the host lock.
+func (t *Table) retreatForRecall(r *resource, use, has queue.Mode) bool {
+	if !r.recall.cohortEnded {
+		return false
+	}
+	wanted := r.recall.mode
+	if queue.Compatible(has, wanted) || queue.Compatible(use, wanted) {
+		return false
+	}
+	return t.retreatForHost(r, wanted)
+}
+
 // retreatForHost unblocks another host that wants to lock the directory r, and reports whether it
 // did. This is possible only if that host is blocked solely by the intents of local requests that
 // are waiting in r's subtree. Those requests give up their intents and wait in r's queue instead.
@@ -120,7 +133,10 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 
 	var retreating []*Lock
 	for _, request := range t.waitsWithIntentAt(r) {
-		if n := request.intentsAt(r); t.wouldRetreat(request, r, conversion) && (blocking[0] && n[0] > 0 || blocking[1] && n[1] > 0) {
+		n := request.intentsAt(r)
+		hasBlockingCR := blocking[0] && n[0] > 0
+		hasBlockingCW := blocking[1] && n[1] > 0
+		if t.wouldRetreat(request, r, conversion) && (hasBlockingCR || hasBlockingCW) {
 			retreating = append(retreating, request)
 		}
 	}

@@ -17,7 +17,8 @@ func (t *Table) SelfDeadlock(l *Lock) *Lock {
 		return nil // on an ancestor the owner's locks do not block it
 	}
 	for _, o := range l.ownLocks() {
-		if o.resource == r && o.IsHeld() && !queue.Compatible(o.Mode, l.Wanted) && o.Flags&queue.NoDlckBlk == 0 {
+		isBlocker := o.resource == r && o.IsHeld() && !queue.Compatible(o.Mode, l.Wanted)
+		if isBlocker && o.Flags&queue.NoDlckBlk == 0 {
 			return o
 		}
 	}

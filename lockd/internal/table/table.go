@@ -123,7 +123,9 @@ func (t *Table) HasOutput() bool { return len(t.output.Proposals)+len(t.output.E
 // TakeOutput returns and clears the proposals and events produced since its last call.
 func (t *Table) TakeOutput() Output {
 	out := t.output
-	t.output, t.passCount, t.notices.count = Output{}, 0, 0
+	t.output = Output{}
+	t.passCount = 0
+	t.notices.count = 0
 	return out
 }
 

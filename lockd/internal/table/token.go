@@ -49,7 +49,9 @@ func (t *Table) currentToken(r *resource) uint64 {
 // abandoned write in the log. Such a raise gets no usable tokens, so the next grant needs another
 // raise.
 func (h *hostLock) recordRaise(grantSeq uint64) {
-	h.grantSeq, h.tokenCount, h.grantCount = grantSeq, 0, 0
+	h.grantSeq = grantSeq
+	h.tokenCount = 0
+	h.grantCount = 0
 	if h.ignoredRaises > 0 {
 		h.ignoredRaises--
 		h.tokenCount = MaxTokenCount

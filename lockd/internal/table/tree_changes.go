@@ -222,7 +222,11 @@ func (t *Table) dropUncovered(r *resource, intent queue.Mode) {
 // block its requests.
 func (t *Table) announceNewConflicts(from, to *resource) {
 	var waiting []*Lock
-	for a := to; a != nil && a != from && (from == nil || !from.isBelow(a)); a = a.parent {
+	for a := to; a != nil; a = a.parent {
+		wasAncestor := from != nil && from.isAtOrBelow(a)
+		if wasAncestor {
+			break
+		}
 		for e := range a.q.WaitingEntries() {
 			waiting = append(waiting, e.Holder)
 		}

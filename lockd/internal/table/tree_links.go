@@ -38,7 +38,9 @@ func (r *resource) moveBehind(sibling *resource) {
 		r.link(p)
 		return
 	}
-	r.parent, r.prevSibling, r.nextSibling = p, sibling, sibling.nextSibling
+	r.parent = p
+	r.prevSibling = sibling
+	r.nextSibling = sibling.nextSibling
 	sibling.nextSibling = r
 	if r.nextSibling != nil {
 		r.nextSibling.prevSibling = r
@@ -58,7 +60,9 @@ func (n *treeLinks) unlink() {
 	if n.nextSibling != nil {
 		n.nextSibling.prevSibling = n.prevSibling
 	}
-	n.parent, n.prevSibling, n.nextSibling = nil, nil, nil
+	n.parent = nil
+	n.prevSibling = nil
+	n.nextSibling = nil
 }
 
 // isBelow reports whether the resource is a descendant of the given one.
@@ -70,6 +74,9 @@ func (n *treeLinks) isBelow(a *resource) bool {
 	}
 	return false
 }
+
+// isAtOrBelow reports whether r is the given resource or one of its descendants.
+func (r *resource) isAtOrBelow(a *resource) bool { return r == a || r.isBelow(a) }
 
 // depth returns the number of ancestors.
 func (n *treeLinks) depth() (count int) {

@@ -32,7 +32,7 @@ func (l *Lock) isTryLockBehindRaise() bool {
 		return false
 	}
 	head, _ := r.q.Head()
-	return head.Holder != l && r.host.raiseMode != queue.None && !r.host.raiseIsTryLock && r.host.pendingRaises == 0
+	return head.Holder != l && r.host.isRaiseQueued() && !r.host.raiseIsTryLock
 }
 
 // askInUse asks the cluster whether another host is using the resource that the try-lock l wants.

@@ -49,7 +49,11 @@ func (r *resource) hasUnusedMode() bool { return !r.q.GroupMode().Covers(r.host.
 // the case during a scan. It is also the case if the last scan came too early for some unused mode
 // to have reached Config.ShortIdleTimeout.
 func (t *Table) isLoweringDueSoon() bool {
-	return t.lowerChecksLeft > 0 || len(t.unusedModes) > 0 && t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
+	if t.lowerChecksLeft > 0 {
+		return true
+	}
+	wasScanTooEarly := t.lastLowering-t.lastModeChange < int64(t.cfg.ShortIdleTimeout)
+	return len(t.unusedModes) > 0 && wasScanTooEarly
 }
 
 // lowerUnusedModes lowers the host locks whose mode has been unused for long enough. Each Tick
@@ -97,7 +101,7 @@ func (t *Table) modeToKeep(r *resource) queue.Mode {
 // usage history. hostMode is the mode that the host lock will have if caching continues.
 func (t *Table) cacheTime(r *resource, m modeUsage, hostMode queue.Mode) time.Duration {
 	d := t.cfg.IdleTimeout
-	if !m.isFrequent() || r.isIdle && t.isUncacheable(r) {
+	if !m.isFrequent() || (r.isIdle && t.isUncacheable(r)) {
 		d = min(d, t.cfg.ShortIdleTimeout)
 	}
 	if hostMode.Writes() { // includes the join of CW and PR, which is PW

@@ -25,7 +25,7 @@ func (t *Table) waitsWithin(r *resource) (waits []*Lock) {
 		return sortByRank(t.appendWaitsWithin(nil, r))
 	}
 	for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
-		if l.resource == r || l.resource.isBelow(r) {
+		if l.resource.isAtOrBelow(r) {
 			waits = append(waits, l)
 		}
 	}
