@@ -46,7 +46,9 @@ func (q *Queue[H]) checkCounts() error {
 }
 
 func (q *Queue[H]) checkIndex() error {
-	if q.index == nil && len(q.granted) > indexThreshold || q.index != nil && len(q.index.byHolder) != len(q.granted) {
+	isMissing := q.index == nil && len(q.granted) > indexThreshold
+	hasWrongSize := q.index != nil && len(q.index.byHolder) != len(q.granted)
+	if isMissing || hasWrongSize {
 		return fmt.Errorf("the index does not have %d locks", len(q.granted))
 	}
 
@@ -84,7 +86,11 @@ func (q *Queue[H]) checkGranted() error {
 
 	for a := NL; a <= EX; a++ {
 		for b := a; b <= EX; b++ {
-			if !compatibleModes[a][b] && count[a] > 0 && count[b] > 0 && (a != b || count[a] > 1) {
+			areBothGranted := count[a] > 0 && count[b] > 0
+			if a == b {
+				areBothGranted = count[a] > 1
+			}
+			if areBothGranted && !compatibleModes[a][b] {
 				return fmt.Errorf("%v and %v are granted together", a, b)
 			}
 		}
@@ -128,14 +134,15 @@ func (q *Queue[H]) checkWaitList() error {
 		}
 	}
 
-	if l := q.waitList; l != nil && (modes != l.modeCounts || l.orders != nil && len(l.orders) != len(seen)) {
-		return fmt.Errorf("waiters by mode are %v, want %v; the index has %d of %d", l.modeCounts, modes, len(l.orders), len(seen))
-	}
-
 	l := q.waitList
 	if l == nil {
 		return nil
 	}
+	hasWrongIndexSize := l.orders != nil && len(l.orders) != len(seen)
+	if modes != l.modeCounts || hasWrongIndexSize {
+		return fmt.Errorf("waiters by mode are %v, want %v; the index has %d of %d", l.modeCounts, modes, len(l.orders), len(seen))
+	}
+
 	// an upper bound, so it may be higher
 	owners.mostEntries = max(owners.mostEntries, l.owners.mostEntries)
 	if nconv != l.conversions || owners != l.owners || int(l.start) >= len(l.waiters) {

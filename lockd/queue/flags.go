@@ -124,10 +124,15 @@ func (f Flags) Check(from, to Mode) error {
 		return ErrMode
 	case f&^allFlags != 0:
 		return ErrFlag
-	case f&Expedite != 0 && (from != None || to != NL || f&(QueCvt|NoQueue) != 0):
+	case f&Expedite != 0 && !f.allowsExpedite(from, to):
 		return ErrExpedite
 	case f&QueCvt != 0 && (from == None || from.Covers(to)):
 		return ErrQueCvt
 	}
 	return nil
+}
+
+// allowsExpedite reports whether a request is for a new NL lock, without QueCvt or NoQueue.
+func (f Flags) allowsExpedite(from, to Mode) bool {
+	return from == None && to == NL && f&(QueCvt|NoQueue) == 0
 }

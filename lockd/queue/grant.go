@@ -164,7 +164,10 @@ func (q *Queue[H]) grantLock(w *waiter[H], m Mode) {
 
 	q.setMode(i, m)
 	q.granted[i].flags = w.flags
-	if bad := conflictingModes[m]; q.grantedModes&bad&^m.bit() != 0 || bad&m.bit() != 0 && q.modeCounts[m] > 1 {
+	conflicting := conflictingModes[m]
+	conflictsWithOtherMode := q.grantedModes&conflicting&^m.bit() != 0
+	conflictsWithSameMode := conflicting&m.bit() != 0 && q.modeCounts[m] > 1
+	if conflictsWithOtherMode || conflictsWithSameMode {
 		q.granted[i].overlapsOwn = true
 	}
 }

@@ -135,7 +135,10 @@ func (q *Queue[H]) WaiterCount() int {
 func (q *Queue[H]) Overtakers() iter.Seq[Entry[H]] {
 	return func(yield func(Entry[H]) bool) {
 		for i, w := range q.waiters() {
-			if l := q.waitList; l.owners.withEntries == 0 || !l.canBeOvertaken(i) || len(w.ownEntries) > 0 && !yield(q.entry(i)) {
+			if l := q.waitList; l.owners.withEntries == 0 || !l.canBeOvertaken(i) {
+				return
+			}
+			if len(w.ownEntries) > 0 && !yield(q.entry(i)) {
 				return
 			}
 		}
@@ -389,7 +392,10 @@ func (q *Queue[H]) FirstBlockedBy(h H) []H { return q.firstOfEachMode(q.blockedB
 func (q *Queue[H]) blockedByLock(h H) (Mode, func(*waiter[H]) bool) {
 	m := q.GrantedMode(h)
 	return m, func(w *waiter[H]) bool {
-		return m != None && w.holder != h && w.isBlockedBy(q.heldMode(w), m) && !slices.Contains(w.ownEntries, h)
+		if m == None || w.holder == h {
+			return false
+		}
+		return w.isBlockedBy(q.heldMode(w), m) && !slices.Contains(w.ownEntries, h)
 	}
 }
 

@@ -259,14 +259,17 @@ func (q *Queue[H]) insertWaiter(request waiter[H]) {
 	var w *waiter[H]
 	if q.waitList == nil {
 		q.waitList = new(waitList[H])
-		q.waitList.waiters, w = q.waitList.inlineWaiters[:0], &q.waitList.firstWaiter
+		q.waitList.waiters = q.waitList.inlineWaiters[:0]
+		w = &q.waitList.firstWaiter
 	} else {
 		w = new(waiter[H])
 	}
 
 	*w = request
 	w.noteOwner()
-	w.keepsLock = w.keepsLock || w.replacesMode && q.GrantedMode(w.holder) >= CR
+	if !w.keepsLock && w.replacesMode {
+		w.keepsLock = q.GrantedMode(w.holder) >= CR
+	}
 
 	// Before growing the slice, reclaim the unused space at its front.
 	l := q.waitList
@@ -337,7 +340,9 @@ func (q *Queue[H]) Clone() Queue[H] {
 	c.index = q.index.clone()
 	if q.waitList != nil {
 		l := *q.waitList
-		l.waiters, l.start, l.orders = slices.Clone(q.waiters()), 0, maps.Clone(l.orders)
+		l.waiters = slices.Clone(q.waiters())
+		l.start = 0
+		l.orders = maps.Clone(l.orders)
 		for i, w := range l.waiters {
 			l.waiters[i] = new(*w)
 		}

@@ -119,7 +119,9 @@ func ParseMode(name string) (Mode, bool) {
 	}
 	for m := NL; m <= EX; m++ {
 		n := modeNames[m]
-		if name == n || name[0] == n[0]|0x20 && name[1] == n[1]|0x20 {
+		const lowerCaseBit = 0x20
+		matchesLowerCase := name[0] == n[0]|lowerCaseBit && name[1] == n[1]|lowerCaseBit
+		if name == n || matchesLowerCase {
 			return m, true
 		}
 	}

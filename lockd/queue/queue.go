@@ -309,7 +309,8 @@ func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 
 // mustBeRequestable panics if w requests an invalid mode. For an intent, only CR and CW are valid.
 func (q *Queue[H]) mustBeRequestable(w *waiter[H]) {
-	if !w.mode.Valid() || w.intent && w.mode != CR && w.mode != CW {
+	isInvalidIntent := w.intent && w.mode != CR && w.mode != CW
+	if !w.mode.Valid() || isInvalidIntent {
 		panic(fmt.Sprintf("queue: %v requests invalid mode %v (intent: %v)", w.holder, w.mode, w.intent))
 	}
 }
@@ -378,7 +379,8 @@ func (q *Queue[H]) Lower(h H, m Mode) []Grant[H] {
 
 // Release removes the holder's lock and its waiting request or conversion, if any.
 func (q *Queue[H]) Release(h H) []Grant[H] {
-	i, j := q.lockIndex(h), -1
+	i := q.lockIndex(h)
+	j := -1
 	if q.WaiterCount() > 0 {
 		j = q.waiterIndex(h)
 	}
@@ -390,7 +392,7 @@ func (q *Queue[H]) Release(h H) []Grant[H] {
 		q.removeWaiter(j)
 	}
 
-	if q.WaiterCount() == 0 || i < 0 && j < 0 {
+	if q.WaiterCount() == 0 || (i < 0 && j < 0) {
 		return nil
 	}
 	return q.grantWaiters()
@@ -456,7 +458,9 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 	}
 	w := q.waiters()[j]
 	w.uncountOwner(&q.waitList.owners)
-	w.ownEntries, w.fixedIntents, w.moreIntents = append(w.ownEntries[:0], r.OwnEntries...), r.OwnIntents, r.MoreOwnIntents
+	w.ownEntries = append(w.ownEntries[:0], r.OwnEntries...)
+	w.fixedIntents = r.OwnIntents
+	w.moreIntents = r.MoreOwnIntents
 	w.noteOwner()
 	w.countOwner(&q.waitList.owners)
 	if q.grantableModeAt(j) == None {
