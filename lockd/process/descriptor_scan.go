@@ -118,7 +118,11 @@ func (s *descriptorScan) pipeEnds(pipe File, forWriting bool) (pids []uint32) {
 	for pid, fds := range s.byFile[pipe] {
 		if slices.ContainsFunc(fds, func(fd uint32) bool {
 			var link unix.Stat_t // the link's permission bits reflect the access mode
-			return unix.Lstat(processPath(pid, "/fd/"+strconv.FormatUint(uint64(fd), 10)), &link) == nil && link.Mode&unix.S_IWUSR != 0 == forWriting
+			if unix.Lstat(processPath(pid, "/fd/"+strconv.FormatUint(uint64(fd), 10)), &link) != nil {
+				return false
+			}
+			isWriter := link.Mode&unix.S_IWUSR != 0
+			return isWriter == forWriting
 		}) {
 			pids = append(pids, pid)
 		}

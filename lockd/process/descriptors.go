@@ -24,7 +24,9 @@ func matchAmong(pid uint32, fds []uint32, opener uint32, theirs []uint32) (same 
 	for _, ours := range fds {
 		isSame := func(fd uint32) bool { return sameOpenFile(pid, ours, opener, fd) }
 		// Try the same number first, because an inherited descriptor keeps it.
-		if _, hasNumber := slices.BinarySearch(theirs, ours); hasNumber && isSame(ours) || comparesAll && slices.ContainsFunc(theirs, isSame) {
+		_, hasNumber := slices.BinarySearch(theirs, ours)
+		matchesSameNumber := hasNumber && isSame(ours)
+		if matchesSameNumber || (comparesAll && slices.ContainsFunc(theirs, isSame)) {
 			same = append(same, ours)
 		}
 	}

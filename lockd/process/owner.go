@@ -94,7 +94,10 @@ func (o *Owner) Has(d Descriptor) bool {
 	if o.pid == 0 || d.Opener == 0 {
 		return false
 	}
-	if o.hasThread(d.Opener) || d.FallbackThread != 0 && o.hasThread(d.FallbackThread) && o.holderOf(d) == o.pid {
+	if o.hasThread(d.Opener) {
+		return true
+	}
+	if d.FallbackThread != 0 && o.hasThread(d.FallbackThread) && o.holderOf(d) == o.pid {
 		return true
 	}
 	if o.startedBefore(d) {
@@ -106,7 +109,8 @@ func (o *Owner) Has(d Descriptor) bool {
 		return has
 	}
 	if o.inherited == nil {
-		o.inherited, o.verified = make(map[Descriptor]bool), make(map[File]bool)
+		o.inherited = make(map[Descriptor]bool)
+		o.verified = make(map[File]bool)
 	}
 	has, isOnlyOne := o.hasInherited(d)
 	o.inherited[d] = has && !isOnlyOne // the opener's only open file cannot also be another lock's
@@ -119,7 +123,11 @@ func (o *Owner) Has(d Descriptor) bool {
 func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 	o.readFiles()
 	fds := o.unmatchedOf(d.File)
-	if len(fds) == 0 || len(o.holders) >= fewOpeners && o.cache.lookups.Load() >= o.fullScanLimit && !o.isLikelyHeir(d, fds) {
+	if len(fds) == 0 {
+		return false, false
+	}
+	isOverBudget := len(o.holders) >= fewOpeners && o.cache.lookups.Load() >= o.fullScanLimit
+	if isOverBudget && !o.isLikelyHeir(d, fds) {
 		return false, false
 	}
 	opener := o.holderOf(d)
@@ -134,9 +142,12 @@ func (o *Owner) hasInherited(d Descriptor) (has, isOnlyOne bool) {
 		return true, false
 	}
 
-	if o.isPartial && !o.isReadAgain && !o.verified[d.File] && slices.ContainsFunc(fds, isStale) {
+	mayBeStale := o.isPartial && !o.isReadAgain && !o.verified[d.File]
+	if mayBeStale && slices.ContainsFunc(fds, isStale) {
 		o.cache.forget(o.pid, nil) // the process has closed or replaced the descriptor
-		o.files, o.unmatched, o.isReadAgain = nil, nil, true
+		o.files = nil
+		o.unmatched = nil
+		o.isReadAgain = true
 		o.readFiles()
 		fds = o.unmatchedOf(d.File)
 	}

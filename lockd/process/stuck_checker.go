@@ -144,7 +144,10 @@ func (s *stuckCheck) descriptors() *descriptorScan {
 
 func (s *stuckCheck) isOpenerStuck(d Descriptor) bool {
 	opener := d.holderProcess()
-	return opener != 0 && s.isProcessStuck(opener) && (s.Rule != Certain || !expectsUserSignal(opener))
+	if opener == 0 || !s.isProcessStuck(opener) {
+		return false
+	}
+	return s.Rule != Certain || !expectsUserSignal(opener)
 }
 
 func (s *stuckCheck) isLockStuck(d Descriptor) bool {
@@ -165,8 +168,13 @@ func (s *stuckCheck) isProcessStuck(pid uint32) bool {
 		if slices.ContainsFunc(tids, s.Waits.IsSoleReleaser) {
 			tids = slices.DeleteFunc(tids, func(tid uint32) bool { return !s.Waits.IsSoleReleaser(tid) })
 		}
-		return err == nil && len(tids) > 0 && all(tids, func(tid uint32) bool { return s.isThreadStuck(pid, tid) }) &&
-			(s.Rule == OpenerOnly || !hasTimer(pid))
+		if err != nil || len(tids) == 0 {
+			return false
+		}
+		if !all(tids, func(tid uint32) bool { return s.isThreadStuck(pid, tid) }) {
+			return false
+		}
+		return s.Rule == OpenerOnly || !hasTimer(pid)
 	})
 }
 
@@ -231,7 +239,10 @@ func hasTimer(pid uint32) bool {
 	var st stat
 	var path pathBuffer
 	n, _ := readFile(path.format(pid, "/timers"), make([]byte, 1)) // the kernel may lack the file
-	return n > 0 || st.read(pid) != nil || hasSignal(st.caught, unix.SIGALRM) && !st.catchesAll()
+	if n > 0 || st.read(pid) != nil {
+		return true
+	}
+	return hasSignal(st.caught, unix.SIGALRM) && !st.catchesAll()
 }
 
 // expectsUserSignal reports whether a process might react to SIGUSR1 or SIGUSR2 from another
@@ -243,12 +254,21 @@ func hasTimer(pid uint32) bool {
 // recognized because it ignores SIGINT.
 func expectsUserSignal(pid uint32) bool {
 	var st stat
+	if st.read(pid) != nil {
+		return true
+	}
+	if !hasSignal(st.caught, unix.SIGUSR1) && !hasSignal(st.caught, unix.SIGUSR2) {
+		return false
+	}
+	if !st.catchesAll() {
+		return true
+	}
+
 	isInBackground := func(child uint32) bool {
 		var c stat
 		return c.read(child) == nil && hasSignal(c.ignored&^st.ignored, unix.SIGINT)
 	}
-	return st.read(pid) != nil || (hasSignal(st.caught, unix.SIGUSR1) || hasSignal(st.caught, unix.SIGUSR2)) &&
-		(!st.catchesAll() || readWaitKind(pid) == waitChild && slices.ContainsFunc(childrenOf(pid), isInBackground))
+	return readWaitKind(pid) == waitChild && slices.ContainsFunc(childrenOf(pid), isInBackground)
 }
 
 // maxAncestors is the number of generations that Ancestors examines.
