@@ -60,8 +60,12 @@ func (r Run) Duration(now time.Time) (d time.Duration, isKnown bool) {
 
 func (r Run) isValid() bool {
 	hasEnd := r.Outcome == OK || r.Outcome == Failed
-	isComplete := (hasEnd || r.Outcome == Interrupted || r.Outcome == Unknown) && hasEnd == (r.ExitCode != nil) && hasEnd != r.End.IsZero()
-	return isComplete && !r.StartTime.IsZero() && isPlausible(r.StartTime) && isPlausible(r.End) && !strings.ContainsFunc(r.Host, isUnprintable)
+	hasValidOutcome := hasEnd || r.Outcome == Interrupted || r.Outcome == Unknown
+	endMatchesOutcome := hasEnd == (r.ExitCode != nil) && hasEnd == !r.End.IsZero()
+	if !hasValidOutcome || !endMatchesOutcome || r.StartTime.IsZero() {
+		return false
+	}
+	return isPlausible(r.StartTime) && isPlausible(r.End) && !strings.ContainsFunc(r.Host, isUnprintable)
 }
 
 // A History lists the runs of a job, newest first.
@@ -133,8 +137,11 @@ func (o Output) Text() ([]byte, error) {
 // ParseOutput parses the result of [Output.Text].
 func ParseOutput(text []byte) (Output, error) {
 	header, rest, hasHeader := bytes.Cut(text, []byte{'\n'})
+	if !hasHeader || len(text) > MaxAttribute {
+		return Output{}, ErrOutput
+	}
 	o := Output{Bytes: rest}
-	if !hasHeader || len(text) > MaxAttribute || json.Unmarshal(header, &o.Run) != nil || !o.Run.isValid() {
+	if json.Unmarshal(header, &o.Run) != nil || !o.Run.isValid() {
 		return Output{}, ErrOutput
 	}
 	return o, nil

@@ -127,13 +127,18 @@ func ParseRecord(text []byte) (r Record, ok bool) {
 	if len(text) > MaxText || json.Unmarshal(text, &r) != nil {
 		return Record{}, false
 	}
-	isComplete := r.Period != "" && !r.StartTime.IsZero() && !r.CountedFrom.IsZero() && r.End.IsZero() == (r.ExitCode == nil)
-	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && isPlausible(r.StartTime) &&
-		isPlausible(r.LastSuccess) && isPlausible(r.End) && isPlausible(r.Overdue)
+	hasRequiredFields := r.Period != "" && !r.StartTime.IsZero() && !r.CountedFrom.IsZero()
+	isComplete := hasRequiredFields && r.End.IsZero() == (r.ExitCode == nil)
+	isPrintable := !strings.ContainsFunc(r.Period+r.Host, isUnprintable) && r.hasPlausibleTimes()
 	if !isComplete || !isPrintable || !r.Overdue.After(r.CountedFrom) {
 		return Record{}, false
 	}
 	return r, true
+}
+
+func (r *Record) hasPlausibleTimes() bool {
+	return isPlausible(r.StartTime) && isPlausible(r.LastSuccess) &&
+		isPlausible(r.End) && isPlausible(r.Overdue)
 }
 
 func isUnprintable(c rune) bool { return !unicode.IsPrint(c) || c == unicode.ReplacementChar }

@@ -83,7 +83,8 @@ func (f File) Status() Status {
 		s.Record = Record{Start: start, LastSuccess: r.LastSuccess, CountedFrom: r.CountedFrom, Overdue: r.Overdue}
 	}
 
-	if s.LastRun.Outcome == Unknown && !r.equal(start) && r.Token != 0 && !r.NoFork {
+	wouldRecordEnd := r.Token != 0 && !r.NoFork
+	if s.LastRun.Outcome == Unknown && !r.equal(start) && wouldRecordEnd {
 		// The run never wrote the value, or a later write cleared the invalid mark.
 		s.LastRun.Outcome = Interrupted
 	}

@@ -31,7 +31,9 @@ func fileOf(v *state.View, n *state.Node) File {
 		if p.Mode == queue.EX {
 			// A run's lock is persistent only if it has a key, so any other persistent lock is not
 			// a run.
-			f.IsLocked, f.IsKeyed, f.Token = p.Key() != 0, p.Key() != 0, p.Token
+			f.IsLocked = p.Key() != 0
+			f.IsKeyed = p.Key() != 0
+			f.Token = p.Token
 			return f
 		}
 	}
