@@ -146,7 +146,8 @@ func (t *Tracker) HandleChanges(now int64, changes []state.Change, view *state.V
 	}
 
 	// If a search is still deferred long after its last entry was proposed, that entry was lost.
-	if t.isLeader && t.nextDeferredAt == 0 && view.HasDeferredSearch() && now-t.lastDeferredAt > 2*maxSearchPause {
+	hasUnscheduledSearch := t.isLeader && t.nextDeferredAt == 0 && view.HasDeferredSearch()
+	if hasUnscheduledSearch && now-t.lastDeferredAt > 2*maxSearchPause {
 		t.scheduleDeferredWork(now, view)
 	}
 }
@@ -199,8 +200,10 @@ func (t *Tracker) recount() {
 
 // hasPending reports whether there are renewals that a leader can propose.
 func (t *Tracker) hasPending() bool {
-	return len(t.pending) > 0 || t.hasBatches && len(t.batches.sessions) > 0
+	return len(t.pending) > 0 || t.hasPendingBatch()
 }
+
+func (t *Tracker) hasPendingBatch() bool { return t.hasBatches && len(t.batches.sessions) > 0 }
 
 // notePending records the arrival time and TTL of a renewal, which determine when the pending
 // renewals are proposed. It must be called before the renewal is queued.
@@ -279,7 +282,9 @@ func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []Exp
 		if t.needsClock {
 			cmd.Op = &statepb.Command_Renew{Renew: &statepb.Renew{Clock: t.clock, Now: now}}
 		}
-		cmds, t.nextDeferredAt, t.lastDeferredAt = append(cmds, cmd), 0, now
+		cmds = append(cmds, cmd)
+		t.nextDeferredAt = 0
+		t.lastDeferredAt = now
 	}
 
 	if now >= t.stateClock.stepDue() {
@@ -299,7 +304,7 @@ func (t *Tracker) takePending(now, wall int64) *statepb.Command {
 	}
 	clear(t.pending)
 	op := &statepb.Renew{Renewals: list, Clock: t.clock, Now: now}
-	if t.hasBatches && len(t.batches.sessions) > 0 {
+	if t.hasPendingBatch() {
 		t.encodeBatch(op)
 	}
 	return &statepb.Command{TimeUnixNs: wall, Op: &statepb.Command_Renew{Renew: op}}
