@@ -54,5 +54,6 @@ const commandOverhead = 2*(1+10) + 1 + 10
 // DecodeCommand decodes a body produced by EncodeCommand.
 func DecodeCommand(body []byte) (*statepb.Command, error) {
 	cmd := new(statepb.Command)
-	return cmd, proto.Unmarshal(body, cmd)
+	err := proto.Unmarshal(body, cmd)
+	return cmd, err
 }

@@ -129,14 +129,17 @@ func (q *Queue[L]) Clear() { q.list, q.sent = nil, 0 }
 
 // CanPropose reports whether an entry may be proposed now.
 func (q *Queue[L]) CanPropose() bool {
-	waiting, most := len(q.list)-q.sent, usualEntries
+	waiting := len(q.list) - q.sent
+	most := usualEntries
 	switch {
 	case waiting >= maxCommands:
 		most = maxEntries
 	case waiting < q.sent:
 		most = 1
 	}
-	return waiting > 0 && q.entries < most && q.sent < maxInFlightCommands && !q.failed && !q.isBackingOff
+	hasRoom := q.entries < most && q.sent < maxInFlightCommands
+	awaitsRetry := q.failed || q.isBackingOff
+	return waiting > 0 && hasRoom && !awaitsRetry
 }
 
 // TakeForEntry returns the commands for the next entry. The caller must call EntryDone when the
