@@ -104,7 +104,11 @@ func (r *Recorder) Note(e Event) {
 	if u.last.Kind != 0 {
 		n = &u.last
 	}
-	n.Kind, n.Mode, n.Token, n.Reason, n.Hold = e.Kind, e.Mode, e.Token, e.Reason, e.Hold
+	n.Kind = e.Kind
+	n.Mode = e.Mode
+	n.Token = e.Token
+	n.Reason = e.Reason
+	n.Hold = e.Hold
 	if e.Holder != nil {
 		n.By = *e.Holder
 	}
@@ -190,7 +194,9 @@ func (r *Recorder) takeUses() (lines []byte) {
 			all = append(all, record{&u.last, u})
 		}
 	}
-	r.uses, r.comms, r.ordered = nil, nil, nil
+	r.uses = nil
+	r.comms = nil
+	r.ordered = nil
 
 	slices.SortStableFunc(all, func(a, b record) int { return a.Time.Compare(b.Time) })
 	now := r.Now()

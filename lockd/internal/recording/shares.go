@@ -54,7 +54,10 @@ type userShares struct {
 // user. If so, it counts the pair. Between two writes to the history, each user may add maxUses
 // pairs, and all non-root users together may add maxSharedUses.
 func (s *userShares) admitUse(uid uint32) bool {
-	if s.uses[uid] >= maxUses || uid != quota.Root && s.sharedUses >= maxSharedUses {
+	if s.uses[uid] >= maxUses {
+		return false
+	}
+	if uid != quota.Root && s.sharedUses >= maxSharedUses {
 		return false
 	}
 	if s.uses == nil {
