@@ -134,8 +134,7 @@ func (l *Ledger) TrySet(c *Charge, bytes int) error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if more > 0 && !l.isRestoring.Load() &&
-		(l.bytes.Check(l.limit, c.UID, more) != nil || c.Kind != Requested && !l.hasCapacityForKind(c, more)) {
+	if more > 0 && !l.isRestoring.Load() && !l.hasCapacity(c, more) {
 		return ErrLimit
 	}
 	l.setLocked(c, bytes)
@@ -152,6 +151,15 @@ func (l *Ledger) Restore(charge func()) {
 	l.isRestoring.Store(true)
 	defer l.isRestoring.Store(false)
 	charge()
+}
+
+// hasCapacity reports whether all limits allow the charge c to grow by the given number of bytes.
+// The caller must hold mu.
+func (l *Ledger) hasCapacity(c *Charge, more int) bool {
+	if l.bytes.Check(l.limit, c.UID, more) != nil {
+		return false
+	}
+	return c.Kind == Requested || l.hasCapacityForKind(c, more)
 }
 
 // hasCapacityForKind reports whether the charge c may grow by the given number of bytes. It
