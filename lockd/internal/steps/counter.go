@@ -65,7 +65,9 @@ func sumCounters(data []byte) (sum uint64, err error) {
 		return n
 	}
 	for ; functions > 0 && err == nil; functions-- {
-		counters, _, _ := next(), next(), next()
+		counters := next()
+		next() // skip the package ID
+		next() // skip the function ID
 		for ; counters > 0 && err == nil; counters-- {
 			sum += next()
 		}

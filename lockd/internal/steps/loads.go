@@ -66,7 +66,9 @@ const (
 // waitsOfOneProcess is a workload in which one process queues many requests for a file and then
 // exits. Another host is waiting for the same file.
 func waitsOfOneProcess(c *cluster, size int) {
-	holder, waiter, other := c.open("holder"), c.open("waiter"), c.open("other")
+	holder := c.open("holder")
+	waiter := c.open("waiter")
+	other := c.open("other")
 	file := c.makeFiles(holder, state.Root, 1)[0]
 	c.report(holder, 1, []*statepb.Reported{newReport(state.ReportHeld, file, 1, 1)})
 	c.send(other, acquire(file, queue.EX))
