@@ -24,7 +24,7 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 	// caller that made it.
 	h.mu.Lock()
 	h.noteUnlockedKeys(changes, view) // also before Start, for the keys of a daemon that was killed
-	if h.phase == phaseNew || h.phase == phaseClosed {
+	if !h.phase.isActive() {
 		h.proposer.noteHandled(index)
 		h.mu.Unlock()
 		return
@@ -64,7 +64,7 @@ func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.Vie
 // HandleEntry.
 func (h *Host) RenewLease(session uint64, stamp int64) {
 	h.mu.Lock()
-	if h.phase == phaseNew || h.phase == phaseClosed || session != h.session.id() || stamp <= h.session.lease.start {
+	if !h.phase.isActive() || session != h.session.id() || stamp <= h.session.lease.start {
 		h.mu.Unlock()
 		return
 	}

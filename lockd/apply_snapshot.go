@@ -68,7 +68,7 @@ func (h *Host) HandleSnapshot(view *state.View) {
 func (h *Host) isRunning() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.phase != phaseNew && h.phase != phaseClosed
+	return h.phase.isActive()
 }
 
 // restoreSessions publishes notices for the sessions that a restored snapshot added or removed. If

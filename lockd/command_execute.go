@@ -147,7 +147,7 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.unlock()
 	switch {
-	case p.phase == phaseNew || p.phase == phaseClosed:
+	case !p.phase.isActive():
 		return nil, ErrClosed
 	case x.Lock != nil && x.Lock.lost.Load():
 		return nil, ErrLost

@@ -149,9 +149,11 @@ func (s *session) lowerFormerLocks(former state.Session, v *state.View) {
 	if s.formerWriteCounts == nil || s.formerWriteCounts.Session != former.ID {
 		return
 	}
-	seq, last := former.Seq, former.Seq+maxLowered
+	seq := former.Seq
+	last := former.Seq + maxLowered
 	for l := range v.AllHostLocks() {
-		if l.Session != former.ID || !l.Mode.Writes() || s.formerWriteCounts.MayBeHeld(l.Ino) || seq == last {
+		isFormerWriteLock := l.Session == former.ID && l.Mode.Writes()
+		if !isFormerWriteLock || s.formerWriteCounts.MayBeHeld(l.Ino) || seq == last {
 			continue
 		}
 		seq++

@@ -58,7 +58,12 @@ func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
 // needsGuard reports whether l's holder must be registered with the guard before l is granted in
 // the given mode.
 func (h *Host) needsGuard(l *Lock, mode queue.Mode) bool {
-	return h.View().FenceOf(l.entry.Ino, mode) != state.NoFence && (l.rare == nil || l.rare.fencedHolder == nil && !l.rare.isInternal)
+	if h.View().FenceOf(l.entry.Ino, mode) == state.NoFence {
+		return false
+	}
+	isRegistered := l.fencedHolder() != nil
+	isInternal := l.rare != nil && l.rare.isInternal
+	return !isRegistered && !isInternal
 }
 
 // describeHolder returns a FencedHolder for a lock on ino. The caller fills in its ID and process.
@@ -77,7 +82,10 @@ func (h *Host) describeHolder(ino uint64, mode queue.Mode, uid uint32) FencedHol
 // the ID field unset.
 func (h *Host) describeLockHolder(l *Lock, mode queue.Mode) FencedHolder {
 	x := h.describeHolder(l.entry.Ino, mode, l.entry.UID)
-	x.File, x.PID, x.Opener, x.Opened = l.File, l.tgid, l.Opener, l.Opened
+	x.File = l.File
+	x.PID = l.tgid
+	x.Opener = l.Opener
+	x.Opened = l.Opened
 	return x
 }
 
@@ -118,9 +126,12 @@ func (h *Host) refuseHolder(x *FencedHolder, reason error) error {
 	if reason == nil {
 		return nil
 	}
-	hs, text, now := &h.holders, reason.Error(), h.cfg.Now()
+	hs := &h.holders
+	text := reason.Error()
+	now := h.cfg.Now()
 	if text != hs.lastRefusal || now-hs.refusedAt >= int64(refusalLogInterval) {
-		hs.lastRefusal, hs.refusedAt = text, now
+		hs.lastRefusal = text
+		hs.refusedAt = now
 		h.notifier.logLater(slog.LevelWarn, "lock refused: this host cannot fence its holder",
 			"path", x.Path, "fence", x.Fence.String(), "pid", x.PID, "why", text)
 	}
@@ -155,11 +166,14 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		return
 	}
 
-	w.isFencing, l.ensureRare().isAdopting = true, w.isAdoption
+	w.isFencing = true
+	l.ensureRare().isAdopting = w.isAdoption
 	w.markActive()
 	h.reporter.removeWait(&w.report)
 	x := h.describeLockHolder(l, l.entry.Mode)
-	x.ID, x.Token, x.Requested = h.holders.nextID(h.cfg.Now()), l.entry.Token, cmp.Or(time.Duration(w.report.since), x.Requested)
+	x.ID = h.holders.nextID(h.cfg.Now())
+	x.Token = l.entry.Token
+	x.Requested = cmp.Or(time.Duration(w.report.since), x.Requested)
 
 	h.goHolderTask(func() {
 		if w.converter != 0 {
@@ -173,7 +187,8 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		case l.wait == w && err != nil:
 			h.undoGrant(l, h.refuseHolder(&x, err))
 		case l.wait == w:
-			l.ensureRare().fencedHolder, l.rare.isAdopting = &x, false
+			l.ensureRare().fencedHolder = &x
+			l.rare.isAdopting = false
 			h.checkMissedClose(&x, asked)
 			if w.isAdoption && !w.isPersistent {
 				h.table.EndPersistence(&l.entry)
@@ -277,7 +292,11 @@ func (h *Host) NoteClose(c *Call, l *Lock, ino uint64, rangeOwners []uint64) {
 	}
 	for _, owner := range rangeOwners {
 		x := h.holders.ranges[rangeHolderKey{ino, owner}]
-		if x != nil && x.ID != 0 && (x.isRegistered() || x.termination != nil) && !slices.Contains(ids, x.ID) {
+		if x == nil || x.ID == 0 {
+			continue
+		}
+		isKnownToGuard := x.isRegistered() || x.termination != nil
+		if isKnownToGuard && !slices.Contains(ids, x.ID) {
 			ids = append(ids, x.ID)
 		}
 	}

@@ -73,12 +73,15 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 
 	h.proposer.queue = pending.RestoreQueue(x.Session, x.NextSeq, list)
 	h.proposer.noteHandled(h.View().Index())
-	h.lastOrder, h.reporter.lastID, h.ranges.lastID = x.LastOrder, x.LastReport, x.LastRange
+	h.lastOrder = x.LastOrder
+	h.reporter.lastID = x.LastReport
+	h.ranges.lastID = x.LastRange
 	for _, k := range x.Withdrawn {
 		h.reporter.withdrawn = append(h.reporter.withdrawn, &statepb.ReportKey{Ino: k.Ino, Id: k.ID})
 	}
 	h.deadlocks.otherNamespace.lastPseudoPID = x.LastUnseen
-	h.notifier.remote.ownWatches, h.notifier.lastJoined = x.Watching, x.LastJoined
+	h.notifier.remote.ownWatches = x.Watching
+	h.notifier.lastJoined = x.LastJoined
 	h.notifier.remote.updateWatched(v, x.Session)
 	h.threads.soleReleasers = x.ActingAlone
 
@@ -113,7 +116,12 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 		return
 	}
 
-	l.entry.Ino, l.entry.PID, l.entry.UID, l.entry.User, l.entry.OutlivesName, l.tgid = ino, x.PID, x.UID, l, l.OutlivesName, x.Process
+	l.entry.Ino = ino
+	l.entry.PID = x.PID
+	l.entry.UID = x.UID
+	l.entry.User = l
+	l.entry.OutlivesName = l.OutlivesName
+	l.tgid = x.Process
 	l.entry.Task = x.Task
 	if x.Unseen != 0 {
 		l.ensureRare().pseudoPID = x.Unseen
@@ -189,9 +197,7 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 		return nil
 	}
 	waits := h.reload.waitsByThread[thread]
-	i := slices.IndexFunc(waits, func(w *WaitHandover) bool {
-		return w.Ino == ino && (w.Range == nil) == (want == nil) && (want == nil || w.Range.Want == *want)
-	})
+	i := slices.IndexFunc(waits, func(w *WaitHandover) bool { return w.matches(ino, want) })
 	if i < 0 {
 		return nil
 	}
@@ -199,6 +205,18 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 	*waits[i] = WaitHandover{}
 	h.reload.waitsByThread[thread] = slices.Delete(waits, i, i+1)
 	return &w
+}
+
+// matches reports whether w waits on ino for the given byte range or, if want is nil, for an
+// ordinary lock.
+func (w *WaitHandover) matches(ino uint64, want *Range) bool {
+	if w.Ino != ino {
+		return false
+	}
+	if want == nil {
+		return w.Range == nil
+	}
+	return w.Range != nil && w.Range.Want == *want
 }
 
 // HandedOverRange reports whether the given thread was waiting for range r before the reload. If

@@ -91,7 +91,7 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 		return "", ErrDraining
 	case h.phase != phaseRunning:
 		return "", ErrClosed
-	case h.session.id() == 0 || p.formerQueue != nil || len(p.sessionlessCommands) > 0 || h.cfg.Now() >= h.session.lease.end:
+	case h.isBetweenSessions():
 		return "the host is waiting for a session", nil
 	case len(p.control) > 0 || p.isProposing.Load():
 		return "commands are being proposed", nil
@@ -115,6 +115,17 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 	}
 
 	// Interrupted requests are not handed over, so they lose their queue positions.
+	h.cancelAllInterrupted()
+
+	h.notifier.remote.flush()
+	h.collectTableOutput()
+	if h.notifier.queuedCount() > 0 {
+		return "notices are being delivered", nil
+	}
+	return "", nil
+}
+
+func (h *Host) cancelAllInterrupted() {
 	for t := range h.table.AllLocks() {
 		l := t.User.(*Lock)
 		if g := l.unclaimedGrant(); g != nil {
@@ -123,13 +134,16 @@ func (h *Host) suspendBlocker() (obstacle string, err error) {
 			h.cancelInterrupted(l, l.wait.interrupted)
 		}
 	}
+}
 
-	h.notifier.remote.flush()
-	h.collectTableOutput()
-	if h.notifier.queuedCount() > 0 {
-		return "notices are being delivered", nil
+// isBetweenSessions reports whether the host has no usable session, or still has commands that do
+// not belong to the current one.
+func (h *Host) isBetweenSessions() bool {
+	if h.session.id() == 0 {
+		return true
 	}
-	return "", nil
+	hasCommandsOutsideSession := h.proposer.formerQueue != nil || len(h.proposer.sessionlessCommands) > 0
+	return hasCommandsOutsideSession || h.cfg.Now() >= h.session.lease.end
 }
 
 // Resume undoes Suspend, and the host continues normally.
@@ -143,7 +157,9 @@ func (h *Host) Resume() {
 func (h *Host) Abandon() {
 	h.closeOnce.Do(func() {
 		h.phase = phaseClosed
-		h.proposer.queue, h.proposer.control, h.proposer.sessionlessCommands = nil, nil, nil
+		h.proposer.queue = nil
+		h.proposer.control = nil
+		h.proposer.sessionlessCommands = nil
 		h.session.leaseEnd.Store(0)
 		close(h.stopped)
 	})

@@ -68,7 +68,13 @@ func (l *Lock) termination() *holderTermination {
 // true of fenced locks, and of locks whose holder has promised to stop on its own (see
 // Host.SetGrace).
 func (l *Lock) isTerminatedOnLoss() bool {
-	return l.rare != nil && (l.rare.fencedHolder != nil || l.rare.grace > 0 && l.Mode() != 0)
+	if l.rare == nil {
+		return false
+	}
+	if l.rare.fencedHolder != nil {
+		return true
+	}
+	return l.rare.grace > 0 && l.Mode() != 0
 }
 
 // isOrWillBeTerminated reports whether l's holder is being terminated, or would be if it lost the
@@ -184,7 +190,12 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
 	ttl := h.SessionTTL()
-	if l.rare == nil || l.rare.grace == 0 || !h.View().IsFenced(ino) || h.LeaseLeft() > min(l.rare.grace, ttl/5)+ttl/20 {
+	hasGrace := l.rare != nil && l.rare.grace != 0
+	if !hasGrace || !h.View().IsFenced(ino) {
+		return
+	}
+	isLeaseLow := h.LeaseLeft() <= min(l.rare.grace, ttl/5)+ttl/20
+	if !isLeaseLow {
 		return
 	}
 

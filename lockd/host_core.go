@@ -45,6 +45,9 @@ const (
 	phaseClosed
 )
 
+// isActive reports whether the host has been started and is not closed. It may be draining.
+func (p hostPhase) isActive() bool { return p != phaseNew && p != phaseClosed }
+
 // unlock releases mu after flushing the commands, events and notices that the critical section
 // produced.
 func (c *core) unlock() { c.host.flushAndUnlock() }

@@ -118,14 +118,24 @@ func (s *session) closeFormerSessions() {
 		if former.Host != s.cfg.Name || former.ID == s.id() {
 			continue
 		}
-		isAlone, knowsBoots := v.HostCount() == 1, former.BootID != "" && s.cfg.BootID != ""
-		isSameBoot := former.BootID == s.cfg.BootID
-		isUnused := slices.Contains(s.unusedInstances, instanceOf(former.Nonce)) && !v.HasFencedLocks(former.ID)
-		if (isAlone && isUnused) || (knowsBoots && isSameBoot && isUnused) || (knowsBoots && !isSameBoot && isAlone) {
+		if s.canCloseFormer(former, v) {
 			s.lowerFormerLocks(former, v)
 			s.proposeClose(former.ID, statepb.EndReason_RESTART)
 		}
 	}
+}
+
+// canCloseFormer reports whether an earlier session is provably unused; see closeFormerSessions.
+func (s *session) canCloseFormer(former state.Session, v *state.View) bool {
+	isAlone := v.HostCount() == 1
+	knowsBoots := former.BootID != "" && s.cfg.BootID != ""
+	isSameBoot := knowsBoots && former.BootID == s.cfg.BootID
+	isNewBoot := knowsBoots && former.BootID != s.cfg.BootID
+	isUnused := slices.Contains(s.unusedInstances, instanceOf(former.Nonce)) && !v.HasFencedLocks(former.ID)
+	if isAlone {
+		return isUnused || isNewBoot
+	}
+	return isUnused && isSameBoot
 }
 
 // InstanceID returns the ID of this daemon instance, which is preserved across reloads. Every
@@ -170,7 +180,7 @@ func (h *Host) handleSessionOpened(c *state.Change, v *state.View) {
 		}
 		return
 	}
-	if h.phase == phaseNew || h.phase == phaseClosed {
+	if !h.phase.isActive() {
 		return
 	}
 

@@ -60,7 +60,8 @@ func (h *Host) runTicker() {
 		h.mu.Lock()
 		h.advanceTime(now)
 		session := h.session.takeRenewal(now, alive)
-		if h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing && now-h.session.openAttempt.sent >= int64(reopenAfter) {
+		needsSession := h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing
+		if needsSession && now-h.session.openAttempt.sent >= int64(reopenAfter) {
 			h.session.open()
 		}
 		h.reservations.dropExpired(now)
@@ -129,8 +130,11 @@ func (p *probes) allAlive() bool {
 	list := p.list
 	p.mu.Unlock()
 	alive := true
-	for _, f := range list {
-		alive = (*f)() && alive
+	for _, probe := range list {
+		isAlive := *probe
+		if !isAlive() {
+			alive = false
+		}
 	}
 	return alive
 }
