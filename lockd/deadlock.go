@@ -170,18 +170,7 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 	d.mu.AssertHeld()
 	v := d.View()
-	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool {
-		w := v.Report(l.Wait)
-		if l.Cause != state.CauseWait || w == nil || w.Kind != state.ReportWait || w.WaitsAt != w.Ino || w.Flags&queue.HeadQue != 0 {
-			return false
-		}
-		for r := range v.Blockers(w) {
-			if !r.IsWait() {
-				return false
-			}
-		}
-		return true
-	})
+	i := slices.IndexFunc(x.Links, func(l state.CycleLink) bool { return isFreedByOvertaking(v, l) })
 	if i < 0 || x.Links[i].Wait.Session != d.session.id() {
 		return false
 	}
@@ -203,6 +192,25 @@ func (d *deadlockDetector) breakCycleByOvertaking(x *state.Suspicion) bool {
 		d.table.SetTime(d.cfg.Now())
 		d.table.LetOvertake(&t.lock.entry)
 		d.host.collectTableOutput()
+	}
+	return true
+}
+
+// isFreedByOvertaking reports whether a link's wait would end if it jumped the queue. It must be a
+// new request that has reached its own resource, where only other waiters block it.
+func isFreedByOvertaking(v *state.View, l state.CycleLink) bool {
+	w := v.Report(l.Wait)
+	if l.Cause != state.CauseWait || w == nil {
+		return false
+	}
+	isRequestAtTarget := w.Kind == state.ReportWait && w.WaitsAt == w.Ino
+	if !isRequestAtTarget || w.Flags&queue.HeadQue != 0 {
+		return false
+	}
+	for r := range v.Blockers(w) {
+		if !r.IsWait() {
+			return false
+		}
 	}
 	return true
 }
@@ -346,7 +354,8 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 	}
 	if victim.Wait.Kind == state.ReportConversion && len(victim.Wait.HeldLocks) > 0 {
 		if held := v.Report(victim.Wait.HeldLocks[0]); held != nil {
-			n.Mode, n.Token = held.Mode, held.Token
+			n.Mode = held.Mode
+			n.Token = held.Token
 		}
 	}
 
@@ -357,7 +366,10 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 		}
 		notified = append(notified, l)
 		mine := d.lockNotice(notice.Deadlock, l)
-		mine.By, mine.Wanted, mine.Reason, mine.Index = n.By, n.Wanted, reason, index
+		mine.By = n.By
+		mine.Wanted = n.Wanted
+		mine.Reason = reason
+		mine.Index = index
 		d.notifier.notifyListener(l, mine)
 	}
 	for _, p := range x.Members {

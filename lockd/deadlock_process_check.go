@@ -105,36 +105,66 @@ const maxWaitBlockers = 4
 func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t, v, session := c.waits[tid].last, c.View(), c.deadlocks.session.id()
-	if t == nil || t.lock != nil && (t.lock.wait == nil || t.lock.wait.hasTimeout && c.rule != process.OpenerOnly) {
+	t := c.waits[tid].last
+	v := c.View()
+	session := c.deadlocks.session.id()
+	if t == nil || c.endsByItself(t) {
 		return w
 	}
 
+	w.IsStuck = c.isAssumedStuck(v, session, t)
+	if !w.IsStuck && t.lock != nil {
+		w.Blockers = c.findLocalBlockers(t.lock)
+	}
+	return w
+}
+
+// endsByItself reports whether t's request has finished, or has a timeout that the rule respects.
+func (c cycleWaits) endsByItself(t *waitReport) bool {
+	if t.lock == nil {
+		return false
+	}
+	if t.lock.wait == nil {
+		return true
+	}
+	return t.lock.wait.hasTimeout && c.rule != process.OpenerOnly
+}
+
+// isAssumedStuck reports whether the wait t is part of the cycle or is blocked by one of its locks.
+// Unless the rule is process.Certain, being part of any other suspected cycle is enough.
+func (c cycleWaits) isAssumedStuck(v *state.View, session uint64, t *waitReport) bool {
 	l := t.lock
 	isOwn := func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id }
 	isInWay := func(link state.CycleLink) bool {
 		r := v.Report(link.Blocker)
-		return l != nil && link.Cause == state.CauseLock && r != nil && r.Ino == l.entry.Ino && !queue.Compatible(r.Mode, l.entry.Wanted) &&
-			(r.Session != session || r.ID != l.reportID)
+		if l == nil || link.Cause != state.CauseLock || r == nil {
+			return false
+		}
+		isConflicting := r.Ino == l.entry.Ino && !queue.Compatible(r.Mode, l.entry.Wanted)
+		isSameLock := r.Session == session && r.ID == l.reportID
+		return isConflicting && !isSameLock
+	}
+	if slices.ContainsFunc(c.cycle, isOwn) || slices.ContainsFunc(c.cycle, isInWay) {
+		return true
 	}
 	isSuspected := func(x *state.Suspicion) bool { return slices.ContainsFunc(x.Links, isOwn) }
-	w.IsStuck = slices.ContainsFunc(c.cycle, isOwn) || slices.ContainsFunc(c.cycle, isInWay) ||
-		c.rule != process.Certain && slices.ContainsFunc(v.Suspicions(), isSuspected)
-	if w.IsStuck || l == nil {
-		return w
-	}
+	return c.rule != process.Certain && slices.ContainsFunc(v.Suspicions(), isSuspected)
+}
 
+// findLocalBlockers returns the descriptors of up to maxWaitBlockers local locks that block l.
+func (c cycleWaits) findLocalBlockers(l *Lock) (blockers []process.Descriptor) {
 	if own := c.deadlocks.table.SelfDeadlock(&l.entry); own != nil {
-		w.Blockers = append(w.Blockers, descriptorOf(own))
+		blockers = append(blockers, descriptorOf(own))
 	}
 	for b := range c.deadlocks.table.ConflictingLocks(l.entry.Ino, l.entry.Wanted) {
-		if len(w.Blockers) == maxWaitBlockers {
+		if len(blockers) == maxWaitBlockers {
 			break
-		} else if b != &l.entry {
-			w.Blockers = append(w.Blockers, descriptorOf(b))
+		}
+		if b != &l.entry {
+			blockers = append(blockers, descriptorOf(b))
 		}
 	}
-	return w
+	return blockers
 }
 
 // processCheck is a map key that lets several waiting requests share one deadlock check, which has

@@ -76,7 +76,12 @@ const maxBlockingGrants = 16
 // Config.OtherNamespaceWait. The request then fails with ErrDeadlock.
 func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 	d.mu.AssertHeld()
-	if d.cfg.OtherNamespaceWait > 0 && l.entry.PID == 0 && l.wait != nil && !l.wait.hasTimeout && flags&queue.NoDlckWt == 0 {
+	isInOtherNamespace := l.entry.PID == 0
+	if d.cfg.OtherNamespaceWait <= 0 || !isInOtherNamespace {
+		return
+	}
+	waitsIndefinitely := l.wait != nil && !l.wait.hasTimeout
+	if waitsIndefinitely && flags&queue.NoDlckWt == 0 {
 		d.watchOtherNamespaceWait(l, l.wait, d.otherNamespaceBlockers(l), d.otherNamespace.failedWaits)
 	}
 }
@@ -112,7 +117,8 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 	others := false
 	for b := range d.table.Blockers(&l.entry, maxScannedBelow) {
 		others = others || b.Host
-		if b.Lock == nil || b.Waiting || b.Lock.PID != 0 || b.Lock.Flags&queue.NoDlckBlk != 0 {
+		isHeldInOtherNamespace := b.Lock != nil && !b.Waiting && b.Lock.PID == 0
+		if !isHeldInOtherNamespace || b.Lock.Flags&queue.NoDlckBlk != 0 {
 			continue
 		}
 		if found = append(found, blockingGrant{lock: b.Lock.User.(*Lock), since: b.Lock.Since}); len(found) == maxBlockingGrants {
@@ -124,7 +130,11 @@ func (d *deadlockDetector) otherNamespaceBlockers(l *Lock) (found []blockingGran
 		return found
 	}
 	for r := range d.View().Reports(l.entry.WaitsAt()) {
-		if r.IsWait() || r.PID != 0 || r.Session == d.session.id() || r.Flags&queue.NoDlckBlk != 0 || queue.Compatible(r.Mode, l.entry.Wanted) {
+		isHeldInOtherNamespace := !r.IsWait() && r.PID == 0
+		if !isHeldInOtherNamespace || r.Session == d.session.id() {
+			continue
+		}
+		if r.Flags&queue.NoDlckBlk != 0 || queue.Compatible(r.Mode, l.entry.Wanted) {
 			continue
 		}
 		if found = append(found, blockingGrant{report: r.ReportKey}); len(found) == maxBlockingGrants {
@@ -145,7 +155,9 @@ func (d *deadlockDetector) failOtherNamespaceWait(l *Lock, by blockingGrant) {
 		return
 	}
 	n := d.lockNotice(notice.Deadlock, l)
-	n.By, n.Wanted, n.Reason = d.identityOf(l), l.wait.mode, "victim"
+	n.By = d.identityOf(l)
+	n.Wanted = l.wait.mode
+	n.Reason = "victim"
 	d.notifier.notifyListener(l, n)
 	d.notifier.publish(n)
 	d.brokenCount++

@@ -50,7 +50,8 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 
 	w.hasSample = false
 	limits := inspectLimits{files: maxRivals, crowdSize: fewConflicts + 1, freeScanSize: CrowdSize, uid: l.entry.UID}
-	seen, isDetached := make(map[*table.Lock]bool), w.isDetached
+	seen := make(map[*table.Lock]bool)
+	isDetached := w.isDetached
 	// A try-lock is never reported, so check here whether its process is a detached heir.
 	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && h.table.PotentialConflictCount(&l.entry, mode) >= reportCrowdSize
 	rivals := h.findNewConflicts(l, mode, nil, seen)
@@ -80,11 +81,13 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
-		w.owner, w.isDetached = by.process, w.isDetached || isDetached
+		w.owner = by.process
+		w.isDetached = w.isDetached || isDetached
 		hasManyRivals := h.table.PotentialConflictCount(&l.entry, mode) > fewConflicts
 		if hasManyRivals && (l.entry.Task == 0 || l.tgid == by.process) {
 			by.processIndex = h.updateProcessIndex(by.process, l.entry.UID)
-			own.Index, w.hasSample = cmp.Or(by.processIndex, own.Index), true
+			own.Index = cmp.Or(by.processIndex, own.Index)
+			w.hasSample = true
 		}
 		if l.wait != w {
 			break // updateProcessIndex also releases the mutex
@@ -93,9 +96,10 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 		if !hasManyRivals && by.hasMoreFiles && len(h.waiting.byFile) <= maxRivals {
 			// With few conflicts, the files are needed only to find waiting requests, so use the
 			// files that have waiters instead.
-			by.files, by.hasMoreFiles = slices.Collect(maps.Keys(h.waiting.byFile)), false
+			by.files = slices.Collect(maps.Keys(h.waiting.byFile))
+			by.hasMoreFiles = false
 		}
-		if by.hasMoreFiles || hasManyRivals && h.mayInheritMoreThan(by, maxRivals) {
+		if by.hasMoreFiles || (hasManyRivals && h.mayInheritMoreThan(by, maxRivals)) {
 			return own, false
 		}
 		if rivals = h.findNewConflicts(l, mode, by, seen); len(rivals) == 0 {
@@ -159,12 +163,15 @@ func (l *Lock) hasOutlivedDescriptor() bool {
 // Otherwise the tasks count as one owner. The task that holds a lock might be waiting for the other
 // task, so blocking that one could cause a deadlock.
 func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
-	if l.entry.Task == 0 || rival.entry.Task == 0 || l.entry.Task == rival.entry.Task || l.tgid != rival.tgid {
+	areDifferentTasks := l.entry.Task != 0 && rival.entry.Task != 0 && l.entry.Task != rival.entry.Task
+	if !areDifferentTasks || l.tgid != rival.tgid {
 		return false
 	}
 	other := queue.Join(rival.entry.Mode, rival.entry.Wanted)
-	return isAbove(h.View(), rival.entry.Ino, l.entry.Ino) && !queue.Compatible(other, mode.Intent()) ||
-		isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
+	if isAbove(h.View(), rival.entry.Ino, l.entry.Ino) && !queue.Compatible(other, mode.Intent()) {
+		return true
+	}
+	return isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
 // waitsForSameResource reports whether rival is a new request that is queued on the resource that l

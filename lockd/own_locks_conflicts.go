@@ -58,7 +58,10 @@ func (h *Host) findWaitersWithIntents(l *Lock, process uint32) (_ iter.Seq[*Lock
 		left := count
 		for o := range all.All {
 			left--
-			if left < 0 || o.entry.Ino != l.entry.Ino && !yield(o) {
+			if left < 0 {
+				return
+			}
+			if o.entry.Ino != l.entry.Ino && !yield(o) {
 				return
 			}
 		}

@@ -110,13 +110,15 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 // The caller must hold the mutex, which is released between batches.
 func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
 	h.mu.AssertHeld()
-	t, y := &h.reporter.processIndexes, h.reporter.ensureProcessIndex(process, uid)
+	t := &h.reporter.processIndexes
+	y := h.reporter.ensureProcessIndex(process, uid)
 	count := 0
 	for l := range t.unindexed[process].All { // safe even though the map may change between batches
 		if t.byProcess[process] != y || h.memory.Check(y.charge.UID, (y.Size()+1)*ownLockBytes) != nil {
 			break
 		}
-		if l.tgid == process && l.entry.IsHeld() && h.table.ProcessIndexOf(&l.entry) == nil && !l.hasOutlivedDescriptor() {
+		isHeldByProcess := l.tgid == process && l.entry.IsHeld()
+		if isHeldByProcess && h.table.ProcessIndexOf(&l.entry) == nil && !l.hasOutlivedDescriptor() {
 			h.table.AddToProcessIndex(&y.ProcessIndex, &l.entry)
 			t.updateCharge(y)
 		}

@@ -39,11 +39,14 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 	short := func() { own, isComplete = h.collectOwnLocks(c, l, mode, fewConflicts) }
 	began := time.Now()
 	wait := func(free <-chan struct{}) bool {
-		return awaitTurnUntil(time.After(h.cfg.TryLockTimeout - time.Since(began)))(free)
+		awaitTurn := awaitTurnUntil(time.After(h.cfg.TryLockTimeout - time.Since(began)))
+		return awaitTurn(free)
 	}
 
-	w, count := l.wait, h.table.PotentialConflictCount(&l.entry, mode)
-	if count >= CrowdSize || count > fewConflicts && h.searchTurns.long.IsTaken(l.entry.UID) {
+	w := l.wait
+	count := h.table.PotentialConflictCount(&l.entry, mode)
+	needsTurn := count >= CrowdSize || (count > fewConflicts && h.searchTurns.long.IsTaken(l.entry.UID))
+	if needsTurn {
 		h.runInTurn(c, l, &h.searchTurns.short, wait, short)
 	} else {
 		short()

@@ -74,8 +74,14 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 	r := &statepb.Reported{Id: t.id, Since: base.Add(time.Duration(t.since)).UnixNano()}
 	x := unsentReport{wait: t, report: r}
 	if w := t.wait; w != nil {
-		r.Ino, r.At, r.Kind, r.Range = w.ino, w.ino, uint32(state.ReportRange), w.id
-		r.Pid, r.Tgid, r.Uid, r.Mode = w.tid, w.want.PID, w.uid, uint32(queue.PR)
+		r.Ino = w.ino
+		r.At = w.ino
+		r.Kind = uint32(state.ReportRange)
+		r.Range = w.id
+		r.Pid = w.tid
+		r.Tgid = w.want.PID
+		r.Uid = w.uid
+		r.Mode = uint32(queue.PR)
 		if w.want.Write {
 			r.Mode = uint32(queue.EX)
 		}
@@ -85,8 +91,13 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 
 	l := t.lock
 	x.file = l.wait.file(l)
-	r.Ino, r.Kind, r.Mode, r.Flags = l.entry.Ino, uint32(state.ReportWait), uint32(l.entry.Wanted), uint32(l.entry.Flags)
-	r.Pid, r.Uid, r.Started = l.entry.PID, l.entry.UID, l.pseudoPID()
+	r.Ino = l.entry.Ino
+	r.Kind = uint32(state.ReportWait)
+	r.Mode = uint32(l.entry.Wanted)
+	r.Flags = uint32(l.entry.Flags)
+	r.Pid = l.entry.PID
+	r.Uid = l.entry.UID
+	r.Started = l.pseudoPID()
 	if l.wait.tid != 0 {
 		r.Pid = l.wait.tid
 	}
@@ -102,7 +113,9 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 
 	t.waitsAt = l.entry.WaitsAt()
 	t.isAmongConversions, t.rank = rp.table.Place(&l.entry)
-	r.At, r.First, r.Rank = t.waitsAt, t.isAmongConversions, t.rank
+	r.At = t.waitsAt
+	r.First = t.isAmongConversions
+	r.Rank = t.rank
 	return x
 }
 

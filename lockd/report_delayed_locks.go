@@ -109,29 +109,35 @@ func (b *delayBudget) refund(share *delayShare) {
 // field. Both lists may be truncated; see delayBudget.
 func (rp *reporter) addDelayedLocks(x *unsentReport) {
 	rp.mu.AssertHeld()
-	r, share := x.report, &x.wait.share
+	r := x.report
+	share := &x.wait.share
 	rp.delays.refund(share)
-	share.uid, x.wait.comparisonDeficit = r.Uid, x.delayed.comparisonDeficit
+	share.uid = r.Uid
+	x.wait.comparisonDeficit = x.delayed.comparisonDeficit
 
 	converted := r.Holds
 	r.Holds = slices.Concat(converted, rp.delays.take(share, x.delayed.inherited, r.Ino))
 	r.Holds = r.Holds[:min(len(r.Holds), maxDelayedLocks)]
 
-	x.wait.ancestors, x.wait.ancestorLocksListedAt = x.delayed.ancestors, rp.cfg.Now()
+	x.wait.ancestors = x.delayed.ancestors
+	x.wait.ancestorLocksListedAt = rp.cfg.Now()
 	r.Stalls = rp.delays.take(share, rp.ancestorLockKeys(x.delayed.ancestors), r.Ino)
 	if k := rp.parentLockOn(r.Ino, x.delayed.ancestors); k != nil && (len(r.Stalls) == 0 || r.Stalls[0].Ino != r.Ino) {
 		r.Stalls = slices.Insert(r.Stalls[:min(len(r.Stalls), maxDelayedLocks-1)], 0, k)
 	}
 	r.Stalls = slices.DeleteFunc(r.Stalls, func(k *statepb.ReportKey) bool {
 		_, isInherited := slices.BinarySearchFunc(x.delayed.inherited, k, compareReportIDs)
-		return isInherited || len(converted) > 0 && converted[0].Id == k.Id
+		isBeingConverted := len(converted) > 0 && converted[0].Id == k.Id
+		return isInherited || isBeingConverted
 	})
 
 	// The state ignores a process's own locks when it looks for cycles. To have it record a
 	// self-deadlock, report the blocking lock as if it belonged to an ancestor.
 	if l := x.wait.lock; l != nil && l.wait.selfDeadlockSince != 0 {
 		if own := rp.table.SelfDeadlock(&l.entry); own != nil {
-			r.Tgid, r.Holds, r.Stalls = 0, converted, []*statepb.ReportKey{{Ino: own.Ino, Id: own.User.(*Lock).reportID}}
+			r.Tgid = 0
+			r.Holds = converted
+			r.Stalls = []*statepb.ReportKey{{Ino: own.Ino, Id: own.User.(*Lock).reportID}}
 		}
 	}
 }
@@ -146,7 +152,10 @@ func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
 			for _, set := range [...]lockSet{rp.byRequester[pid], rp.byOpener[pid]} {
 				for l := range set.All {
 					left--
-					if left < 0 || l.reportID != 0 && !yield(l) {
+					if left < 0 {
+						return
+					}
+					if l.reportID != 0 && !yield(l) {
 						return
 					}
 				}

@@ -110,8 +110,11 @@ func (rp *reporter) hasUnreported() bool {
 // isDue reports whether the reporter's goroutine may have work to do at time now.
 func (rp *reporter) isDue(now int64) bool {
 	before := now - int64(reportAfter)
-	return rp.isUrgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil ||
-		rp.locks.First() != nil && rp.locks.First().entry.Since <= before || rp.waits.hasOlder(before)
+	if rp.isUrgent || len(rp.withdrawn) > 0 || rp.reportedWaits.First() != nil {
+		return true
+	}
+	hasDueLock := rp.locks.First() != nil && rp.locks.First().entry.Since <= before
+	return hasDueLock || rp.waits.hasOlder(before)
 }
 
 // addWait schedules the report of a wait that has just started.
@@ -160,13 +163,16 @@ func (rp *reporter) withdraw(ino, id uint64) {
 // reset forgets all reports after the session is lost, because the state deletes them with the
 // session. Waiting requests survive the loss, so they are scheduled to be reported again.
 func (rp *reporter) reset() {
-	rp.withdrawn, rp.withdrawalSeq, rp.reportSeq = nil, 0, 0
+	rp.withdrawn = nil
+	rp.withdrawalSeq = 0
+	rp.reportSeq = 0
 	clear(rp.waitsByID)
 	var waits []*waitReport
 	for _, y := range rp.waitLists() {
 		for t := y.First(); t != nil; t = y.First() {
 			t.drop()
-			t.id, t.seq = 0, 0
+			t.id = 0
+			t.seq = 0
 			rp.delays.refund(&t.share)
 			waits = append(waits, t)
 		}
@@ -239,7 +245,8 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 
 	// After a grant to many requests, withdraw their waits before reporting their locks. Otherwise
 	// every host would search for deadlocks between the new locks and the obsolete waits.
-	if !rp.proposer.hasResult(rp.reportSeq) || len(rp.withdrawn) > maxWithdrawals && !rp.isUrgent {
+	mustWithdrawFirst := len(rp.withdrawn) > maxWithdrawals && !rp.isUrgent
+	if !rp.proposer.hasResult(rp.reportSeq) || mustWithdrawFirst {
 		return withdrawn, nil
 	}
 
@@ -267,7 +274,8 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 	checked := &rp.reportedWaits
 	pause := int64(recheckTick) * int64(max(1, len(rp.waitsByID)/fewRechecks))
 	if checked.cursor == nil && (rp.isUrgent || now-rp.checkedAt >= pause) {
-		checked.cursor, rp.checkedAt = checked.First(), now
+		checked.cursor = checked.First()
+		rp.checkedAt = now
 	}
 	promised := make(map[uint32]int)
 	for ; checked.cursor != nil && len(waits) < maxOutdatedWaits; checked.cursor = checked.cursor.links.Next() {
@@ -275,7 +283,8 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 		if t.lock != nil && !t.lock.entry.IsWaiting() {
 			continue
 		}
-		if t.isOutdated || t.lock != nil && rp.hasMoved(t) || rp.reserveComparisons(t, promised) || rp.hasNewAncestorLocks(t, now) {
+		hasChanged := t.isOutdated || (t.lock != nil && rp.hasMoved(t))
+		if hasChanged || rp.reserveComparisons(t, promised) || rp.hasNewAncestorLocks(t, now) {
 			waits = append(waits, t)
 		}
 	}

@@ -57,64 +57,116 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 		d.mu.Lock()
 		own, orders := d.findSelfDeadlock(l)
 		if own != before {
-			before, begin = own, d.cfg.Now()
+			before = own
+			begin = d.cfg.Now()
 			if l.wait != nil {
 				l.wait.selfDeadlockSince = 0
 			}
 		}
-		old := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
+		isOverdue := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
-			l.isSelfDeadlockWatched = false
-			if l.wait != nil && l.wait.hasSample {
-				d.host.startOwnLockSearch(l)
-			}
+			d.stopSelfDeadlockWatch(l)
 			d.unlock()
 			return
 		}
-
-		old = old && !l.wait.ignoresDeadlockWait
-		isOldCycle := old && own.entry.IsConverting() && own.entry.WaitsFor(&l.entry) && own.entry.Flags&queue.NoDlckWt == 0 &&
-			own.wait != nil && !own.wait.ignoresDeadlockWait
-		var descs []process.Descriptor
-		// If the blocking lock's asynchronous conversion waits only for other locks, it will
-		// finish, and the process can then release the blocking lock.
-		if !own.convertsAsync() || !own.entry.WaitsFor(&l.entry) {
-			descs = append(descs, descriptorOf(&own.entry))
-		}
-		if l.entry.IsHeld() && !l.convertsAsync() {
-			descs = append(descs, descriptorOf(&l.entry))
-		}
-
-		waits := d.host.waiting.byProcess[l.wait.process].Len()
-		shared := processCheck{lock: own}
-		if waits > fewWaits {
-			shared = processCheck{process: l.wait.process}
-		}
-		looks := l.entry.IsHeld() && waits <= fewWaits || d.isProcessCheckDue(shared)
-		uid, rule := l.entry.UID, process.Certain
-		if old {
-			rule = process.OpenerOnly
-		} else if l.wait.hasTimeout || own.ttl() != nil {
-			looks = false
-		}
+		check := d.planSelfDeadlockCheck(l, own, isOverdue && !l.wait.ignoresDeadlockWait)
 		d.unlock()
 
-		if isOldCycle || looks && d.isStuck(uid, rule, descs, nil) {
+		if d.isSelfDeadlocked(check) {
 			d.mu.Lock()
 			// Let the other waits that share this check run checks of their own.
-			delete(d.recentChecks, shared)
+			delete(d.recentChecks, check.group)
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.breakSelfDeadlock(l, own)
 			}
 			d.unlock()
 		}
-		timer.Reset(suspicionTick * time.Duration(1+waits/waitsPerTick))
+		timer.Reset(check.interval)
 		select {
 		case <-timer.C:
 		case <-d.stopped:
 			return
 		}
 	}
+}
+
+func (d *deadlockDetector) stopSelfDeadlockWatch(l *Lock) {
+	l.isSelfDeadlockWatched = false
+	if l.wait != nil && l.wait.hasSample {
+		d.host.startOwnLockSearch(l)
+	}
+}
+
+// selfDeadlockCheck describes one round of watchSelfDeadlock. It is filled in under the mutex, so
+// that /proc can be read without it.
+type selfDeadlockCheck struct {
+	isOverdueCycle bool // conversions have waited for each other for Config.DeadlockWait
+	shouldInspect  bool // this round inspects the processes in /proc
+
+	// The arguments for isStuck.
+	uid         uint32
+	rule        process.StuckRule
+	descriptors []process.Descriptor
+
+	group    processCheck  // the waits that share the inspection
+	interval time.Duration // the time until the next round
+}
+
+// planSelfDeadlockCheck decides how to check l's request, which is blocked by own. isOverdue means
+// that Config.DeadlockWait applies to the request and has elapsed. The caller must hold the mutex.
+func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) selfDeadlockCheck {
+	waits := d.host.waiting.byProcess[l.wait.process].Len()
+	check := selfDeadlockCheck{
+		isOverdueCycle: isOverdue && isBreakableConversionCycle(l, own),
+		uid:            l.entry.UID,
+		rule:           process.Certain,
+		descriptors:    selfDeadlockDescriptors(l, own),
+		group:          processCheck{lock: own},
+		interval:       suspicionTick * time.Duration(1+waits/waitsPerTick),
+	}
+	if waits > fewWaits {
+		check.group = processCheck{process: l.wait.process}
+	}
+
+	isCheapToCheck := l.entry.IsHeld() && waits <= fewWaits
+	check.shouldInspect = isCheapToCheck || d.isProcessCheckDue(check.group)
+	if isOverdue {
+		check.rule = process.OpenerOnly
+	} else if l.wait.hasTimeout || own.ttl() != nil {
+		check.shouldInspect = false
+	}
+	return check
+}
+
+// isBreakableConversionCycle reports whether own, which blocks l, has a conversion that in turn
+// waits for l and is subject to Config.DeadlockWait.
+func isBreakableConversionCycle(l, own *Lock) bool {
+	if !own.entry.IsConverting() || !own.entry.WaitsFor(&l.entry) {
+		return false
+	}
+	return own.entry.Flags&queue.NoDlckWt == 0 && own.wait != nil && !own.wait.ignoresDeadlockWait
+}
+
+// selfDeadlockDescriptors returns the descriptors whose release could end l's wait for own.
+func selfDeadlockDescriptors(l, own *Lock) []process.Descriptor {
+	var descs []process.Descriptor
+	// If the blocking lock's asynchronous conversion waits only for other locks, it will
+	// finish, and the process can then release the blocking lock.
+	if !own.convertsAsync() || !own.entry.WaitsFor(&l.entry) {
+		descs = append(descs, descriptorOf(&own.entry))
+	}
+	if l.entry.IsHeld() && !l.convertsAsync() {
+		descs = append(descs, descriptorOf(&l.entry))
+	}
+	return descs
+}
+
+// isSelfDeadlocked runs a check. It may read /proc, so the caller must not hold the mutex.
+func (d *deadlockDetector) isSelfDeadlocked(check selfDeadlockCheck) bool {
+	if check.isOverdueCycle {
+		return true
+	}
+	return check.shouldInspect && d.isStuck(check.uid, check.rule, check.descriptors, nil)
 }
 
 // waitsPerTick is roughly how many of one process's waiting requests are checked for a
@@ -152,10 +204,13 @@ func youngerWait(l, own *Lock) *Lock {
 // ErrDeadlock. The listeners of both Locks get a Deadlock notice.
 func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
-	by, wanted := d.identityOf(victim), victim.wait.mode
+	by := d.identityOf(victim)
+	wanted := victim.wait.mode
 	for _, x := range []*Lock{l, own} {
 		n := d.lockNotice(notice.Deadlock, x)
-		n.By, n.Wanted, n.Reason = by, wanted, "victim"
+		n.By = by
+		n.Wanted = wanted
+		n.Reason = "victim"
 		if x != victim {
 			n.Reason = "party"
 		}
