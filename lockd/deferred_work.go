@@ -22,7 +22,8 @@ func (h *Host) canNotifyDeferred() bool {
 // unless there is nothing to do. The host calls scheduleDeferredWork just before it releases the
 // mutex.
 func (h *Host) scheduleDeferredWork() {
-	if (h.table.HasDeferredGrants() || h.canNotifyDeferred()) && !h.isDeferredBatchScheduled && h.phase != phaseClosed {
+	hasWork := h.table.HasDeferredGrants() || h.canNotifyDeferred()
+	if hasWork && !h.isDeferredBatchScheduled && h.phase != phaseClosed {
 		h.isDeferredBatchScheduled = true
 		h.goroutines.Go(h.runDeferredWork)
 	}

@@ -50,7 +50,8 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 		var own *state.PersistentLock
 		for p := range h.View().PersistentLocks(claim.Ino) {
 			isCallers := p.IsHold() && p.UID == c.user() && p.Owner() == claim.Label.Owner
-			if isCallers && (p.Host == h.cfg.Name || (claim.AllowsAnyHost && own == nil)) {
+			isFallback := claim.AllowsAnyHost && own == nil
+			if isCallers && (p.Host == h.cfg.Name || isFallback) {
 				own = p
 			}
 		}
@@ -75,7 +76,9 @@ func (h *Host) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) er
 		return ErrBusy
 	}
 	c.ParkOnce()
-	a.Ino, a.Mode, a.Flags = p.Ino, p.Mode, a.Flags|queue.Persistent
+	a.Ino = p.Ino
+	a.Mode = p.Mode
+	a.Flags |= queue.Persistent
 	err := h.adoptLock(c, l, p, &a)
 	if err == state.NotFound { // another process adopted it first, or it has just been removed
 		return ErrBusy

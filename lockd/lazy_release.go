@@ -46,7 +46,11 @@ func mayBeLazy(v *state.View, session uint64, op *statepb.Release) *state.Node {
 		return nil
 	}
 	n := v.Node(op.Ino)
-	if n == nil || n.Dir || n.IsUnlinked() || len(n.Value) > 0 || !v.Node(n.Parent).Ephemeral {
+	if n == nil {
+		return nil
+	}
+	isEmptyFile := !n.Dir && len(n.Value) == 0
+	if !isEmptyFile || n.IsUnlinked() || !v.Node(n.Parent).Ephemeral {
 		return nil
 	}
 	for l := range v.HostLocks(n.Ino) {

@@ -26,7 +26,8 @@ func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
 // locks that are missing. A lock can be missing because its host has not reported it yet, or
 // because it is about to become an orphan. Without this, it would briefly disappear from listings.
 func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
-	listed, isFirst := make(map[holderKey]int), true // a small map needs no allocation
+	listed := make(map[holderKey]int) // a small map needs no allocation
+	isFirst := true
 	for p := range h.View().PersistentLocks(ino) {
 		if isFirst {
 			addHolderKeys(listed, infos)
@@ -34,8 +35,9 @@ func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 		}
 		i, hasProcess := listed[holderKey{host: p.Host, pid: p.PID}]
 		_, hasToken := listed[holderKey{host: p.Host, token: p.Token, isToken: true}]
+		isListed := hasProcess || hasToken
 		switch {
-		case p.IsOrphan() || !hasProcess && !hasToken:
+		case p.IsOrphan() || !isListed:
 			infos = append(infos, h.persistentInfo(p))
 		case hasProcess && !infos[i].IsLocal && infos[i].Token == p.Token:
 			infos[i].record = p

@@ -15,11 +15,13 @@ import (
 // withRemoteLocks appends to infos the waits that other hosts have reported for a resource and, if
 // withHeld is set, their held locks. Waits are in queue order as far as that is known.
 func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []LockInfo {
-	v, own := h.View(), h.Session()
+	v := h.View()
+	own := h.Session()
 	var held, waits []*state.Report
 	for r := range v.Reports(ino) {
+		isWanted := withHeld || r.IsWait()
 		switch {
-		case !withHeld && !r.IsWait() || !isOfOtherHost(v, r, own):
+		case !isWanted || !isOfOtherHost(v, r, own):
 		case r.IsWait():
 			waits = append(waits, r)
 		default:
@@ -50,7 +52,10 @@ func (h *Host) reportedLockInfo(v *state.View, r *state.Report) LockInfo {
 		PseudoPID: pseudoPIDOfReport(r), UID: r.UID, Comm: r.Comm, Since: time.Unix(0, r.Since), Token: r.Token, reportID: r.ID, session: r.Session,
 		isCurrent: func() bool {
 			now := h.View()
-			return now.Index() == listedAt || now.Report(r.ReportKey) == r && !isReleased(now, r)
+			if now.Index() == listedAt {
+				return true
+			}
+			return now.Report(r.ReportKey) == r && !isReleased(now, r)
 		},
 	}
 	if r.IsWait() {
@@ -77,8 +82,10 @@ func isReleased(v *state.View, r *state.Report) bool {
 	if r.IsWait() {
 		return false
 	}
-	return !v.HostLock(r.Ino, r.Session).Covers(r.Mode) ||
-		r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
+	if !v.HostLock(r.Ino, r.Session).Covers(r.Mode) {
+		return true
+	}
+	return r.Flags&queue.Persistent != 0 && v.FindOrphanLock(r.Ino, r.Mode, r.Token, r.PID) != nil
 }
 
 // isOfOtherHost reports whether the report r describes a current lock or waiting request on another
@@ -96,10 +103,10 @@ func sortWaits(v *state.View, waits []*state.Report) {
 		if _, ok := places[key{r.Ino, r.Session}]; ok {
 			continue
 		}
+		places[key{r.Ino, r.Session}] = 0 // its host may have no request in the state
 		for x := range v.HostLocks(r.Ino) {
 			places[key{r.Ino, x.Session}] = x.Place
 		}
-		places[key{r.Ino, r.Session}] += 0 // its host may have no request in the state
 	}
 
 	first := func(r *state.Report) int {

@@ -139,5 +139,6 @@ func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
 // lost lock never matches. Neither does a grant that the program has not learned of because a
 // signal interrupted its request.
 func (l LockRef) isHeldBy(held *Lock) bool {
-	return held.entry.Mode == l.Mode && held.entry.Token == l.Token && held.unclaimedGrant() == nil && !held.lost.Load()
+	isSameGrant := held.entry.Mode == l.Mode && held.entry.Token == l.Token
+	return isSameGrant && held.unclaimedGrant() == nil && !held.lost.Load()
 }

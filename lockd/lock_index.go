@@ -26,7 +26,7 @@ func (b locksBy[K]) add(key K, l *Lock) {
 func (b locksBy[K]) drop(key K, l *Lock) {
 	s := b[key]
 	delete(s.several, l)
-	if s.only == l || s.several != nil && len(s.several) == 0 {
+	if s.only == l || (s.several != nil && len(s.several) == 0) {
 		delete(b, key)
 	}
 }

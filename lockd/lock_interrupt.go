@@ -42,14 +42,19 @@ func (g *interruptedWait) matches(r *Request, held queue.Mode) bool {
 // without waiting. That rules out persistent locks, and conversions that give up part of the held
 // mode, such as CW to PR.
 func (h *Host) keepPlace(l *Lock, w *waiter, r *Request) bool {
-	if r.ResumeWithin <= 0 || w.finished || l.wait != w || h.phase != phaseRunning || !r.Mode.Covers(l.entry.Mode) || l.entry.IsPersistent() {
+	if r.ResumeWithin <= 0 || !w.isPendingOn(l) || h.phase != phaseRunning {
+		return false
+	}
+	canUndoGrant := r.Mode.Covers(l.entry.Mode) && !l.entry.IsPersistent()
+	if !canUndoGrant {
 		return false
 	}
 	g := &interruptedWait{request: *r}
 	if w.isConversion {
 		g.heldMode = l.entry.Mode
 	}
-	w.done, w.interrupted = nil, g
+	w.done = nil
+	w.interrupted = g
 	w.markActive()
 	h.threads.removeWait(w.tid)
 	w.tid = 0
@@ -109,7 +114,9 @@ func (h *Host) resumeInterrupted(c *Call, l *Lock, r *Request, held queue.Mode) 
 	}
 
 	w = l.wait
-	w.interrupted, w.done, w.ttl = nil, make(chan struct{}), r.TTL
+	w.interrupted = nil
+	w.done = make(chan struct{})
+	w.ttl = r.TTL
 	if c != nil {
 		w.tid = c.PID
 		h.threads.addWait(w.tid, &w.report)

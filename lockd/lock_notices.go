@@ -34,7 +34,10 @@ func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
 // stopped waiting, a new request for the same mode causes another notice. Requests that were
 // already queued might not.
 func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
-	if l.unclaimedGrant() != nil || l.Listener == nil && !nf.hasSubscribers() {
+	if l.unclaimedGrant() != nil {
+		return
+	}
+	if l.Listener == nil && !nf.hasSubscribers() {
 		return
 	}
 	mode, request := nf.noteBlocked(l, e)
@@ -102,14 +105,18 @@ func (nf *notifier) noteBlocked(l *Lock, e *table.Event) (newMode, newRequest bo
 		func(t blockingNotice) bool { return t.mode == e.Mode && !nf.stillBlocked(&t) })
 
 	newMode = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool { return t.mode == e.Mode })
-	newRequest = !slices.ContainsFunc(extra.blockingNotices, func(t blockingNotice) bool {
-		return t.waitingLock == now.waitingLock && t.order == now.order && t.requester.Session == now.requester.Session && t.requester.PID == now.requester.PID &&
-			t.mode == now.mode && t.ino == now.ino
-	})
+	newRequest = !slices.ContainsFunc(extra.blockingNotices, now.isForSameRequest)
 	if newRequest {
 		extra.blockingNotices = append(extra.blockingNotices, now)
 	}
 	return newMode, newRequest
+}
+
+func (n blockingNotice) isForSameRequest(other blockingNotice) bool {
+	isSameWaiter := n.waitingLock == other.waitingLock && n.order == other.order
+	isSameRequester := n.requester.Session == other.requester.Session && n.requester.PID == other.requester.PID
+	isSameTarget := n.mode == other.mode && n.ino == other.ino
+	return isSameWaiter && isSameRequester && isSameTarget
 }
 
 // stillBlocked reports whether the request behind an earlier blocking notice may still be waiting.

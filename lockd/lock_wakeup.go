@@ -47,12 +47,19 @@ func (h *Host) finishGrant(l *Lock, isConversion bool) {
 // withdrawRequest removes a request from its queue and fails it with err. It does nothing if the
 // request has finished or is already being granted.
 func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
-	if w.finished || l.wait != w || w.order != 0 && !l.entry.IsWaiting() || l.entry.IsPersisting() || w.isFencing {
+	if !w.isPendingOn(l) {
+		return
+	}
+	hasLeftQueue := w.order != 0 && !l.entry.IsWaiting()
+	if hasLeftQueue || l.entry.IsPersisting() || w.isFencing {
 		return
 	}
 	h.table.Cancel(&l.entry)
 	h.finishWait(l, err)
 }
+
+// isPendingOn reports whether w is still l's request and has not finished.
+func (w *waiter) isPendingOn(l *Lock) bool { return !w.finished && l.wait == w }
 
 // finishWait completes l's waiting request with err, which is nil for a grant. It wakes a blocked
 // caller, or sends notice.Failed if an asynchronous request has failed.
@@ -68,7 +75,8 @@ func (h *Host) finishWait(l *Lock, err error) {
 		}
 	}
 
-	w.finished, w.err = true, err
+	w.finished = true
+	w.err = err
 	w.markActive()
 	if w.stopSearch != nil {
 		close(w.stopSearch)
@@ -92,9 +100,12 @@ func (h *Host) finishWait(l *Lock, err error) {
 		close(w.done)
 		return
 	}
-	if err != nil && err != ErrLost && err != ErrInterrupted && w.accepted && w.interrupted == nil {
+	isFailure := err != nil && err != ErrLost && err != ErrInterrupted
+	expectsNotice := w.accepted && w.interrupted == nil
+	if isFailure && expectsNotice {
 		n := h.lockNotice(notice.Failed, l)
-		n.Err, n.Wanted = err, w.mode
+		n.Err = err
+		n.Wanted = w.mode
 		h.notifier.notifyListener(l, n)
 	}
 }

@@ -54,11 +54,14 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r removalTargets
 	v := h.View()
-	from, to := v.Lookup(op.Parent, string(op.Name)), v.Lookup(op.NewParent, string(op.NewName))
+	from := v.Lookup(op.Parent, string(op.Name))
+	to := v.Lookup(op.NewParent, string(op.NewName))
 	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
-		op.Posix, op.Drop = false, false
+		op.Posix = false
+		op.Drop = false
 	}
-	if from != nil && from.Dir && from != to && h.hasLockAboveNL(from.Ino) {
+	movesDir := from != nil && from.Dir && from != to
+	if movesDir && h.hasLockAboveNL(from.Ino) {
 		return Result{}, ErrBusy
 	}
 
@@ -78,7 +81,8 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		r.add(from.Ino, !op.Posix)
 	}
 	if to != nil && !op.Noreplace && to != from {
-		r.add(to.Ino, !op.Posix || to.Dir && !v.HasChildren(to.Ino))
+		needsPin := !op.Posix || (to.Dir && !v.HasChildren(to.Ino))
+		r.add(to.Ino, needsPin)
 	}
 	if from != nil && op.Posix && op.Parent != op.NewParent {
 		unlock, err := h.lockForMove(c, from.Ino, op.NewParent)
@@ -167,7 +171,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 		}
 	}()
 
-	deadline, pause := time.Now().Add(maxRecallWait), time.Millisecond
+	deadline := time.Now().Add(maxRecallWait)
+	pause := time.Millisecond
 	// The session in which the command must be applied, or 0 for any session. The first attempt
 	// accepts any session, but retries must use the same one, because new local locks are blocked
 	// only while it lasts.
@@ -176,7 +181,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 		// Start watching before proposing, so that a fast response is not missed.
 		answered := h.watchRecalls(r.inos)
 		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})
-		lost := err == ErrLost || err == state.Recalling && session != 0 && res.Session != session
+		hasSessionChanged := session != 0 && res.Session != session
+		lost := err == ErrLost || (err == state.Recalling && hasSessionChanged)
 		if lost || err != state.Recalling {
 			answered.stop()
 			switch {
@@ -188,7 +194,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 			return res, err
 		}
 
-		session, only = res.Session, res.Session
+		session = res.Session
+		only = res.Session
 		retry := time.NewTimer(pause)
 		select {
 		case <-time.After(time.Until(deadline)):

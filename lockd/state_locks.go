@@ -94,7 +94,9 @@ func conflictingRanges(v *state.View, ino uint64, w state.RangeWait) iter.Seq[St
 	return func(yield func(StateLock) bool) {
 		visit := func(r state.Range, isWait bool) (wantsMore bool) {
 			isOwn := r.Session == w.Session && r.Owner == w.Owner
-			isCompatible := r.Start > w.End || w.Start > r.End || (!r.Write && !w.Write)
+			isDisjoint := r.Start > w.End || w.Start > r.End
+			areBothReads := !r.Write && !w.Write
+			isCompatible := isDisjoint || areBothReads
 			if isOwn || isCompatible {
 				return true
 			}

@@ -74,9 +74,16 @@ func (h *Host) Status() Status {
 	s.Nodes, s.Bytes = v.Counts()
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	s.Session, s.Jeopardy, s.Draining, s.Leader = h.session.id(), h.session.lease.jeopardy, h.phase == phaseDraining, h.leader
-	s.Locks, s.Waiting, s.Cached = h.table.Len(), h.table.WaitingCount(), h.table.CachedCount()
-	s.Deadlocks, s.Losses, s.Counters = h.deadlocks.brokenCount, h.session.losses, h.counts
+	s.Session = h.session.id()
+	s.Jeopardy = h.session.lease.jeopardy
+	s.Draining = h.phase == phaseDraining
+	s.Leader = h.leader
+	s.Locks = h.table.Len()
+	s.Waiting = h.table.WaitingCount()
+	s.Cached = h.table.CachedCount()
+	s.Deadlocks = h.deadlocks.brokenCount
+	s.Losses = h.session.losses
+	s.Counters = h.counts
 	s.Counters.Subscribers = h.notifier.subs.Len()
 	s.Pending = h.proposer.pendingCount()
 	return s
