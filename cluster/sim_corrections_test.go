@@ -28,7 +28,7 @@ var removals = []removal{
 	{"own snapshot", adapter + "install_snapshot.go", []string{
 		"takeTurn(t.running, t.snapshotTurn)", "error(nil)", "defer func() { <-t.snapshotTurn }()", ""}},
 	{"stalled snapshot", adapter + "install_snapshot.go", []string{"r.limit, r.stalled", "time.Hour, r.stalled"}},
-	{"failed configuration", adapter + "log_store.go", []string{"|| slices.ContainsFunc", "|| false && slices.ContainsFunc"}},
+	{"failed configuration", adapter + "log_store.go", []string{"s.isChangingConfiguration(entries)", "false"}},
 	{"failed cut", adapter + "log_store.go", []string{"s.wasCut.Store(true)", ""}},
 	{"failed read", adapter + "log_store.go", []string{"errors.Is(err, raft.ErrLogNotFound)", "!errors.Is(err, nil)"}},
 	{"old end of the log", adapter + "log_store.go", []string{"err != nil && s.isEmpty()", "false && s.isEmpty()"}},

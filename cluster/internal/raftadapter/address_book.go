@@ -184,9 +184,15 @@ const maxAddress = 255
 func CheckAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	number, numErr := strconv.ParseUint(port, 10, 16)
-	isOdd := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`@/\"'`, r) }
-	if err != nil || numErr != nil || number == 0 || host == "" || len(address) > maxAddress || strings.IndexFunc(host, isOdd) >= 0 {
+	hasValidPort := numErr == nil && number != 0
+	if err != nil || !hasValidPort || len(address) > maxAddress || !isValidHost(host) {
 		return fmt.Errorf("%q is not an address: expected ADDR:PORT", address[:min(len(address), maxAddress)])
 	}
 	return nil
+}
+
+// isValidHost reports whether the host part of an address is well formed.
+func isValidHost(host string) bool {
+	isOdd := func(r rune) bool { return r <= ' ' || r > '~' || strings.ContainsRune(`@/\"'`, r) }
+	return host != "" && !strings.ContainsFunc(host, isOdd)
 }

@@ -69,14 +69,18 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 	resp *raft.AppendEntriesResponse) error {
 	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
 		err := t.sendParts(id, at, req, resp)
-		if err == nil || len(req.Entries) == 0 || !t.pause(pause) || !t.isLeaderIn(req.Term) || !t.book.isConfigured(id) {
+		if err == nil || len(req.Entries) == 0 {
+			return err
+		}
+		if !t.pause(pause) || !t.isLeaderIn(req.Term) || !t.book.isConfigured(id) {
 			return err
 		}
 		// The follower's disk may be full. Tell it the commit index, so that it can free space by
 		// taking a snapshot.
 		if errors.Is(err, errNotWritten) {
 			empty := *req
-			empty.Entries, empty.LeaderCommitIndex = nil, t.raft().CommitIndex()
+			empty.Entries = nil
+			empty.LeaderCommitIndex = t.raft().CommitIndex()
 			_ = t.sendPart(id, at, &empty, resp) // the next attempt reports any error
 		}
 	}
@@ -95,13 +99,19 @@ func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft
 	for sent := len(part.Entries); len(rest) > 0 && err == nil && resp.Success; sent += len(part.Entries) {
 		part, rest = splitMessage(nextMessage(part, rest))
 		var next raft.AppendEntriesResponse
-		if time.Since(start) > t.config.Timeout || t.sendPart(id, at, part, &next) != nil || !next.Success && next.Term <= req.Term {
+		isLate := time.Since(start) > t.config.Timeout
+		if isLate || t.sendPart(id, at, part, &next) != nil || isRejectedInTerm(&next, req.Term) {
 			req.Entries = req.Entries[:sent]
 			return nil
 		}
 		*resp = next
 	}
 	return err
+}
+
+// isRejectedInTerm reports whether the follower rejected a message without reporting a later term.
+func isRejectedInTerm(resp *raft.AppendEntriesResponse, term uint64) bool {
+	return !resp.Success && resp.Term <= term
 }
 
 // sendPart sends a single message and interprets the response.
@@ -170,9 +180,12 @@ func (t *Transport) takesVoteEarly(to raft.ServerID, req *raft.AppendEntriesRequ
 		if l == nil || !isConfiguration(l) {
 			continue
 		}
+		isCommitted := l.Index <= t.raft().CommitIndex()
+		if isCommitted || hasVote(raft.DecodeConfiguration(l.Data).Servers, to) {
+			return false
+		}
 		// A configuration from an earlier term may be followed by one that promotes the host again.
-		return l.Index > t.raft().CommitIndex() && !hasVote(raft.DecodeConfiguration(l.Data).Servers, to) &&
-			(l.Term == req.Term || !hasVote(t.book.Configured(), to))
+		return l.Term == req.Term || !hasVote(t.book.Configured(), to)
 	}
 	return false
 }
@@ -197,8 +210,11 @@ func splitMessage(req *raft.AppendEntriesRequest) (part *raft.AppendEntriesReque
 // nextMessage returns the successor of the given message, carrying the given entries. Its
 // PrevLogEntry and PrevLogTerm refer to the last entry of the earlier message.
 func nextMessage(before *raft.AppendEntriesRequest, entries []*raft.Log) *raft.AppendEntriesRequest {
-	req, last := *before, before.Entries[len(before.Entries)-1]
-	req.PrevLogEntry, req.PrevLogTerm, req.Entries = last.Index, last.Term, entries
+	req := *before
+	last := before.Entries[len(before.Entries)-1]
+	req.PrevLogEntry = last.Index
+	req.PrevLogTerm = last.Term
+	req.Entries = entries
 	return &req
 }
 

@@ -72,14 +72,20 @@ func readAppendMessage(r io.Reader) (appendMessage, error) {
 	}
 
 	m := appendMessage{new(raft.AppendEntriesRequest), f.number(1) != 0}
-	m.ProtocolVersion, m.ID, m.Addr = raft.ProtocolVersion(f.number(1)), f.bytes(), f.bytes()
-	m.Term, m.PrevLogEntry, m.PrevLogTerm, m.LeaderCommitIndex = f.number(8), f.number(8), f.number(8), f.number(8)
+	m.ProtocolVersion = raft.ProtocolVersion(f.number(1))
+	m.ID = f.bytes()
+	m.Addr = f.bytes()
+	m.Term = f.number(8)
+	m.PrevLogEntry = f.number(8)
+	m.PrevLogTerm = f.number(8)
+	m.LeaderCommitIndex = f.number(8)
 	for len(f.rest) > 0 && len(m.Entries) < MaxAppendEntries {
 		l := &raft.Log{Index: m.PrevLogEntry + 1 + uint64(len(m.Entries)), Term: f.number(8), Type: raft.LogType(f.number(1))}
 		if appendedAt := f.number(8); appendedAt != 0 {
 			l.AppendedAt = time.Unix(0, int64(appendedAt))
 		}
-		l.Extensions, l.Data = f.bytes(), f.bytes()
+		l.Extensions = f.bytes()
+		l.Data = f.bytes()
 		m.Entries = append(m.Entries, l)
 	}
 

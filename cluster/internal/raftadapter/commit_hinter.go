@@ -219,7 +219,12 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 		pause := minHintPause
 		for {
 			c := h.newest.Load()
-			if again := f.mustResend.Swap(false); c == nil || (c.index <= done || !f.needsHint(c)) && !again {
+			mustResend := f.mustResend.Swap(false)
+			if c == nil {
+				break
+			}
+			isHintDue := c.index > done && f.needsHint(c)
+			if !isHintDue && !mustResend {
 				break
 			}
 
@@ -229,7 +234,9 @@ func (h *CommitHinter) sendHints(ctx context.Context, f *hintedFollower) {
 			}
 
 			if refused == nil || refused.index != c.index {
-				refused, since, pause = c, time.Now(), minHintPause
+				refused = c
+				since = time.Now()
+				pause = minHintPause
 			}
 			if time.Since(since) >= hintPeriod {
 				done = c.index

@@ -103,7 +103,9 @@ func (t *Transport) hasAppliedOtherTerm(entry, applied entryID) bool {
 // excludes reports whether two log entries conflict, meaning that no log could contain both. It
 // relies on the rule that terms never decrease along a log.
 func (c entryID) excludes(other entryID) bool {
-	return (other.index <= c.index && other.term > c.term) || (other.index >= c.index && other.term < c.term)
+	isTermTooHigh := other.index <= c.index && other.term > c.term
+	isTermTooLow := other.index >= c.index && other.term < c.term
+	return isTermTooHigh || isTermTooLow
 }
 
 // lastApplied returns the last entry that raft has applied. If that entry is not in the log, the
@@ -123,8 +125,11 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 	if t.log.cache.GetLog(l.Index, &own) != nil || own.Term != l.Term {
 		return false
 	}
+	if own.Type != l.Type || !bytes.Equal(own.Data, l.Data) {
+		return true
+	}
 	haveTimes := !own.AppendedAt.IsZero() && !l.AppendedAt.IsZero() // relayed entries have no time
-	return own.Type != l.Type || !bytes.Equal(own.Data, l.Data) || (haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano())
+	return haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano()
 }
 
 // demandOverlap makes the leader resend one earlier entry before it overwrites any of this host's
@@ -136,8 +141,12 @@ func (t *Transport) hasOtherContents(l *raft.Log) bool {
 // that raft will reject, which makes the leader step back by one entry. The leader cannot step back
 // if it has compacted that entry, so r is let through if it arrives again.
 func (t *Transport) demandOverlap(r *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	if len(r.Entries) == 0 || r.PrevLogEntry == 0 {
+		return r
+	}
 	demand := entryID{r.PrevLogEntry, r.Term}
-	if len(r.Entries) == 0 || r.PrevLogEntry == 0 || r.PrevLogEntry >= t.raft().LastIndex() || demand == t.lastDemand {
+	mayOverwrite := r.PrevLogEntry < t.raft().LastIndex()
+	if !mayOverwrite || demand == t.lastDemand {
 		return r
 	}
 
@@ -190,7 +199,9 @@ func (t *Transport) addPreviousEntry(req *raft.AppendEntriesRequest) *raft.Appen
 		return nil
 	}
 	longer := *req
-	longer.PrevLogEntry, longer.PrevLogTerm, longer.Entries = before.Index, before.Term, append([]*raft.Log{&previous}, req.Entries...)
+	longer.PrevLogEntry = before.Index
+	longer.PrevLogTerm = before.Term
+	longer.Entries = append([]*raft.Log{&previous}, req.Entries...)
 	return &longer
 }
 

@@ -107,6 +107,8 @@ func dropEntries(req *raft.AppendEntriesRequest, upTo uint64) *raft.AppendEntrie
 	}
 	n := min(upTo, lastIndex(req)) - req.PrevLogEntry
 	short := *req
-	short.PrevLogEntry, short.PrevLogTerm, short.Entries = req.Entries[n-1].Index, req.Entries[n-1].Term, req.Entries[n:]
+	short.PrevLogEntry = req.Entries[n-1].Index
+	short.PrevLogTerm = req.Entries[n-1].Term
+	short.Entries = req.Entries[n:]
 	return &short
 }

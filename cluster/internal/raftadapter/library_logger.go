@@ -83,7 +83,8 @@ func (l *LibraryLogger) level(level hclog.Level, msg string) slog.Level {
 }
 
 func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
-	if level <= hclog.Debug && level != hclog.NoLevel || hintRefusals[msg] {
+	isVerbose := level <= hclog.Debug && level != hclog.NoLevel
+	if isVerbose || hintRefusals[msg] {
 		return
 	}
 
@@ -105,6 +106,15 @@ func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
 		return
 	}
 
+	all := l.formatArgs(args)
+	if unlogged > 0 {
+		all = append(all, "unlogged", unlogged)
+	}
+	l.to.Log(context.Background(), to, msg, all...)
+}
+
+// formatArgs returns the logger's own arguments followed by args, as key-value pairs for slog.
+func (l *LibraryLogger) formatArgs(args []any) []any {
 	all := make([]any, 0, len(l.args)+len(args))
 	for _, a := range append(append(all, l.args...), args...) {
 		if f, ok := a.(hclog.Format); ok && len(f) > 1 {
@@ -115,10 +125,7 @@ func (l *LibraryLogger) Log(level hclog.Level, msg string, args ...any) {
 	if len(all)%2 == 1 {
 		all = append(all, "")
 	}
-	if unlogged > 0 {
-		all = append(all, "unlogged", unlogged)
-	}
-	l.to.Log(context.Background(), to, msg, all...)
+	return all
 }
 
 func (l *LibraryLogger) Trace(string, ...any)          {}

@@ -81,11 +81,16 @@ func (s *logStore) StoreLogs(entries []*raft.Log) error {
 		return err
 	}
 
-	if s.wasCut.Swap(false) || slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader {
+	if s.wasCut.Swap(false) || s.isChangingConfiguration(entries) {
 		s.retry(store)
 		return nil
 	}
 	return store()
+}
+
+// isChangingConfiguration reports whether this host is appending a configuration as the leader.
+func (s *logStore) isChangingConfiguration(entries []*raft.Log) bool {
+	return slices.ContainsFunc(entries, isConfiguration) && s.trans.raft().State() == raft.Leader
 }
 
 func (s *logStore) noteLastCommand(entries []*raft.Log) {
@@ -187,11 +192,17 @@ func (s *logStore) timeWrite() (done func()) {
 // operation is being retried.
 func (s *logStore) hangs() bool {
 	start := s.appendStart.Load()
-	return s.retryCount.Load() > 0 || start != nil && time.Since(*start) > s.trans.config.HangTime
+	if s.retryCount.Load() > 0 {
+		return true
+	}
+	return start != nil && time.Since(*start) > s.trans.config.HangTime
 }
 
 // isFailing reports whether the disk is hung, or the last append failed within the given period.
 func (s *logStore) isFailing(period time.Duration) bool {
 	failed := s.failedAt.Load()
-	return s.hangs() || failed != nil && time.Since(*failed) <= period
+	if s.hangs() {
+		return true
+	}
+	return failed != nil && time.Since(*failed) <= period
 }

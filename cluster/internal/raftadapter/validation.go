@@ -44,8 +44,9 @@ func (t *Transport) validateRequest(command any) error {
 	case *raft.RequestPreVoteRequest:
 		return t.checkCandidate(r.ID, r.Term)
 	case *raft.InstallSnapshotRequest:
-		if r.SnapshotVersion != raft.SnapshotVersionMax || r.Size < 0 || r.LastLogIndex == 0 || r.ConfigurationIndex > r.LastLogIndex ||
-			r.LastLogTerm > r.Term {
+		isReadable := r.SnapshotVersion == raft.SnapshotVersionMax && r.Size >= 0
+		hasValidIndexes := r.LastLogIndex != 0 && r.ConfigurationIndex <= r.LastLogIndex
+		if !isReadable || !hasValidIndexes || r.LastLogTerm > r.Term {
 			return fmt.Errorf("%w: a snapshot of entry %d", ErrMalformed, r.LastLogIndex)
 		}
 		if err := validateConfiguration(r.Configuration); err != nil {
@@ -60,7 +61,8 @@ func (t *Transport) validateRequest(command any) error {
 // of a known type.
 func validateEntries(r *raft.AppendEntriesRequest) error {
 	for i, l := range r.Entries {
-		if l == nil || l.Index != r.PrevLogEntry+1+uint64(i) || l.Index == 0 || l.Term > r.Term {
+		isConsecutive := l != nil && l.Index == r.PrevLogEntry+1+uint64(i) && l.Index != 0
+		if !isConsecutive || l.Term > r.Term {
 			return fmt.Errorf("%w: entry %d after entry %d", ErrMalformed, i, r.PrevLogEntry)
 		}
 		switch l.Type {
@@ -85,12 +87,18 @@ func validateConfiguration(b []byte) (err error) {
 		}
 	}()
 
-	ids, addresses, voters := map[raft.ServerID]bool{}, map[raft.ServerAddress]bool{}, 0
+	ids := map[raft.ServerID]bool{}
+	addresses := map[raft.ServerAddress]bool{}
+	voters := 0
 	for _, s := range raft.DecodeConfiguration(b).Servers {
-		if s.ID == "" || s.Address == "" || ids[s.ID] || addresses[s.Address] || s.Suffrage != raft.Voter && s.Suffrage != raft.Nonvoter {
+		isIncomplete := s.ID == "" || s.Address == ""
+		isDuplicate := ids[s.ID] || addresses[s.Address]
+		hasValidSuffrage := s.Suffrage == raft.Voter || s.Suffrage == raft.Nonvoter
+		if isIncomplete || isDuplicate || !hasValidSuffrage {
 			return fmt.Errorf("%w: host %q at %q is not a valid member", ErrMalformed, s.ID, s.Address)
 		}
-		ids[s.ID], addresses[s.Address] = true, true
+		ids[s.ID] = true
+		addresses[s.Address] = true
 		if s.Suffrage == raft.Voter {
 			voters++
 		}
