@@ -166,38 +166,11 @@ func (g *Gossip) Changed() <-chan struct{} { return g.changed }
 func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	g.self.Store(&self)
 
-	m := memberlist.DefaultLANConfig()
-	m.BindPort, m.AdvertiseAddr, m.AdvertisePort = g.port, g.advertise.String(), g.port
-	m.Transport, m.Logger, m.LogOutput = g.transport, g.libLog, nil
-	m.TCPTimeout, m.ProbeInterval, m.ProbeTimeout = tcpTimeout, probeInterval, probeTimeout
-	m.SuspicionMult, m.SuspicionMaxTimeoutMult = 2, 2
-	m.GossipInterval, m.PushPullInterval, m.GossipToTheDeadTime = gossipInterval, 60*time.Second, 30*time.Second
-	m.QueueCheckInterval = time.Hour
-	// Let a host come back at a new address immediately. This is safe, because connections between
-	// hosts verify identities.
-	m.DeadNodeReclaimTime = time.Nanosecond
-	if keys := g.config.Keys; len(keys) > 0 {
-		var err error
-		m.Keyring, err = memberlist.NewKeyring(keys, keys[0])
-		if err != nil {
-			return err
-		}
+	m, err := g.memberlistConfig()
+	if err != nil {
+		return err
 	}
-
-	c := serf.DefaultConfig()
-	c.NodeName, c.Tags, c.EventCh, c.Logger, c.LogOutput = self.ID, g.tagsOf(self), g.events, g.libLog, nil
-	c.MemberlistConfig, c.Merge = m, g
-	c.EnableNameConflictResolution, c.DisableCoordinates = false, true
-	c.ReconnectInterval, c.ReconnectTimeout, c.TombstoneTimeout = reconnectInterval, forgetAfter, forgetAfter
-	c.QueueCheckInterval, c.ReapInterval = time.Hour, time.Minute
-	c.BroadcastTimeout, c.LeavePropagateDelay = leaveTimeout, 0
-	c.EventBuffer, c.QueryBuffer = 16, 16
-	if g.config.Fast {
-		m.ProbeInterval, m.ProbeTimeout, m.GossipInterval = 200*time.Millisecond, 150*time.Millisecond, 50*time.Millisecond
-		c.ReconnectInterval = time.Second
-	}
-
-	s, err := serf.Create(c)
+	s, err := serf.Create(g.serfConfig(self, m))
 	if err != nil {
 		return err
 	}
@@ -207,12 +180,74 @@ func (g *Gossip) Start(self Member, joinAddresses func() []string) error {
 	m.Delegate = membershipOnly{m.Delegate}
 	g.transport.open()
 
-	g.serf, g.joinAddresses = s, joinAddresses
+	g.serf = s
+	g.joinAddresses = joinAddresses
 	g.goroutines.Go(g.handleEvents)
 	// Close does not wait for this goroutine, because joining an unresponsive host takes
 	// tcpTimeout.
 	go g.keepJoined()
 	return nil
+}
+
+func (g *Gossip) memberlistConfig() (*memberlist.Config, error) {
+	m := memberlist.DefaultLANConfig()
+	m.BindPort = g.port
+	m.AdvertiseAddr = g.advertise.String()
+	m.AdvertisePort = g.port
+	m.Transport = g.transport
+	m.Logger = g.libLog
+	m.LogOutput = nil
+	m.TCPTimeout = tcpTimeout
+	m.ProbeInterval = probeInterval
+	m.ProbeTimeout = probeTimeout
+	m.SuspicionMult = 2
+	m.SuspicionMaxTimeoutMult = 2
+	m.GossipInterval = gossipInterval
+	m.PushPullInterval = 60 * time.Second
+	m.GossipToTheDeadTime = 30 * time.Second
+	m.QueueCheckInterval = time.Hour
+	// Let a host come back at a new address immediately. This is safe, because connections between
+	// hosts verify identities.
+	m.DeadNodeReclaimTime = time.Nanosecond
+	if keys := g.config.Keys; len(keys) > 0 {
+		var err error
+		m.Keyring, err = memberlist.NewKeyring(keys, keys[0])
+		if err != nil {
+			return nil, err
+		}
+	}
+	if g.config.Fast {
+		m.ProbeInterval = 200 * time.Millisecond
+		m.ProbeTimeout = 150 * time.Millisecond
+		m.GossipInterval = 50 * time.Millisecond
+	}
+	return m, nil
+}
+
+func (g *Gossip) serfConfig(self Member, m *memberlist.Config) *serf.Config {
+	c := serf.DefaultConfig()
+	c.NodeName = self.ID
+	c.Tags = g.tagsOf(self)
+	c.EventCh = g.events
+	c.Logger = g.libLog
+	c.LogOutput = nil
+	c.MemberlistConfig = m
+	c.Merge = g
+	c.EnableNameConflictResolution = false
+	c.DisableCoordinates = true
+	c.ReconnectInterval = reconnectInterval
+	c.ReconnectTimeout = forgetAfter
+	c.TombstoneTimeout = forgetAfter
+	c.QueueCheckInterval = time.Hour
+	c.ReapInterval = time.Minute
+	c.BroadcastTimeout = leaveTimeout
+	c.LeavePropagateDelay = 0
+	c.EventBuffer = 16
+	c.QueryBuffer = 16
+	if g.config.Fast {
+		c.ReconnectInterval = time.Second
+	}
+	return c
 }
 
 // membershipOnly is a memberlist delegate that passes only join and leave messages to serf. In

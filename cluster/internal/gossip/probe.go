@@ -15,8 +15,15 @@ const probeAttempts = 3
 // UDP. It does not join them. It is called instead of Start, and closes the port when done.
 func (g *Gossip) Probe(addresses []string) error {
 	c := memberlist.DefaultLANConfig()
-	c.Name, c.BindPort, c.AdvertiseAddr, c.AdvertisePort = "probe", g.port, g.advertise.String(), g.port
-	c.Transport, c.Logger, c.LogOutput, c.ProbeTimeout, c.ProbeInterval = g.transport, g.libLog, nil, probeTimeout, probeInterval
+	c.Name = "probe"
+	c.BindPort = g.port
+	c.AdvertiseAddr = g.advertise.String()
+	c.AdvertisePort = g.port
+	c.Transport = g.transport
+	c.Logger = g.libLog
+	c.LogOutput = nil
+	c.ProbeTimeout = probeTimeout
+	c.ProbeInterval = probeInterval
 	c.Alive = noMembers{}
 	if len(g.config.Keys) > 0 {
 		c.SecretKey = g.config.Keys[0]
@@ -31,24 +38,31 @@ func (g *Gossip) Probe(addresses []string) error {
 	defer func() { _ = list.Shutdown() }() // it never fails
 
 	for _, address := range addresses {
-		conn, err := g.transport.DialTimeout(address, tcpTimeout)
-		if err != nil {
-			return fmt.Errorf("no connection to TCP port %s: %w", address, err)
-		}
-		_ = conn.Close() // it was not used
-
-		to, err := net.ResolveUDPAddr("udp", address)
-		if err != nil {
+		if err := g.probeHost(list, address); err != nil {
 			return err
 		}
-		for range probeAttempts {
-			if _, err = list.Ping("", to); err == nil {
-				break
-			}
+	}
+	return nil
+}
+
+func (g *Gossip) probeHost(list *memberlist.Memberlist, address string) error {
+	conn, err := g.transport.DialTimeout(address, tcpTimeout)
+	if err != nil {
+		return fmt.Errorf("no connection to TCP port %s: %w", address, err)
+	}
+	_ = conn.Close() // it was not used
+
+	to, err := net.ResolveUDPAddr("udp", address)
+	if err != nil {
+		return err
+	}
+	for range probeAttempts {
+		if _, err = list.Ping("", to); err == nil {
+			break
 		}
-		if err != nil {
-			return fmt.Errorf("no answer from UDP port %s", address)
-		}
+	}
+	if err != nil {
+		return fmt.Errorf("no answer from UDP port %s", address)
 	}
 	return nil
 }

@@ -80,7 +80,10 @@ func (g *Gossip) joinPointsAtOwnCluster(named, known []string) bool {
 // directory. The symptom is that it is configured to join other hosts, yet is the only member of
 // its own cluster.
 func (g *Gossip) mayBeCopy() bool {
-	return g.ConfirmCopy != nil && g.self.Load().Cluster != "" && len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
+	if g.ConfirmCopy == nil || g.self.Load().Cluster == "" {
+		return false
+	}
+	return len(g.config.Join) > 0 && len(g.joinAddresses()) == 0
 }
 
 // findOriginal looks for the host from which this one was cloned. It returns a host whose response
@@ -129,7 +132,8 @@ func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost)
 	if hasJoined {
 		g.check.wrongClusterHost.Store(nil)
 	}
-	if was != nil && was.kind == copiedFrom && g.mayBeCopy() && !hasJoined {
+	wasCopy := was != nil && was.kind == copiedFrom
+	if wasCopy && g.mayBeCopy() && !hasJoined {
 		return
 	}
 
@@ -137,8 +141,10 @@ func (g *Gossip) checkCluster(named, known []string, strangers []unjoinableHost)
 		g.check.wrongClusterHost.Store(nil)
 		return
 	}
+	isAlone := len(known) == 0
 	for _, s := range strangers {
-		if slices.Contains(named, s.address) && (s.kind == otherCluster || s.kind == otherKey && len(known) == 0) {
+		isInOtherCluster := s.kind == otherCluster || (s.kind == otherKey && isAlone)
+		if slices.Contains(named, s.address) && isInOtherCluster {
 			g.check.wrongClusterHost.Store(&s)
 			return
 		}
