@@ -70,6 +70,8 @@ func (l *Log) IsDue(key string) (unlogged int, due bool) {
 		e.unlogged++
 		return 0, false
 	}
-	unlogged, e.unlogged, e.logged = e.unlogged, 0, now
+	unlogged = e.unlogged
+	e.unlogged = 0
+	e.logged = now
 	return unlogged, true
 }
