@@ -120,7 +120,7 @@ func (r *EntryRouter) enqueue(e proposal) error {
 		return ErrTooBig
 	case len(r.queue) >= maxWaiting || r.bytes+len(e.entry) > maxWaitingBytes:
 		return ErrTooMany
-	case r.isLeader && !r.isFeeding && len(r.queue) == 0 && r.inFlight < fewInFlight:
+	case r.isLeader && r.canBypassQueue():
 		r.inFlight++
 		r.appended++
 		e.future = r.apply(e.entry)
@@ -137,6 +137,12 @@ func (r *EntryRouter) enqueue(e proposal) error {
 		r.wakeFeeder()
 	}
 	return nil
+}
+
+// canBypassQueue reports whether a new entry can go straight to raft, without overtaking another
+// entry or blocking. The caller must hold r.mu.
+func (r *EntryRouter) canBypassQueue() bool {
+	return !r.isFeeding && len(r.queue) == 0 && r.inFlight < fewInFlight
 }
 
 // fewInFlight is the number of in-flight entries below which enqueue bypasses the queue and submits
@@ -222,11 +228,15 @@ func (r *EntryRouter) takeQueue() (send, fail []proposal, wait time.Duration, cl
 	all := r.queue
 	switch {
 	case r.closed:
-		r.queue, r.bytes, r.isFeeding = nil, 0, true
+		r.queue = nil
+		r.bytes = 0
+		r.isFeeding = true
 		r.inFlight += len(all)
 		return nil, all, 0, true
 	case r.isLeader:
-		r.queue, r.bytes, r.isFeeding = nil, 0, len(all) > 0
+		r.queue = nil
+		r.bytes = 0
+		r.isFeeding = len(all) > 0
 		r.inFlight += len(all)
 		r.appended += uint64(len(all))
 		return all, nil, 0, false
@@ -335,7 +345,9 @@ func (r *EntryRouter) detachStream(s *LeaderStream, inFlight bool) (behind []pro
 	if r.stream == s {
 		r.stream = nil
 		if inFlight {
-			behind, r.queue, r.bytes = r.queue, nil, 0
+			behind = r.queue
+			r.queue = nil
+			r.bytes = 0
 		}
 	}
 	r.mu.Unlock()
@@ -359,7 +371,8 @@ func (r *EntryRouter) takeForStream(s *LeaderStream, entries, bytes int) []propo
 			r.wakeFeeder()
 			break
 		}
-		if size += len(r.queue[n].entry); n > 0 && size > bytes {
+		size += len(r.queue[n].entry)
+		if n > 0 && size > bytes {
 			break
 		}
 		r.bytes -= len(r.queue[n].entry)

@@ -73,7 +73,9 @@ func (s *LeaderStream) finishReads(answer *clusterpb.ReadAnswer) {
 // failReads fails all reads of a stream that has ended.
 func (s *LeaderStream) failReads() {
 	s.mu.Lock()
-	s.inFlightReads, s.reads, s.isClosed = append(s.inFlightReads, s.reads...), nil, true
+	s.inFlightReads = append(s.inFlightReads, s.reads...)
+	s.reads = nil
+	s.isClosed = true
 	s.mu.Unlock()
 	s.finishReads(nil)
 }
