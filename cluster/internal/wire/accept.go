@@ -206,12 +206,16 @@ func (p *Port) checkPreface(pre preface, self Identity) Code {
 	case pre.purpose.needsMembers() && self.Cluster == "":
 		// The leader has admitted this host, and has connected before its response arrived here.
 		return Starting
-	case isSameCluster && self.Cluster != "" && p.config.IsRemoved != nil && p.config.IsRemoved(pre.from.Host):
+	case isSameCluster && self.Cluster != "" && p.isRemoved(pre.from.Host):
 		return Removed
 	case !p.listeners[pre.purpose].open.Load(), pre.purpose.needsMembers() && p.config.AvoidsRaft():
 		return Starting
 	}
 	return accepted
+}
+
+func (p *Port) isRemoved(host string) bool {
+	return p.config.IsRemoved != nil && p.config.IsRemoved(host)
 }
 
 // refuse tells the dialer why this host refuses the connection. It returns the error for this

@@ -190,7 +190,10 @@ func (p *Port) Drop(host string) {
 func (p *Port) add(c *Conn) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.closed || !c.isDialed && p.accepted >= p.config.limits.open {
+	if p.closed {
+		return false
+	}
+	if !c.isDialed && p.accepted >= p.config.limits.open {
 		return false
 	}
 	p.conns[c] = struct{}{}

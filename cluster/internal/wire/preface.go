@@ -148,7 +148,8 @@ func readPreface(r io.Reader) (preface, error) {
 
 	var err error
 	p.from, body, err = cutIdentity(body)
-	if err != nil || len(body) != 8 || p.purpose < Raft || p.purpose > Appends {
+	isKnownPurpose := p.purpose >= Raft && p.purpose <= Appends
+	if err != nil || len(body) != 8 || !isKnownPurpose {
 		return p, errMalformed
 	}
 	p.portID = binary.BigEndian.Uint64(body)
@@ -194,10 +195,11 @@ func readPrefaceReply(r io.Reader) (prefaceReply, error) {
 	}
 
 	from, text, err := cutIdentity(body)
-	if err != nil || from.Host != "" && from.validate() != nil {
+	if err != nil || (from.Host != "" && from.validate() != nil) {
 		return a, errMalformed
 	}
-	a.from, a.text = from, sanitize(string(text))
+	a.from = from
+	a.text = sanitize(string(text))
 	return a, nil
 }
 

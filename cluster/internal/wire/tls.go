@@ -21,7 +21,8 @@ func mutualTLS(c *tls.Config) (client, server *tls.Config, err error) {
 	if server.ClientCAs == nil {
 		server.ClientCAs = c.RootCAs
 	}
-	if server.ClientCAs == nil || c.RootCAs == nil && !c.InsecureSkipVerify {
+	lacksRootCAs := c.RootCAs == nil && !c.InsecureSkipVerify
+	if server.ClientCAs == nil || lacksRootCAs {
 		return nil, nil, errors.New("TLS: no CA given; name the certificate of the cluster's CA with --tls-ca")
 	}
 	if len(c.Certificates) == 0 && (c.GetCertificate == nil || c.GetClientCertificate == nil) {
