@@ -72,7 +72,9 @@ func (entryCodec) Decode(b []byte, l *raft.Log) error {
 	}
 
 	d := varints{b: b[entryHeader:]}
-	index, term, kind := d.next(), d.next(), d.next()
+	index := d.next()
+	term := d.next()
+	kind := d.next()
 	appended := d.nextSigned()
 	ext := d.next()
 	if d.bad || kind > 0xff || ext > uint64(len(d.b)) {

@@ -115,7 +115,9 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 		return err
 	}
 
-	d.Log.onAppend, d.Log.onGrowth, d.Log.onDamage = d.noteAppend, d.trigger.addEntries, o.Fail
+	d.Log.onAppend = d.noteAppend
+	d.Log.onGrowth = d.trigger.addEntries
+	d.Log.onDamage = o.Fail
 	d.Log.droppable = func(last uint64) uint64 {
 		if sent, is := d.Snapshots.outgoing.oldest(time.Now()); is {
 			return d.trigger.droppable(last, sent)
@@ -153,8 +155,12 @@ func (d *Directory) openSnapshots(was *Contents, o Options) (err error) {
 		return err
 	}
 	s := d.Snapshots
-	s.beforeInstall, s.checkSpace, s.onNewerVersion = d.noteInstall, d.checkSpaceToInstall, o.Fail
-	s.disconnect, s.onUnreadable, s.fault = o.Disconnect, d.trigger.request, o.Fault
+	s.beforeInstall = d.noteInstall
+	s.checkSpace = d.checkSpaceToInstall
+	s.onNewerVersion = o.Fail
+	s.disconnect = o.Disconnect
+	s.onUnreadable = d.trigger.request
+	s.fault = o.Fault
 	return nil
 }
 

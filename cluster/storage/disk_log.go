@@ -57,7 +57,7 @@ var (
 func openDiskLog(list *segmentList, segmentSize int64, isWhole bool, logger hclog.Logger) (*DiskLog, error) {
 	l := &DiskLog{dir: list.files.dir, segmentSize: segmentSize, list: list, logger: logger, mu: newIOLock()}
 	l.repairReason = l.open(isWhole)
-	if l.wal == nil || l.repairReason != nil && !isFull(l.repairReason) {
+	if l.wal == nil || (l.repairReason != nil && !isFull(l.repairReason)) {
 		return nil, errors.Join(l.repairReason, l.Close())
 	}
 	var err error
@@ -128,7 +128,9 @@ func (l *DiskLog) repairTail() error {
 	}
 
 	// The segment is full but was never sealed. Seal it and add the next one.
-	tail.SealTime, tail.MaxIndex, tail.IndexStart = time.Now(), s.last, s.indexStart
+	tail.SealTime = time.Now()
+	tail.MaxIndex = s.last
+	tail.IndexStart = s.indexStart
 	next := types.SegmentInfo{
 		ID: list.NextSegmentID, BaseIndex: s.last + 1, MinIndex: s.last + 1, SizeLimit: uint32(l.segmentSize), Codec: codecID,
 		CreateTime: time.Now(),

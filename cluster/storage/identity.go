@@ -49,6 +49,15 @@ func NewIdentity(name string) Identity {
 // at the newest format level, because it has no hosts that run an older version.
 func (id *Identity) SetNewCluster(cluster string) { id.Cluster, id.Format = cluster, state.NewestLevel }
 
+// isComplete reports whether id has a format and a host ID, and a cluster ID if it needs one.
+func (id *Identity) isComplete() bool {
+	if id.Format < 1 || id.Host == "" {
+		return false
+	}
+	needsCluster := id.Founded || id.Joined
+	return !needsCluster || id.Cluster != ""
+}
+
 // NewID returns a random 128-bit ID in hex.
 func NewID() string {
 	var b [16]byte

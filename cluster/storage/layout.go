@@ -113,7 +113,9 @@ func checkPermissions(dir string) error {
 		if e.IsDir() {
 			need, kind = 0o700, unix.S_IFDIR
 		}
-		perm, inside := st.Mode&0o777, filepath.Dir(path) != filepath.Clean(dir) && path != dir
+		perm := st.Mode & 0o777
+		inside := filepath.Dir(path) != filepath.Clean(dir) && path != dir
+		isTopSubdirectory := e.IsDir() && path != dir && !inside
 		switch {
 		case st.Mode&unix.S_IFMT != kind:
 			return fmt.Errorf("%s is neither a file nor a directory; remove it", path)
@@ -122,7 +124,7 @@ func checkPermissions(dir string) error {
 				path, st.Uid, uid, uid, dir)
 		case perm&need != need:
 			return fmt.Errorf("%s has mode %04o and its owner may not read and write it; chmod u+rwX %s", path, perm, path)
-		case e.IsDir() && path != dir && !inside && perm&0o077 != 0:
+		case isTopSubdirectory && perm&0o077 != 0:
 			return fmt.Errorf("%s has mode %04o, so others may read what is stored; chmod go-rwx %s", path, perm, path)
 		case !inside && perm&0o022 != 0:
 			return fmt.Errorf("%s has mode %04o, so others may write to it; check who did, then chmod go-w %s", path, perm, path)

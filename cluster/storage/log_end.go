@@ -131,7 +131,8 @@ func (c *Contents) replayLog(dir string) (*Replay, error) {
 			}
 			_, err = scanSegment(b, info, func(l *raft.Log) error {
 				// Skip entries that the snapshot covers, and those truncated from a sealed segment.
-				if l.Index <= r.End.Index || !info.SealTime.IsZero() && l.Index > info.MaxIndex {
+				isTruncated := !info.SealTime.IsZero() && l.Index > info.MaxIndex
+				if l.Index <= r.End.Index || isTruncated {
 					return nil
 				}
 				r.End = (LogPosition{l.Term, l.Index})

@@ -117,8 +117,9 @@ const (
 // forEachGroup calls f with all entries in order, one batch at a time.
 func (m *memoryLog) forEachGroup(f func([]*raft.Log) error) error {
 	for at := 0; at < len(m.entries); {
-		bytes, to := int64(0), at
-		for to < len(m.entries) && to-at < maxGroupEntries && (to == at || bytes < maxGroupBytes) {
+		bytes := int64(0)
+		to := at
+		for to < len(m.entries) && groupHasRoom(to-at, bytes) {
 			bytes += entryBytes(m.entries[to])
 			to++
 		}
@@ -128,6 +129,11 @@ func (m *memoryLog) forEachGroup(f func([]*raft.Log) error) error {
 		at = to
 	}
 	return nil
+}
+
+// groupHasRoom reports whether a batch of the given size can take another entry.
+func groupHasRoom(entries int, bytes int64) bool {
+	return entries < maxGroupEntries && (entries == 0 || bytes < maxGroupBytes)
 }
 
 // entryBytes returns the approximate size of an entry in the log.

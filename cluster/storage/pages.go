@@ -53,7 +53,9 @@ func checkPages(b []byte, kv func(bucket string, key, value []byte) error) (err 
 	}
 	w := pageWalk{b: b, kv: kv, used: map[uint64]bool{}}
 	w.size = uint64(binary.LittleEndian.Uint32(b[pageHeader+8:]))
-	if w.size < 1024 || w.size > 1<<16 || w.size&(w.size-1) != 0 || uint64(len(b)) < 4*w.size {
+	isInRange := w.size >= 1024 && w.size <= 1<<16
+	isPowerOfTwo := w.size&(w.size-1) == 0
+	if !isInRange || !isPowerOfTwo || uint64(len(b)) < 4*w.size {
 		return fmt.Errorf("page 0 has an impossible page size (%d)", w.size)
 	}
 

@@ -95,10 +95,11 @@ func scanSegment(b []byte, info types.SegmentInfo, visit func(*raft.Log) error) 
 // checkEnd verifies that a sealed segment ends where lockfs.db says it does.
 func (s *segmentScan) checkEnd(info types.SegmentInfo) error {
 	sealed := !info.SealTime.IsZero()
+	expectsIndex := sealed && info.IndexStart != 0
 	switch {
 	case sealed && s.last < info.MaxIndex:
 		return fmt.Errorf("it ends with entry %d and should have entries up to %d", s.last, info.MaxIndex)
-	case sealed && info.IndexStart != 0 && (s.torn || s.indexStart != info.IndexStart):
+	case expectsIndex && (s.torn || s.indexStart != info.IndexStart):
 		return fmt.Errorf("it is full but its index is not where it should be")
 	}
 	return nil

@@ -163,7 +163,7 @@ func (c *Contents) readStore(path string) error {
 	case id.Format > state.NewestLevel:
 		return &versionError{fmt.Sprintf("%s is of format %d and this program knows formats up to %d only: run the version of lockfs "+
 			"that wrote it, or a newer one", path, id.Format, state.NewestLevel)}
-	case id.Format < 1 || id.Cluster == "" && (id.Founded || id.Joined) || id.Host == "":
+	case !id.isComplete():
 		return fmt.Errorf("%s is damaged: it has no identity", path)
 	}
 	return nil
@@ -217,7 +217,13 @@ func (c *Contents) readLog(dir string) error {
 }
 
 // ignoreLog treats the log on disk as empty.
-func (c *Contents) ignoreLog() { c.first, c.Last, c.lastTerm, c.entries, c.bytes = 0, 0, 0, 0, 0 }
+func (c *Contents) ignoreLog() {
+	c.first = 0
+	c.Last = 0
+	c.lastTerm = 0
+	c.entries = 0
+	c.bytes = 0
+}
 
 // wasInstalled reports whether the latest snapshot came from the leader or a restore, and so
 // replaced this host's log.
@@ -345,6 +351,7 @@ func (c *Contents) checkContinuity() error {
 	if c.Snapshot != nil {
 		snap = c.Snapshot.Index
 	}
+	logStartsInSnapshot := c.first != 0 && c.first <= snap
 	switch {
 	case !c.Identity.Founded && !c.Identity.Joined:
 		if c.Snapshot != nil || c.Last > 1 {
@@ -356,14 +363,13 @@ func (c *Contents) checkContinuity() error {
 		return fmt.Errorf("%s has no entries and there is no snapshot: what was stored is gone", logName)
 	case c.first > snap+1:
 		return fmt.Errorf("a snapshot is missing: the log starts at entry %d, but the latest snapshot ends at entry %d", c.first, snap)
-	case c.wasInstalled() && c.first != 0 && c.first <= snap && c.snapTerm != c.Snapshot.Term:
+	case c.wasInstalled() && logStartsInSnapshot && c.snapTerm != c.Snapshot.Term:
 		c.Obsolete = true
 	case c.first != 0 && c.Last < snap:
 		return fmt.Errorf("the end of the log is missing: it ends at entry %d, but the snapshot ends at entry %d", c.Last, snap)
 	}
 
-	if term, ok := c.values[bucketRaft+"/"+keyCurrentTerm]; c.lastTerm > 0 && c.Identity.Founded &&
-		(!ok || len(term) != 8 || binary.LittleEndian.Uint64(term) < c.lastTerm) {
+	if c.lastTerm > 0 && c.Identity.Founded && !c.hasReachedTerm(c.lastTerm) {
 		return fmt.Errorf("%s is older than the log: it does not know term %d", storeName, c.lastTerm)
 	}
 	if c.cleanStop != nil && (c.cleanStop.Index != c.Last && c.first != 0) {
@@ -371,4 +377,10 @@ func (c *Contents) checkContinuity() error {
 			c.Last, c.cleanStop.Index)
 	}
 	return nil
+}
+
+// hasReachedTerm reports whether lockfs.db records the given term or a later one.
+func (c *Contents) hasReachedTerm(term uint64) bool {
+	stored, ok := c.values[bucketRaft+"/"+keyCurrentTerm]
+	return ok && len(stored) == 8 && binary.LittleEndian.Uint64(stored) >= term
 }
