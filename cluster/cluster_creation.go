@@ -72,10 +72,12 @@ func (cr *creator) deferCreation(req *clusterpb.AdmitRequest) bool {
 	c := &cr.creation
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.isClaiming && cr.id() < req.Host || cr.Identity().Cluster != "" {
+	hasBetterClaim := c.isClaiming && cr.id() < req.Host
+	if hasBetterClaim || cr.Identity().Cluster != "" {
 		return false
 	}
-	c.claimant, c.expiresAt = printable(req.Name)+" at "+printable(req.Address), time.Now().Add(deferPeriod)
+	c.claimant = printable(req.Name) + " at " + printable(req.Address)
+	c.expiresAt = time.Now().Add(deferPeriod)
 	return true
 }
 

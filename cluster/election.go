@@ -99,7 +99,9 @@ func (e *elector) watchLeader() {
 		}
 		next.Reset(again)
 		if !missed || !e.mayCampaign() {
-			missing, pause, retry = time.Time{}, 0, 0
+			missing = time.Time{}
+			pause = 0
+			retry = 0
 			continue
 		}
 
@@ -130,9 +132,11 @@ func (e *elector) watchLeader() {
 			missing = time.Now()
 		}
 
+		if isStillMissing, _ := e.isLeaderMissing(); !isStillMissing {
+			continue
+		}
 		// If another voter is the better candidate, give it one leaderTimeout to win first.
-		if missed, _ = e.isLeaderMissing(); !missed ||
-			!isCandidate && time.Since(missing) < e.config.leaderTimeout {
+		if !isCandidate && time.Since(missing) < e.config.leaderTimeout {
 			continue
 		}
 
@@ -140,7 +144,8 @@ func (e *elector) watchLeader() {
 		if pause > 0 {
 			retry = min(max(2*retry, minElectionBackoff), e.config.leaderTimeout)
 		}
-		started, pause = time.Now(), max(2*pause, e.config.leaderTimeout)
+		started = time.Now()
+		pause = max(2*pause, e.config.leaderTimeout)
 	}
 }
 
@@ -149,8 +154,11 @@ func (e *elector) watchLeader() {
 // same failure and step down.
 func (e *elector) mayCampaign() bool {
 	voters := e.roster.voters()
-	return slices.Contains(voters, raft.ServerID(e.id())) && !e.IsMoveUnconfirmed() && e.Err() == nil &&
-		(len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout))
+	isVoter := slices.Contains(voters, raft.ServerID(e.id()))
+	if !isVoter || e.IsMoveUnconfirmed() || e.Err() != nil {
+		return false
+	}
+	return len(voters) == 1 || !e.replica.raft.IsLogFailing(failedLogFactor*e.config.leaderTimeout)
 }
 
 // failedLogFactor is how long a host refrains from campaigning after a failed log append, in
@@ -170,8 +178,7 @@ func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 	}
 
 	contact := e.replica.raft.LastContact()
-	if s, l := e.lastLeaderStop.Load(), e.replica.leader(); s != nil &&
-		(s.leader == l || l == raftadapter.Leader{}) && !contact.After(s.at) {
+	if e.hasLeaderStoppedSince(contact) {
 		return true, soon
 	}
 
@@ -182,6 +189,17 @@ func (e *elector) isLeaderMissing() (missed bool, again time.Duration) {
 		return false, left
 	}
 	return true, soon
+}
+
+// hasLeaderStoppedSince reports whether this host has seen its leader's daemon exit since the given
+// contact, and knows of no other leader.
+func (e *elector) hasLeaderStoppedSince(contact time.Time) bool {
+	stop := e.lastLeaderStop.Load()
+	leader := e.replica.leader()
+	if stop == nil || contact.After(stop.at) {
+		return false
+	}
+	return leader == stop.leader || leader == raftadapter.Leader{}
 }
 
 // candidate is a voter that has lost contact with the leader, and so could campaign.
@@ -200,9 +218,13 @@ func (c candidate) outranks(o candidate) bool {
 // whether the voters without a leader form a majority, and whether this host is the best candidate
 // among them. The poll also prompts any better candidate to consider starting an election.
 func (e *elector) pollVoters() (majority, isCandidate bool) {
-	self, voters, oldLeader := candidate{e.id(), e.replica.logEnd()}, e.roster.voters(), e.replica.leader().ID
+	self := candidate{e.id(), e.replica.logEnd()}
+	voters := e.roster.voters()
+	oldLeader := e.replica.leader().ID
 	answers := make(chan *candidate, len(voters))
-	asked, missing, needed := 0, 1, len(voters)/2+1
+	asked := 0
+	missing := 1
+	needed := len(voters)/2 + 1
 	for _, id := range voters {
 		switch {
 		case string(id) == self.id:

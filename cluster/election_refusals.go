@@ -20,13 +20,17 @@ type refusalCounter struct {
 func (t *refusalCounter) start(term uint64, voters []raft.ServerID, oldLeader raft.ServerID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	others, needed := -1, len(voters)/2
+	others := -1
+	needed := len(voters) / 2
 	for _, id := range voters {
 		if id != oldLeader {
 			others++
 		}
 	}
-	t.term, t.oldLeader, t.refusalsLeft, t.lost = term, oldLeader, others-needed, false
+	t.term = term
+	t.oldLeader = oldLeader
+	t.refusalsLeft = others - needed
+	t.lost = false
 }
 
 // addRefusal records that a voter refused to vote for this host. It returns true if this is the

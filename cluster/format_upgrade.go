@@ -154,7 +154,7 @@ func (u *upgrader) raiseLevel(ctx context.Context, now bool) error {
 	switch {
 	case f.Obstacle != "":
 		return f.blockerError()
-	case f.Next == 0 || f.Wait > 0 && !now:
+	case f.Next == 0 || (f.Wait > 0 && !now):
 		return nil
 	}
 

@@ -7,6 +7,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // HostStatus describes a host of the cluster, as this host knows it.
@@ -44,24 +45,55 @@ const (
 
 // Hosts lists the hosts of the cluster, ordered by name. It must not be called before Start.
 func (n *Node) Hosts() []HostStatus {
-	census, leader, view := n.roster.takeCensus(), n.replica.leader(), n.replica.viewWithHosts()
+	census := n.roster.takeCensus()
+	leader := n.replica.leader()
+	view := n.replica.viewWithHosts()
+	all := n.roster.hostsWithRoles(view, leader.ID)
+
+	var list []HostStatus
+	full := n.FullDisks()
+	for id, h := range all {
+		h.State = census.hostState(id)
+		h.DiskFull = slices.Contains(full, h.Name)
+		h.Vote, h.Zone = census.votePreferenceOf(id)
+		h.Fence = census.members[id].Fence
+		h.Secrets = census.members[id].Secrets
+		if id == n.id() {
+			h.Fence = n.ownFence()
+			h.Secrets = n.config.Secrets
+		}
+		h.Vote = cmp.Or(h.Vote, VoteIfNeeded)
+		h.Witness = census.isWitness(id)
+		s, _ := census.view.Session(census.sessions[h.Name])
+		h.Session = s.ID
+		h.Renewed = s.Renewed
+		list = append(list, h)
+	}
+
+	slices.SortFunc(list, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
+	return list
+}
+
+// hostsWithRoles merges the hosts in view with those in the Raft configuration, keyed by ID.
+func (r *roster) hostsWithRoles(view *state.View, leader raft.ServerID) map[string]HostStatus {
 	all := map[string]HostStatus{}
 	for h := range view.Hosts() {
 		s := HostStatus{ID: h.ID, Name: h.Name, Address: h.Address, Version: h.Version, Durable: h.Durable, Transient: h.Transient}
 		if view.HasRelays() {
-			s.Role, s.Relayed = "nonvoter", true
+			s.Role = "nonvoter"
+			s.Relayed = true
 		}
 		all[h.ID] = s
 	}
 
-	for _, s := range n.roster.book.Configured() {
+	for _, s := range r.book.Configured() {
 		h, listed := all[string(s.ID)]
 		if !listed {
 			h = HostStatus{ID: string(s.ID), Address: string(s.Address)}
 		}
 		h.Relayed = false
 		switch {
-		case s.ID == leader.ID:
+		case s.ID == leader:
 			h.Role = "leader"
 		case s.Suffrage == raft.Voter:
 			h.Role = "voter"
@@ -70,24 +102,7 @@ func (n *Node) Hosts() []HostStatus {
 		}
 		all[h.ID] = h
 	}
-
-	var list []HostStatus
-	full := n.FullDisks()
-	for id, h := range all {
-		h.State, h.DiskFull = census.hostState(id), slices.Contains(full, h.Name)
-		h.Vote, h.Zone = census.votePreferenceOf(id)
-		h.Fence, h.Secrets = census.members[id].Fence, census.members[id].Secrets
-		if id == n.id() {
-			h.Fence, h.Secrets = n.ownFence(), n.config.Secrets
-		}
-		h.Vote, h.Witness = cmp.Or(h.Vote, VoteIfNeeded), census.isWitness(id)
-		s, _ := census.view.Session(census.sessions[h.Name])
-		h.Session, h.Renewed = s.ID, s.Renewed
-		list = append(list, h)
-	}
-
-	slices.SortFunc(list, func(a, b HostStatus) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID)) })
-	return list
+	return all
 }
 
 // DiscoveredHosts lists the other hosts that gossip has found, whether members or not, as "NAME

@@ -141,7 +141,7 @@ func (m *membership) checkReadableLevel(req *clusterpb.AdmitRequest) *clusterpb.
 // name belongs to a disposable host (Config.Transient) that has no session, checkAdmissible may
 // remove that host to free the name.
 func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRequest) *clusterpb.Error {
-	if m.isRemoved(req.Host) || req.Cluster != "" && !m.roster.isMember(req.Host) && !m.mayRejoin(req) {
+	if m.isBarred(req) {
 		// If this host has been deposed, a newer leader may have admitted the requesting host. The
 		// refusal is permanent, so verify leadership first.
 		if err := m.replica.raft.VerifyLeader(); err != nil {
@@ -167,6 +167,15 @@ func (m *membership) checkAdmissible(ctx context.Context, req *clusterpb.AdmitRe
 	return nil
 }
 
+// isBarred reports whether the requesting host is a former member that may not come back.
+func (m *membership) isBarred(req *clusterpb.AdmitRequest) bool {
+	if m.isRemoved(req.Host) {
+		return true
+	}
+	isFormerMember := req.Cluster != "" && !m.roster.isMember(req.Host)
+	return isFormerMember && !m.mayRejoin(req)
+}
+
 // describeTakenName returns the error message for a name that belongs to the host at address.
 func describeTakenName(name, address string) string {
 	return fmt.Sprintf("the name %s is taken by another host, at %s: give this one another name with --name, or, if "+
@@ -183,17 +192,21 @@ const (
 // checkHostName returns an error unless name is safe to use in file names, listings and command
 // lines.
 func checkHostName(name string) error {
-	isValid := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
-			strings.ContainsRune("-_.", r)
-	}
-	if name == "" || len(name) > maxHostName || strings.HasPrefix(name, ".") ||
-		strings.HasPrefix(name, "-") ||
-		strings.IndexFunc(name, func(r rune) bool { return !isValid(r) }) >= 0 {
+	hasValidLength := name != "" && len(name) <= maxHostName
+	hasValidStart := !strings.HasPrefix(name, ".") && !strings.HasPrefix(name, "-")
+	if !hasValidLength || !hasValidStart || strings.ContainsFunc(name, isForbiddenInHostName) {
 		return fmt.Errorf("%q is not a host name: expected 1 to %d letters, digits, - _ and dots, not beginning with - or a dot",
 			name[:min(len(name), maxHostName)], maxHostName)
 	}
 	return nil
+}
+
+func isForbiddenInHostName(r rune) bool {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return false
+	}
+	return !strings.ContainsRune("-_.", r)
 }
 
 // checkAdmitRequest returns an error if a request is malformed.
@@ -209,8 +222,8 @@ func checkAdmitRequest(req *clusterpb.AdmitRequest) error {
 			return err
 		}
 	}
-	if req.Host == "" || len(req.Host) > maxHostID || len(req.Version) > maxVersion ||
-		printable(req.Version) != req.Version {
+	hasValidID := req.Host != "" && len(req.Host) <= maxHostID
+	if !hasValidID || len(req.Version) > maxVersion || printable(req.Version) != req.Version {
 		return errors.New("its id or version is malformed")
 	}
 	return nil

@@ -156,10 +156,13 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 
 		if len(targets) > 0 {
 			address := targets[0]
-			if targets = targets[1:]; asked[address] {
+			targets = targets[1:]
+			if asked[address] {
 				continue
 			}
-			asked[address], pending, lastRequest = true, pending+1, time.Now()
+			asked[address] = true
+			pending++
+			lastRequest = time.Now()
 			requests.Go(func() {
 				answer, err := an.sendAdmitRequest(ctx, address, cluster, req)
 				select {
@@ -172,11 +175,14 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 		select {
 		case o := <-outcomes:
 			pending--
-			if o.err != nil && an.stopIfRefused(o) {
-				return false
-			} else if o.err == nil && o.response.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER {
+			switch {
+			case o.err != nil:
+				if an.stopIfRefused(o) {
+					return false
+				}
+			case o.response.GetError().GetKind() != clusterpb.ErrorKind_NOT_LEADER:
 				return an.handleAdmitResponse(o.response)
-			} else if o.err == nil {
+			default:
 				followers = append(followers, o.address)
 			}
 			if leader := o.response.GetLeader(); raftadapter.CheckAddress(leader) == nil {
@@ -187,13 +193,18 @@ func (an *announcer) requestAdmission(ctx context.Context) bool {
 			// But it may also be busy admitting many other hosts. So unless the announcement is
 			// urgent, retry only once per leaderTimeout, and with a single host.
 			isUrgent := an.isAnnouncementUrgent()
-			if len(targets) > 0 || !isUrgent && time.Since(lastRequest) < an.config.leaderTimeout {
+			if len(targets) > 0 {
+				continue
+			}
+			if !isUrgent && time.Since(lastRequest) < an.config.leaderTimeout {
 				continue
 			}
 			for _, address := range followers {
 				delete(asked, address)
 			}
-			if targets, followers = followers, nil; !isUrgent {
+			targets = followers
+			followers = nil
+			if !isUrgent {
 				_, known := an.admissionTargets() // gossip may have found more hosts
 				known = slices.DeleteFunc(known, func(address string) bool { return asked[address] })
 				targets = known[:min(len(known), 1)]

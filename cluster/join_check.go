@@ -24,13 +24,14 @@ type Peer struct {
 // that have Config.Transient set, because they may disappear at any time. It must not be called
 // before Start.
 func (n *Node) Peers() []Peer {
-	peers, census := []Peer{{Address: n.roster.book.Own}}, n.roster.takeCensus()
+	peers := []Peer{{Address: n.roster.book.Own}}
+	census := n.roster.takeCensus()
 	if n.roster.gossip != nil {
 		peers[0].Gossip = n.roster.gossip.Addr()
 	}
 	for h := range n.replica.view().Hosts() {
-		if h.ID != n.id() && h.Gossip != "" && !h.Transient && len(peers) < maxTargets &&
-			census.hostState(h.ID) == StateAlive {
+		isEligible := h.ID != n.id() && h.Gossip != "" && !h.Transient
+		if isEligible && len(peers) < maxTargets && census.hostState(h.ID) == StateAlive {
 			peers = append(peers, Peer{h.Address, h.Gossip})
 		}
 	}
@@ -72,7 +73,8 @@ func CheckJoin(ctx context.Context, config Config, self ReturningHost, peers []P
 
 	var alive, gossipAddresses []string
 	for _, h := range members.Hosts {
-		if h.State == string(StateAlive) && h.Host != id && !h.Transient && len(alive) < maxTargets {
+		isEligible := h.State == string(StateAlive) && h.Host != id && !h.Transient
+		if isEligible && len(alive) < maxTargets {
 			alive = append(alive, h.Address)
 		}
 	}

@@ -88,7 +88,10 @@ func (r *roster) confirmCopy(address string) bool {
 	defer c.Close()
 
 	s, err := clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
-	return err == nil && s.Cluster == r.Identity().Cluster && s.LeaderHost != "" && s.LeaderHost != r.id()
+	if err != nil || s.Cluster != r.Identity().Cluster {
+		return false
+	}
+	return s.LeaderHost != "" && s.LeaderHost != r.id()
 }
 
 // foreignCallerLifetime is how long JoinError keeps reporting a connection attempt from another

@@ -70,7 +70,9 @@ func (u *uplink) linkToLeaders() {
 
 		leader := u.replica.leader()
 		if leader != was {
-			was, pause, failing = leader, 0, time.Time{}
+			was = leader
+			pause = 0
+			failing = time.Time{}
 		}
 		var retry <-chan time.Time
 		if leader.ID != "" && string(leader.ID) != u.id() {
@@ -88,7 +90,8 @@ func (u *uplink) linkToLeaders() {
 
 			switch {
 			case worked:
-				pause, failing = 0, time.Time{}
+				pause = 0
+				failing = time.Time{}
 			case failing.IsZero():
 				failing = time.Now()
 			case time.Since(failing) > linkWarnAfter && !replication.IsNotLeader(err):

@@ -76,7 +76,9 @@ func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_Fo
 		return err
 	}
 
-	c.Expirer, c.Index, c.Level = r.expirer, r.leaderIndex, func() uint32 { return r.view().Level() }
+	c.Expirer = r.expirer
+	c.Index = r.leaderIndex
+	c.Level = func() uint32 { return r.view().Level() }
 	f := replication.NewFollowerStream(stream, full, c)
 	ended := make(chan error, 2)
 	r.goroutines.Go(func() { ended <- f.Receive(over) })

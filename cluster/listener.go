@@ -88,7 +88,9 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 
 	var ip net.IP
 	if host, _, err := net.SplitHostPort(c.Gossip); err == nil {
-		if own := net.ParseIP(host); c.Advertise != "" || host == "" || own != nil && own.IsUnspecified() {
+		own := net.ParseIP(host)
+		isWildcard := host == "" || (own != nil && own.IsUnspecified())
+		if c.Advertise != "" || isWildcard {
 			ip = l.ip
 		}
 	}

@@ -102,7 +102,9 @@ func (n *Node) FailureTolerance() int {
 	if !n.replica.contactLostAt().IsZero() {
 		return 0
 	}
-	census, voters, alive := n.roster.takeCensus(), n.roster.voters(), 0
+	census := n.roster.takeCensus()
+	voters := n.roster.voters()
+	alive := 0
 	for _, id := range voters {
 		if census.hostState(string(id)) == StateAlive {
 			alive++

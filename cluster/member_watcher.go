@@ -116,7 +116,8 @@ func (w *memberWatcher) updatePeers(others []gossip.Member) {
 	var peers []string
 	for _, durable := range []bool{true, false} { // the voters come first
 		for h := range view.Hosts() {
-			if h.Durable == durable && h.ID != w.id() && h.Gossip != "" && len(peers) < maxPeers {
+			isEligible := h.Durable == durable && h.ID != w.id() && h.Gossip != ""
+			if isEligible && len(peers) < maxPeers {
 				peers = append(peers, h.Gossip)
 			}
 		}

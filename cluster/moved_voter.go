@@ -16,9 +16,12 @@ const MovedAlways = "always"
 // mayBeClone reports whether both this host's machine UUID and its address have changed since it
 // last ran, without an operator confirming the move.
 func (n *Node) mayBeClone() bool {
-	c, was := n.config, n.Identity()
-	hasMoved := c.Machine != "" && was.Machine != "" && c.Machine != was.Machine && n.roster.book.Own != was.Address
-	return hasMoved && c.Handover == nil && c.Moved != MovedAlways && c.Moved != c.Machine
+	c := n.config
+	was := n.Identity()
+	hasNewMachine := c.Machine != "" && was.Machine != "" && c.Machine != was.Machine
+	hasMoved := hasNewMachine && n.roster.book.Own != was.Address
+	isConfirmed := c.Moved == MovedAlways || c.Moved == c.Machine
+	return hasMoved && c.Handover == nil && !isConfirmed
 }
 
 // reviewMove decides whether a host that seems to have moved to another machine may take part in

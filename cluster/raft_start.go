@@ -29,19 +29,7 @@ const (
 
 func (n *Node) startRaft() error {
 	r := n.replica
-	c := raft.DefaultConfig()
-	c.LocalID = raft.ServerID(n.id())
-	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = n.config.raftTimeout, n.config.raftTimeout, n.config.leaderTimeout
-	c.CommitTimeout = raftadapter.CommitTimeout
-	c.BatchApplyCh = true
-	c.TrailingLogs = n.config.limits.TrailingEntries
-	// Disable raft's automatic snapshots; takeSnapshots decides when to take one.
-	c.SnapshotThreshold, c.SnapshotInterval = 1<<62, 24*time.Hour
-	c.NoSnapshotRestoreOnStart = true // Node.Start has already restored it
-	c.ShutdownOnRemove = false
-	c.NoLegacyTelemetry = true
-	c.NotifyCh = n.leadershipManager.leaderCh
-	c.Logger = n.libraryLogger("raft")
+	c := n.newRaftConfig()
 
 	r.trans = raftadapter.NewTransport(raftadapter.TransportConfig{
 		Port: n.roster.port, Book: n.roster.book, Timeout: raftadapter.TransportTimeout,
@@ -67,7 +55,28 @@ func (n *Node) startRaft() error {
 	if err != nil {
 		return err
 	}
-	r.raft, r.relayedLog = started, started.RelayedLog()
+	r.raft = started
+	r.relayedLog = started.RelayedLog()
 	r.hints.SetRaft(started.Raft)
 	return nil
+}
+
+func (n *Node) newRaftConfig() *raft.Config {
+	c := raft.DefaultConfig()
+	c.LocalID = raft.ServerID(n.id())
+	c.HeartbeatTimeout = n.config.raftTimeout
+	c.ElectionTimeout = n.config.raftTimeout
+	c.LeaderLeaseTimeout = n.config.leaderTimeout
+	c.CommitTimeout = raftadapter.CommitTimeout
+	c.BatchApplyCh = true
+	c.TrailingLogs = n.config.limits.TrailingEntries
+	// Disable raft's automatic snapshots; takeSnapshots decides when to take one.
+	c.SnapshotThreshold = 1 << 62
+	c.SnapshotInterval = 24 * time.Hour
+	c.NoSnapshotRestoreOnStart = true // Node.Start has already restored it
+	c.ShutdownOnRemove = false
+	c.NoLegacyTelemetry = true
+	c.NotifyCh = n.leadershipManager.leaderCh
+	c.Logger = n.libraryLogger("raft")
+	return c
 }

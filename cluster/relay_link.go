@@ -80,7 +80,8 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 		var ids []string
 		for _, p := range next {
 			if raftadapter.CheckAddress(p.Address) == nil {
-				peers[p.Host], ids = p, append(ids, p.Host)
+				peers[p.Host] = p
+				ids = append(ids, p.Host)
 			}
 		}
 		search.Add(ids)
@@ -103,7 +104,8 @@ func (u *uplink) followNextRelay(lastRelay string, lastLink time.Time) (id strin
 		// breaks, that usually means that the old leader is dead and an election is under way.
 		// Waiting for the dead host to time out would take longer than the election, and could let
 		// a short session expire.
-		if errors.Is(err, errReferred) && len(next) == 0 && lastRelay != "" && time.Since(lastLink) < u.config.leaderTimeout {
+		isLeaderless := errors.Is(err, errReferred) && len(next) == 0
+		if isLeaderless && lastRelay != "" && time.Since(lastLink) < u.config.leaderTimeout {
 			search.DropFallbacks()
 		}
 	}

@@ -73,7 +73,10 @@ func (p *placement) roots() []*clusterpb.Peer {
 // hosts outside the Raft configuration, and gossip may not work, for example because the gossip key
 // has changed.
 func (p *placement) saveRoots() {
-	if !p.replica.view().HasRelays() || p.isAhead(p.admission.Load()) && !p.isRelayed() {
+	if !p.replica.view().HasRelays() {
+		return
+	}
+	if p.isAhead(p.admission.Load()) && !p.isRelayed() {
 		return
 	}
 	var addresses []string

@@ -53,12 +53,20 @@ func (s *relayService) receiveEntries(stream clusterpb.Cluster_RelayServer) erro
 	err := s.replica.serveFollower(stream.Context(), stream, s.relayState.stop, accepted, replication.FollowerStreamConfig{
 		Propose: s.proposeRelayed,
 		Read:    func(_ uint64, done replication.ReadDone) { s.replica.findReadIndex(done) },
-		IsFull:  func() bool { return s.space.leaderFull.Load() || s.replica.isLeading() && s.space.check() != nil },
+		IsFull:  s.isLeaderFull,
 	})
 	if errors.Is(err, replication.ErrNotLeading) {
 		return errRelayStopping
 	}
 	return err
+}
+
+// isLeaderFull reports whether the leader's disk is full. The leader may be this host.
+func (s *relayService) isLeaderFull() bool {
+	if s.space.leaderFull.Load() {
+		return true
+	}
+	return s.replica.isLeading() && s.space.check() != nil
 }
 
 // proposeRelayed proposes an entry that a follower sent to this relay.

@@ -43,11 +43,14 @@ func (r *relayState) noteCommit() {
 func (r *relayState) setUpstream(route *relay.Route) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if was := r.upstream; was == nil || route == nil || was.HasContact != route.HasContact ||
-		!slices.Equal(was.Path, route.Path) {
+	if r.upstream == nil || route == nil || !isSameRoute(r.upstream, route) {
 		r.upstream = route
 		r.signalNewRoute()
 	}
+}
+
+func isSameRoute(a, b *relay.Route) bool {
+	return a.HasContact == b.HasContact && slices.Equal(a.Path, b.Path)
 }
 
 // setLeader records the leader's name, and notifies the followers if it has changed.

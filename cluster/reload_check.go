@@ -29,22 +29,14 @@ type RunningHost struct {
 // The gossip key is not compared with that of other hosts, because operators change it one host at
 // a time, and no locks are lost if it is wrong.
 func CheckReload(ctx context.Context, config Config, running RunningHost, view *state.View) error {
-	c, id := config.withDefaults(), running.ID
+	c := config.withDefaults()
+	id := running.ID
 	if err := c.checkClusterID(running.Cluster); err != nil {
 		return err
 	}
 
-	// storage.Lock checks the permissions before it tries the lock that the running daemon holds,
-	// so ErrInUse means success. ErrNotExist is harmless too, since the daemon may delete a file
-	// meanwhile.
-	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
-	case err == nil:
-		dir.Release()
-	case !errors.Is(err, ErrInUse) && !errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
-	}
-	if err := storage.VerifyInUse(c.Dir, view); err != nil {
-		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
+	if err := c.checkDirectoryForReload(view); err != nil {
+		return err
 	}
 
 	if h, taken := view.HostByName(c.Name); taken && h.ID != id {
@@ -71,7 +63,8 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 		}
 	}
 
-	if isNew && c.Advertise != "" && len(others) > 0 && !listensAt(c.Bind, own) {
+	advertisesNewAddress := isNew && c.Advertise != ""
+	if advertisesNewAddress && len(others) > 0 && !listensAt(c.Bind, own) {
 		return &kindError{ErrRefused, fmt.Sprintf("--advertise %s: this host does not listen there (--bind %s), so a reload "+
 			"cannot tell whether the address leads to it; if it does, restart the daemon", address, c.Bind)}
 	}
@@ -91,12 +84,33 @@ func CheckReload(ctx context.Context, config Config, running RunningHost, view *
 	defer port.Close()
 	others = others[:min(len(others), maxTargets)]
 	err = checkCredentials(ctx, port, others, c.Secrets != running.Secrets)
-	if err != nil || !isNew || own.Port == 0 || own.IP == nil || own.IP.IsUnspecified() {
+	if err != nil {
 		return err
+	}
+	isWildcard := own.Port == 0 || own.IP == nil || own.IP.IsUnspecified()
+	if !isNew || isWildcard {
+		return nil
 	}
 
 	if err := checkReachable(ctx, port, others, own); err != nil {
 		return &kindError{ErrRefused, fmt.Sprintf("%s %s: %v; open the firewall for it", flag, address, err)}
+	}
+	return nil
+}
+
+// checkDirectoryForReload returns an error if a new daemon could not open the data directory.
+func (c Config) checkDirectoryForReload(view *state.View) error {
+	// storage.Lock checks the permissions before it tries the lock that the running daemon holds,
+	// so ErrInUse means success. ErrNotExist is harmless too, since the daemon may delete a file
+	// meanwhile.
+	switch dir, err := storage.Lock(c.Dir, storage.LockOptions{}); {
+	case err == nil:
+		dir.Release()
+	case !errors.Is(err, ErrInUse) && !errors.Is(err, os.ErrNotExist):
+		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
+	}
+	if err := storage.VerifyInUse(c.Dir, view); err != nil {
+		return fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
 	}
 	return nil
 }

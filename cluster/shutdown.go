@@ -131,7 +131,9 @@ func (n *Node) lingerForQuorum() {
 // isNeededForQuorum reports whether the other voters that still have a session need this host's
 // vote to form a majority. It also reports whether any other host has a session.
 func (n *Node) isNeededForQuorum() (needed, othersHaveSessions bool) {
-	voters, withSession, isVoter := 0, 0, false
+	voters := 0
+	withSession := 0
+	isVoter := false
 	for _, s := range n.roster.book.Configured() {
 		has := string(s.ID) != n.id() && n.roster.hasSession(string(s.ID))
 		if s.Suffrage == raft.Voter {

@@ -26,7 +26,8 @@ func (c Config) rootCount() int { return c.Voters + max(c.Spares, 0) }
 func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, next []memberInfo) {
 	countZones(hosts)
 	var worst memberInfo
-	roots, isReplaceable := 0, false
+	roots := 0
+	isReplaceable := false
 	for _, h := range hosts {
 		if h.isRelayed {
 			if h.isAlive {
@@ -38,7 +39,9 @@ func chooseSpares(hosts []memberInfo, rootCount int) (surplus raft.ServerID, nex
 		if !h.isVoter && (worst.id == "" || isWorse(h, worst)) {
 			worst = h
 		}
-		isReplaceable = isReplaceable || !h.isVoter && h.isGone
+		if !h.isVoter && h.isGone {
+			isReplaceable = true
+		}
 	}
 
 	if roots > rootCount {

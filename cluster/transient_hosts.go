@@ -80,7 +80,10 @@ func (r *absenceReviewer) review() (again bool) {
 func (m *membership) removeIfAbsentLocked(id string) (isRemoved bool, err error) {
 	view := m.replica.view()
 	h, _ := view.Host(id)
-	if !h.Transient || id == m.id() || hasSession(view, h.Name) || view.HasReclaimableLocks(h.Name) {
+	if !h.Transient || id == m.id() {
+		return false, nil
+	}
+	if hasSession(view, h.Name) || view.HasReclaimableLocks(h.Name) {
 		return false, nil
 	}
 	if err := m.removeLocked(&statepb.RemoveHost{Id: id, Absent: true}); err != nil {

@@ -84,8 +84,10 @@ func isWorse(a, b memberInfo) bool {
 	if a.isAlive != b.isAlive {
 		return !a.isAlive
 	}
-	order := compareVoterFitness(a, b)
-	return order > 0 || order == 0 && b.isSelf
+	if order := compareVoterFitness(a, b); order != 0 {
+		return order > 0
+	}
+	return b.isSelf
 }
 
 // findUnwillingVoter returns a voter whose preference is VoteNever, provided that another live
