@@ -43,7 +43,7 @@ func (f *FS) Link(_ <-chan struct{}, in *fuse.LinkIn, name string, out *fuse.Ent
 		}
 		st = fuse.ENOENT
 	}
-	f.staleCalls.Remove(in.Pid)()
+	f.staleCalls.RemoveAndRelease(in.Pid)
 	return st
 }
 

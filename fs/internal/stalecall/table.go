@@ -91,7 +91,7 @@ func (t *Table) Add(thread uint32) {
 	if thread == 0 {
 		return
 	}
-	t.Remove(thread)()
+	t.RemoveAndRelease(thread)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -172,6 +172,12 @@ func (t *Table) Remove(thread uint32) (releaseFile func()) {
 	return call.pinnedFile.Release
 }
 
+// RemoveAndRelease is like Remove, but releases the record's [PinnedFile] immediately.
+func (t *Table) RemoveAndRelease(thread uint32) {
+	releaseFile := t.Remove(thread)
+	releaseFile()
+}
+
 // SetPinnedFile stores a [PinnedFile] in the record of a thread that is retrying a system call
 // after ESTALE. It releases the thread's previous PinnedFile, if any.
 func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
@@ -193,7 +199,7 @@ func (t *Table) SetPinnedFile(thread uint32, kept *PinnedFile) {
 // [Pin] took for it.
 func (t *Table) NoteReply(thread uint32, st fuse.Status) {
 	if st != fuse.Status(syscall.ESTALE) {
-		t.Remove(thread)()
+		t.RemoveAndRelease(thread)
 	}
 }
 
@@ -218,7 +224,7 @@ func (t *Table) HoldDuringOpen(thread uint32) (opened func()) {
 		// If isOpening is clear, the OPEN itself got ESTALE, and the entry belongs to that new
 		// retry.
 		if call, _ := t.Get(thread); call.isOpening {
-			t.Remove(thread)()
+			t.RemoveAndRelease(thread)
 		}
 	}
 }
