@@ -97,12 +97,16 @@ func (c *countdown) update(r Reading) {
 //   - isDue is true if Await should poll the lease.
 //   - isOver is true if Await should stop waiting for a renewal.
 func (c *countdown) advance(now time.Duration) (wakeAt time.Duration, isDue, isOver bool) {
-	interval, tick := c.last.SessionTTL/pollDivisor, c.last.SessionTTL/fastPollDivisor
+	interval := c.last.SessionTTL / pollDivisor
+	tick := c.last.SessionTTL / fastPollDivisor
 	end := c.last.Deadline - c.lead(c.last)
 
-	if isDue = now >= c.nextPollAt; isDue {
+	isDue = now >= c.nextPollAt
+	if isDue {
 		late := now - c.nextPollAt
-		mayExtend := c.extensions == 0 && late > tick || c.extensions < maxExtensions && late > interval
+		mayExtendOnce := c.extensions == 0 && late > tick
+		mayExtendRepeatedly := c.extensions < maxExtensions && late > interval
+		mayExtend := mayExtendOnce || mayExtendRepeatedly
 		if until := now + c.extraWait(now, late); mayExtend && until > end {
 			c.extendedUntil = until
 			c.extensions++
