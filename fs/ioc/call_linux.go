@@ -227,7 +227,9 @@ func Commit(fd int, u Update) error {
 	}
 	b := make([]byte, ValueSize)
 	err := sendPieces(fd, CmdUpdate, b, encoding)
-	if v, _ := DecodeValue(b); err != nil && v.Size == 0 && v.Offset > 0 && v.Offset <= uint64(len(u.Files)) {
+	v, _ := DecodeValue(b)
+	hasFileNumber := v.Size == 0 && v.Offset > 0 && v.Offset <= uint64(len(u.Files))
+	if err != nil && hasFileNumber {
 		return &FileError{Name: u.Files[v.Offset-1].Name, Err: err}
 	}
 	return err

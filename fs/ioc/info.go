@@ -49,8 +49,8 @@ func DecodeInfo(b []byte) (Info, error) {
 		Mode: uint32(b[32]), Wanted: uint32(b[33]), View: View(b[34]), State: State(b[35]),
 		Flags: Flags(order.Uint32(b[36:])), Notices: order.Uint32(b[40:]), Valid: valid == 1,
 	}
-	if i.Mode > MaxMode || i.Wanted > MaxMode || valid > 1 ||
-		order.Uint32(b[48:]) != 0 || order.Uint64(b[56:]) != 0 {
+	isOutOfRange := i.Mode > MaxMode || i.Wanted > MaxMode || valid > 1
+	if isOutOfRange || order.Uint32(b[48:]) != 0 || order.Uint64(b[56:]) != 0 {
 		return Info{}, malformed("info of mode %d, wanted %d", i.Mode, i.Wanted)
 	}
 	var err error
@@ -65,7 +65,10 @@ func (i Info) Encode(b []byte) {
 	order.PutUint64(b[8:], i.Generation)
 	order.PutUint64(b[16:], i.Token)
 	order.PutUint64(b[24:], uint64(i.Since))
-	b[32], b[33], b[34], b[35] = byte(i.Mode), byte(i.Wanted), byte(i.View), byte(i.State)
+	b[32] = byte(i.Mode)
+	b[33] = byte(i.Wanted)
+	b[34] = byte(i.View)
+	b[35] = byte(i.State)
 	order.PutUint32(b[36:], uint32(i.Flags))
 	order.PutUint32(b[40:], i.Notices)
 	order.PutUint32(b[44:], putText(b, infoHead, i.Path))

@@ -63,7 +63,8 @@ func DecodeNotice(b []byte) (Notice, error) {
 		Token: order.Uint64(b[16:]), Time: int64(order.Uint64(b[24:])),
 		Lost: order.Uint32(b[32:]), Left: order.Uint32(b[36:]), Errno: order.Uint32(b[44:]),
 	}
-	if n.Mode > MaxMode || n.Wanted > MaxMode || n.Errno != 0 && n.Kind != Failed {
+	hasStrayErrno := n.Errno != 0 && n.Kind != Failed
+	if n.Mode > MaxMode || n.Wanted > MaxMode || hasStrayErrno {
 		return Notice{}, malformed("notice of mode %d, wanted %d", n.Mode, n.Wanted)
 	}
 	var err error

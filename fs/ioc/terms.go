@@ -80,10 +80,11 @@ func DecodeTerms(b []byte) (Terms, error) {
 		Op: TermsOp(order.Uint32(b)), Flags: Flags(order.Uint32(b[4:])), Key: order.Uint64(b[8:]), Time: time.Duration(order.Uint64(b[16:])),
 		Left: time.Duration(order.Uint64(b[24:])), SessionTTL: time.Duration(order.Uint64(b[32:])), Status: KeyStatus(order.Uint32(b[40:])),
 	}
+	isKeyWithoutTime := t.Op == SetTerms && t.Key != 0 && t.Time == 0
 	switch {
 	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
 		return Terms{}, malformed("terms with operation %d and flags %#x", t.Op, uint32(t.Flags))
-	case t.Time < 0 || t.Time > MaxTime || t.Op == SetTerms && t.Key != 0 && t.Time == 0:
+	case t.Time < 0 || t.Time > MaxTime || isKeyWithoutTime:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)
 	case t.Op == CheckKey && t.Key == 0, t.Op == ReclaimLocalHold && t.Key != 0:
 		return Terms{}, malformed("invalid key for operation %d", t.Op)

@@ -90,16 +90,24 @@ func DecodeUpdate(b []byte) (Update, error) {
 	if len(b) < updateHead {
 		return Update{}, malformed("update of %d bytes", len(b))
 	}
-	count, u := order.Uint32(b), Update{Perm: order.Uint32(b[4:])}
+	count := order.Uint32(b)
+	u := Update{Perm: order.Uint32(b[4:])}
 	for b = b[updateHead:]; len(b) >= fileUpdateHead; {
-		size, nameLen, flags := uint64(order.Uint32(b[8:])), uint64(order.Uint16(b[12:])), order.Uint16(b[14:])
+		size := uint64(order.Uint32(b[8:]))
+		nameLen := uint64(order.Uint16(b[12:]))
+		flags := order.Uint16(b[14:])
 		f := FileUpdate{Generation: order.Uint64(b), SetsValue: flags&setsValue != 0, ChecksGeneration: flags&checksGeneration != 0}
 		b = b[fileUpdateHead:]
-		if nameLen+size > uint64(len(b)) || flags&^(setsValue|checksGeneration) != 0 ||
-			size != 0 && !f.SetsValue || f.Generation != 0 && !f.ChecksGeneration {
+		isTruncated := nameLen+size > uint64(len(b))
+		hasUnknownFlags := flags&^(setsValue|checksGeneration) != 0
+		hasStrayValue := size != 0 && !f.SetsValue
+		hasStrayGeneration := f.Generation != 0 && !f.ChecksGeneration
+		if isTruncated || hasUnknownFlags || hasStrayValue || hasStrayGeneration {
 			return Update{}, malformed("file %d of an update", len(u.Files)+1)
 		}
-		f.Name, f.Value, b = string(b[:nameLen]), b[nameLen:nameLen+size], b[nameLen+size:]
+		f.Name = string(b[:nameLen])
+		f.Value = b[nameLen : nameLen+size]
+		b = b[nameLen+size:]
 		u.Files = append(u.Files, f)
 	}
 
