@@ -83,10 +83,14 @@ func (d *Buffer) Command(ino uint64) *statepb.Commit {
 // but takes the value as its new base: the version that its commit will replace.
 func (d *Buffer) Start(value []byte, generation uint64) {
 	if d.state == None && d.data == nil {
-		d.baseGeneration, d.baseHash, d.data = generation, hashValue(value), slices.Clone(value)
+		d.baseGeneration = generation
+		d.baseHash = hashValue(value)
+		d.data = slices.Clone(value)
 	}
 	if d.beforeLock {
-		d.baseGeneration, d.baseHash, d.beforeLock = generation, hashValue(value), false
+		d.baseGeneration = generation
+		d.baseHash = hashValue(value)
+		d.beforeLock = false
 	}
 }
 
@@ -180,7 +184,9 @@ func (d *Buffer) HasWriter(owner uint64) bool {
 // on, write(2), fsync(2) and close(2) fail with that error. The buffer is reset once close(2) has
 // reported the error.
 func (d *Buffer) Fail(errno syscall.Errno) syscall.Errno {
-	d.state, d.failure, d.data = Failed, errno, nil
+	d.state = Failed
+	d.failure = errno
+	d.data = nil
 	return errno
 }
 
