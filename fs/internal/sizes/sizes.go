@@ -53,7 +53,9 @@ type StaleSet struct {
 // return a node's path relative to the mount's root. The caller must close the stop channel when
 // the mount ends.
 func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
-	s.mount, s.pathOf, s.stop = mount, pathOf, stop
+	s.mount = mount
+	s.pathOf = pathOf
+	s.stop = stop
 	s.thread, err = thread.New()
 	return err
 }
@@ -150,8 +152,11 @@ func (s *StaleSet) StartRound() (done <-chan struct{}, last bool) {
 		return nil, true
 	}
 
-	nodes, round := s.due, make(chan struct{})
-	s.due, s.round, s.roundNodes = make(map[uint64]struct{}), round, nodes
+	nodes := s.due
+	round := make(chan struct{})
+	s.due = make(map[uint64]struct{})
+	s.round = round
+	s.roundNodes = nodes
 	s.updateCounts()
 	go func() {
 		if s.Gate.Enter(s.stop) {
