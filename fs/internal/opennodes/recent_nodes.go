@@ -40,7 +40,9 @@ func (r *recentNodes) add(e DeletedNode) {
 func (r *recentNodes) rotate() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.old, r.young, r.bytes = r.young, nil, 0
+	r.old = r.young
+	r.young = nil
+	r.bytes = 0
 	if r.old != nil {
 		time.AfterFunc(recentTime, r.rotate)
 	}

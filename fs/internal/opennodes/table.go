@@ -92,8 +92,12 @@ func (o *Table) countOther(ino uint64, uid uint32, by int) {
 
 // isOpenBy reports whether a user has a node open. The caller holds mu.
 func (o *Table) isOpenBy(ino uint64, uid uint32) bool {
-	c, others := o.counts[ino], o.others[ino]
-	return others.Of(uid) > 0 || uid == c.uid && int(c.descriptors()) > others.Total()
+	c := o.counts[ino]
+	others := o.others[ino]
+	if others.Of(uid) > 0 {
+		return true
+	}
+	return uid == c.uid && int(c.descriptors()) > others.Total()
 }
 
 // Remove records that a user has closed a descriptor, and reports whether it was the node's last.
