@@ -57,5 +57,8 @@ func (a *AbsentNames) AddAll(now, valid time.Duration) { a.allUntil = now + vali
 func (a *AbsentNames) Has(parent uint64, name string, now time.Duration) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return now < a.allUntil || a.expirySeconds != nil && uint32(now/time.Second) < a.expirySeconds[absentSlot(parent, name)]
+	if now < a.allUntil {
+		return true
+	}
+	return a.expirySeconds != nil && uint32(now/time.Second) < a.expirySeconds[absentSlot(parent, name)]
 }

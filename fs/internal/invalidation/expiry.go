@@ -43,7 +43,7 @@ func (q *Queue) CacheTime(most time.Duration) time.Duration {
 
 // expires reports whether everything that v invalidates would eventually expire from the kernel's
 // cache anyway. That is true of names and attributes, but not of pages.
-func (v *Invalidation) expires() bool { return v.Kind == Entry || v.Kind == Inode && v.Offset < 0 }
+func (v *Invalidation) expires() bool { return v.Kind == Entry || (v.Kind == Inode && v.Offset < 0) }
 
 // fallBehind disables kernel caching, and returns the time left until the kernel's cache expires.
 // It is called when [Queue.Wait] times out. If the invalidations up to the given log index have

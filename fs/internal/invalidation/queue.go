@@ -359,7 +359,10 @@ func (q *Queue) takeAll() []*Invalidation {
 		q.wakeWriter() // come back for the next unused name
 	}
 
-	q.queue, q.unwritten, q.lowestTaken, q.lowestQueued = nil, taken, q.lowestQueued, noIndex
+	q.queue = nil
+	q.unwritten = taken
+	q.lowestTaken = q.lowestQueued
+	q.lowestQueued = noIndex
 	if len(taken) > smallBatch {
 		// The cost of clear depends on the map's peak size, so replace a map that has grown.
 		q.bySubject = make(map[subject]*Invalidation)
