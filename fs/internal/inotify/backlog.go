@@ -70,7 +70,9 @@ func (b *Backlog) MoveName(from, to Name, e Entry, replaces bool) {
 	if isMerged {
 		from = Name{}
 	}
-	if last := b.lastChange(to); replaces && b.isLong() && last != nil && last.Kind == Move && last.To == to {
+	last := b.lastChange(to)
+	hasPendingMove := last != nil && last.Kind == Move && last.To == to
+	if replaces && b.isLong() && hasPendingMove {
 		last.Entry = e // the earlier move's IN_MOVED_TO is still pending, and covers this one
 		if !from.isNone() {
 			b.add(Step{Kind: Delete, Name: from, Entry: e})
@@ -163,7 +165,7 @@ func (b *Backlog) MarkEmitted(n Name) {
 	}
 	// Drop the name from the current step too, unless its system call has already been permitted.
 	// Requeue whatever is left of the step.
-	if c := b.current; c != nil && !b.isEmitted && (c.Name == n || c.To == n) {
+	if c := b.current; c != nil && !b.isEmitted && c.hasName(n) {
 		b.current = nil
 		if rest, ok := c.withoutName(n); ok {
 			p := &pendingStep{Step: rest}
@@ -202,7 +204,11 @@ func (b *Backlog) CurrentStep() *Step { return b.current }
 // Any events queued for the node e under that name are removed and returned.
 func (b *Backlog) cancelArrival(n Name, e Entry) (events Events, ok bool) {
 	last := b.lastChange(n)
-	if !b.isLong() || last == nil || !last.addsName(n) || last.Replaces {
+	if !b.isLong() {
+		return 0, false
+	}
+	isNewName := last != nil && last.addsName(n) && !last.Replaces
+	if !isNewName {
 		return 0, false
 	}
 	if last.wasSeen && !slices.ContainsFunc(b.byName[n], func(p *pendingStep) bool { return p.removesName(n) }) {
@@ -258,7 +264,9 @@ func (s *Step) names() []Name { return slices.DeleteFunc([]Name{s.Name, s.To}, N
 
 func (b *Backlog) push(s Step) {
 	if b.byName == nil {
-		b.byName, b.touches, b.deletedNodes = make(map[Name][]*pendingStep), make(map[uint64]*pendingStep), make(map[uint64]Entry)
+		b.byName = make(map[Name][]*pendingStep)
+		b.touches = make(map[uint64]*pendingStep)
+		b.deletedNodes = make(map[uint64]Entry)
 	}
 	p := &pendingStep{Step: s}
 	p.element = b.steps.PushBack(p)

@@ -97,7 +97,9 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 
 		from, to := r.pathOfName(s.Name), r.pathOfName(s.To)
 		r.mu.Lock()
-		r.lookedUp, r.movesActual, r.isRenaming = [2]bool{}, attempt < 0, false
+		r.lookedUp = [2]bool{}
+		r.movesActual = attempt < 0
+		r.isRenaming = false
 		r.mu.Unlock()
 		err = r.callAt(from, func(root, dir int) error { return r.makeStepCall(s, root, dir, to) })
 		if err == nil || r.isStopped() || !r.hasCurrentStep() {
@@ -105,18 +107,23 @@ func (r *Emitter) emitNameChange(s *Step) (err error) {
 		}
 	}
 
-	if err == nil && s.Kind == Move && s.Entry.Dir && r.mount.HasNode(s.Entry.Ino) {
-		r.mu.Lock()
-		if r.movesActual {
-			r.backlog.MarkMovedSelf(s)
-		}
-		r.backlog.FinishStep()
-		r.mu.Unlock()
-		if n, ok := r.tree.NameOf(s.Entry.Ino); ok && (n == s.To || r.isBehind()) {
-			r.lookUp(n)
-		}
+	if err == nil && s.isDirMove() && r.mount.HasNode(s.Entry.Ino) {
+		r.finishDirMove(s)
 	}
 	return err
+}
+
+// finishDirMove completes the step s, which has moved a directory that the kernel has cached.
+func (r *Emitter) finishDirMove(s *Step) {
+	r.mu.Lock()
+	if r.movesActual {
+		r.backlog.MarkMovedSelf(s)
+	}
+	r.backlog.FinishStep()
+	r.mu.Unlock()
+	if n, ok := r.tree.NameOf(s.Entry.Ino); ok && (n == s.To || r.isBehind()) {
+		r.lookUp(n)
+	}
 }
 
 // isBehind reports whether so many changes are queued that a moved directory should not wait its
@@ -136,7 +143,11 @@ func (r *Emitter) isBehind() bool {
 // make ".." point to a former parent. If s itself is a move between parents, the kernel prevents
 // this by failing with ESTALE (see __d_unalias). For other moves, movesActualDir must return false.
 func (r *Emitter) movesActualDir(s *Step) bool {
-	if s.Kind != Move || !s.Entry.Dir || s.Name.isNone() || s.To.isNone() || !r.mount.HasNode(s.Entry.Ino) {
+	if !s.isDirMove() {
+		return false
+	}
+	hasBothNames := !s.Name.isNone() && !s.To.isNone()
+	if !hasBothNames || !r.mount.HasNode(s.Entry.Ino) {
 		return false
 	}
 	now, exists := r.tree.NameOf(s.Entry.Ino)

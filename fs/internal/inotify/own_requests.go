@@ -32,7 +32,7 @@ func (r *Emitter) NoteLookup(n Name) (answer LookupReply, e Entry) {
 	case r.stagedEntry != nil && n == s.Name:
 		return Staged, *r.stagedEntry
 	case s.Kind == Touch, s.Kind == TouchLink:
-	case s.Kind == Move && !r.isRenaming && (n == s.Name || n == s.To):
+	case s.Kind == Move && !r.isRenaming && s.hasName(n):
 		return Uncached, Entry{} // this name has since become part of the path to one of the directories
 	case n == s.Name:
 		r.lookedUp[0] = true
@@ -105,7 +105,8 @@ func (r *Emitter) RemovedEntry(node uint64) (e Entry, ok bool) {
 		e, ok = r.backlog.deletedNodes[node]
 		return e, ok
 	}
-	return Entry{Ino: node, Dir: true}, s.Name.Parent == node || s.Kind == Move && s.To.Parent == node
+	isParent := s.Name.Parent == node || (s.Kind == Move && s.To.Parent == node)
+	return Entry{Ino: node, Dir: true}, isParent
 }
 
 // PermitsTouch reports whether the Emitter is currently generating inotify events for the given
@@ -125,7 +126,11 @@ func (r *Emitter) permittedStep(kind Kind, n Name) *Step {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.backlog.CurrentStep()
-	if s == nil || s.Kind != kind || s.Name != n || !r.lookedUp[0] || kind == Move && !r.lookedUp[1] {
+	if s == nil || s.Kind != kind || s.Name != n {
+		return nil
+	}
+	hasLookedUpNames := r.lookedUp[0] && (kind != Move || r.lookedUp[1])
+	if !hasLookedUpNames {
 		return nil
 	}
 	r.backlog.isEmitted = true

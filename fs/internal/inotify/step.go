@@ -56,9 +56,21 @@ type Step struct {
 	Replaces bool   // for Move: the rename overwrote an existing node
 }
 
+func (s *Step) isDirMove() bool { return s.Kind == Move && s.Entry.Dir }
+
+// hasName reports whether n is the step's name or, for a Move, its new name.
+func (s *Step) hasName(n Name) bool { return s.Name == n || s.To == n }
+
 // addsName reports whether the step creates n or renames a node to n.
 func (s *Step) addsName(n Name) bool {
-	return s.Kind == Create && s.Name == n || s.Kind == Move && s.To == n
+	switch s.Kind {
+	case Create:
+		return s.Name == n
+	case Move:
+		return s.To == n
+	default:
+		return false
+	}
 }
 
 // removesName reports whether the step deletes n or renames a node away from n.
