@@ -60,8 +60,11 @@ func startAborter(mountPoint string, abort *os.File, log *slog.Logger) (*aborter
 	if _, isJSON := log.Handler().(*slog.JSONHandler); isJSON {
 		g.process.Args = append(g.process.Args, aborterJSONFlag)
 	}
-	g.process.Stdin, g.process.Stdout, g.process.Stderr = r, abort, os.Stderr
-	g.process.Dir, g.process.Env = "/", []string{}
+	g.process.Stdin = r
+	g.process.Stdout = abort
+	g.process.Stderr = os.Stderr
+	g.process.Dir = "/"
+	g.process.Env = []string{}
 	// Give the process its own session, so that closing the terminal does not kill it.
 	g.process.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 

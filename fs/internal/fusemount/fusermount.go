@@ -29,7 +29,9 @@ func (m *Mount) mountByHelper() error {
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", m.point, err)
 	}
-	m.device, m.helper, m.allowOther = fd, helper, allow
+	m.device = fd
+	m.helper = helper
+	m.allowOther = allow
 	return nil
 }
 

@@ -186,7 +186,8 @@ func (m *Mount) OpenRoot() (fd int, ok bool) {
 	}
 	var st unix.Statx_t
 	err = unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_INO, &st)
-	if err != nil || st.Dev_major != 0 || st.Dev_minor != m.connection || st.Ino != fuse.FUSE_ROOT_ID {
+	isOwnRoot := st.Dev_major == 0 && st.Dev_minor == m.connection && st.Ino == fuse.FUSE_ROOT_ID
+	if err != nil || !isOwnRoot {
 		_ = unix.Close(fd)
 		return -1, false
 	}

@@ -21,7 +21,11 @@ func (m *Mount) Unmount() error {
 	}
 	for range maxDeadMounts {
 		p, err := mountinfo.Find(m.point)
-		if err != nil || m.id != 0 && p.Mount.Dev != unix.Mkdev(0, m.connection) {
+		if err != nil {
+			return nil
+		}
+		isOtherFileSystem := m.id != 0 && p.Mount.Dev != unix.Mkdev(0, m.connection)
+		if isOtherFileSystem {
 			return nil
 		}
 		if err := unmountLazily(m.point, m.helper); err != nil {
