@@ -128,12 +128,20 @@ func (c *commandCounts) add(reader *permission.User) bool {
 	switch {
 	case reader == nil && c.control < maxCommands:
 		c.control++
-	case reader != nil && c.historyQueries.ByUser()[reader.UID] < maxUserHistoryQueries && (reader.UID == quota.Root || c.historyQueries.Total() < maxHistoryQueries):
+	case reader != nil && c.hasRoomForQuery(reader.UID):
 		c.historyQueries.Add(reader.UID, 1)
 	default:
 		return false
 	}
 	return true
+}
+
+// hasRoomForQuery reports whether a user may start another history query. The caller holds mu.
+func (c *commandCounts) hasRoomForQuery(uid uint32) bool {
+	if c.historyQueries.ByUser()[uid] >= maxUserHistoryQueries {
+		return false
+	}
+	return uid == quota.Root || c.historyQueries.Total() < maxHistoryQueries
 }
 
 func (c *commandCounts) remove(reader *permission.User) {

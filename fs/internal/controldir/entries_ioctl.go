@@ -79,8 +79,10 @@ func (d locksDir) locksOfName(f *FS, c *lockd.Call, visible permission.Visibilit
 		}
 		return "", locks
 	}
+	child := v.Lookup(d.ino, name)
+	isVisibleFile := child != nil && !child.Dir && visible.CanStat(child.Ino)
 	// Skip files with a crowd of locks, which would not fit in the reply.
-	if child := v.Lookup(d.ino, name); child != nil && !child.Dir && visible.CanStat(child.Ino) && !f.host.IsCrowded(child.Ino) {
+	if isVisibleFile && !f.host.IsCrowded(child.Ino) {
 		return name + "/", locksDir{ino: child.Ino, showsWaiters: d.showsWaiters}.locks(f, lister)
 	}
 	return "", nil

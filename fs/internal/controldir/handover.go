@@ -64,7 +64,9 @@ func (f *FS) ImportNodeCounter(counter uint64) { f.nodes.RestoreCounter(counter)
 // exportNode describes a node by its location under .lockfs.
 func (f *FS) exportNode(n controlNode) (x NodeHandover) {
 	setLocks := func(d locksDir) {
-		x.Entry, x.Ino, x.Own = heldName, d.ino, d.isDirLock
+		x.Entry = heldName
+		x.Ino = d.ino
+		x.Own = d.isDirLock
 		if d.showsWaiters {
 			x.Entry = waitingName
 		}
@@ -119,7 +121,10 @@ func (s *CommandStream) Export() *CommandHandover {
 		x.Answer = s.command.response
 	}
 	if s.reader != nil {
-		x.IsHistory, x.UID, x.GID, x.Groups = true, s.reader.UID, s.reader.GID, s.reader.ListGroups()
+		x.IsHistory = true
+		x.UID = s.reader.UID
+		x.GID = s.reader.GID
+		x.Groups = s.reader.ListGroups()
 	}
 	return x
 }

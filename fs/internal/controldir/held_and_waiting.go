@@ -57,7 +57,7 @@ func (d locksDir) hiddenFile(v *state.View) *state.Node {
 // isCrowded reports whether d contains so many locks that it is expensive to list.
 func (d locksDir) isCrowded(f *FS) bool {
 	file := d.hiddenFile(f.host.View())
-	return f.host.IsCrowded(d.ino) || file != nil && f.host.IsCrowded(file.Ino)
+	return f.host.IsCrowded(d.ino) || (file != nil && f.host.IsCrowded(file.Ino))
 }
 
 // attr gives d the read and search permissions of the directory that it mirrors, so that users see
@@ -109,25 +109,12 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 	}
 
 	if !n.Dir || d.isDirLock {
-		if d.isCrowded(f) {
-			f.options.Shared.crowdMu.Lock()
-			defer f.options.Shared.crowdMu.Unlock()
-		}
-		locks := d.locks(f, f.host.NewLister())
-		entries = make([]fuse.DirEntry, 0, len(locks))
-		for _, l := range locks {
-			entries = append(entries, dirEntry(l.fileName, false, d.ino))
-		}
-		f.listings.noteListing(d, locks)
-		if hidden := d.hiddenDir(v); hidden != nil {
-			entries = append(entries, dirEntry(HiddenDirName, true, hidden.Ino))
-		}
-		return entries
+		return d.listLocks(f, v)
 	}
 
 	locked := f.lockedNodesFor(d)
 	entry := v.Lookup(d.ino, state.LockName)
-	if locked[d.ino]&lockedItself != 0 || entry != nil && locked[entry.Ino] != 0 {
+	if locked[d.ino]&lockedItself != 0 || (entry != nil && locked[entry.Ino] != 0) {
 		entries = append(entries, dirEntry(state.LockName, true, d.ino))
 	}
 	if locked[d.ino]&lockedBelow == 0 {
@@ -137,6 +124,24 @@ func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 		if locked[child.Ino] != 0 && child != entry {
 			entries = append(entries, dirEntry(child.Name, true, child.Ino))
 		}
+	}
+	return entries
+}
+
+// listLocks lists a directory that has one entry for each lock on its resource.
+func (d locksDir) listLocks(f *FS, v *state.View) []fuse.DirEntry {
+	if d.isCrowded(f) {
+		f.options.Shared.crowdMu.Lock()
+		defer f.options.Shared.crowdMu.Unlock()
+	}
+	locks := d.locks(f, f.host.NewLister())
+	entries := make([]fuse.DirEntry, 0, len(locks))
+	for _, l := range locks {
+		entries = append(entries, dirEntry(l.fileName, false, d.ino))
+	}
+	f.listings.noteListing(d, locks)
+	if hidden := d.hiddenDir(v); hidden != nil {
+		entries = append(entries, dirEntry(HiddenDirName, true, hidden.Ino))
 	}
 	return entries
 }
@@ -283,9 +288,14 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 		t.add("fence", fence.String())
 	}
 	t.add("options", lock.Flags.String())
+	f.describeBlockers(t, lister, lock)
+}
 
+// describeBlockers appends to t the lines that say what a request is waiting for.
+func (f *FS) describeBlockers(t *keyValueLines, lister *lockd.Lister, lock *lockd.LockInfo) {
 	// Byte-range locks have no intents, so only a lock delay on the file itself blocks them.
-	if at := f.host.View().FindLockDelay(lock.Ino, lock.Wanted); at == lock.Ino || at != 0 && lock.Range == nil {
+	at := f.host.View().FindLockDelay(lock.Ino, lock.Wanted)
+	if at == lock.Ino || (at != 0 && lock.Range == nil) {
 		t.add("lock-delay", f.host.View().Path(at))
 	}
 	blockedBy, inherits := lister.Blockers(lock)

@@ -129,5 +129,6 @@ func canSeeNotice(v permission.Visibility, line []byte, parent uint64) bool {
 	word, _, _ = strings.Cut(strings.TrimSpace(word), " ")
 	resource, ok := mountinfo.UnescapeStrictly(word)
 	dir, _ := v.Resolve(path.Dir(resource))
-	return ok && dir != nil && dir.Ino == cmp.Or(parent, state.Root) && v.User.MaySearch(dir)
+	isSameDir := dir != nil && dir.Ino == cmp.Or(parent, state.Root)
+	return ok && isSameDir && v.User.MaySearch(dir)
 }

@@ -30,7 +30,9 @@ func (jobsFile) open(f *FS, c *lockd.Call, _ uint32) (virtualfile.File, syscall.
 	defer leave()
 
 	var text []byte
-	v, now, reader := f.host.View(), time.Now(), f.options.Permissions.VisibilityOf(c)
+	v := f.host.View()
+	now := time.Now()
+	reader := f.options.Permissions.VisibilityOf(c)
 	bytesByOwner := map[uint32]int{}
 	for n := range v.JobFiles() {
 		if bytesByOwner[n.UID] > maxJobsText || !reader.CanRead(n) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/recent"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // listingCache caches expensive results for .lockfs/held and .lockfs/waiting. A program that walks
@@ -67,7 +68,10 @@ func byFileName(locks []namedLock) map[string]namedLock {
 // accepts it. Otherwise it drops any older listing of the same directory, but keeps a listing of
 // any other directory.
 func (c *listingCache) noteListing(d locksDir, locks []namedLock) {
-	if l, last := newLockListing(d, locks), c.lastListing.Load(); l != nil || last != nil && last.dir == d {
+	l := newLockListing(d, locks)
+	last := c.lastListing.Load()
+	hasOlderListing := last != nil && last.dir == d
+	if l != nil || hasOlderListing {
 		c.lastListing.Store(l)
 	}
 	c.lookupListings.Forget(d) // it may be missing locks that were just listed
@@ -196,7 +200,8 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	places := []place{{ino: d.ino}}
 	for i := 0; i < len(places); i++ {
 		for _, child := range v.Entries(places[i].ino, "") {
-			if places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)}); len(places) > lockd.CrowdSize {
+			places = append(places, place{child.Ino, cmp.Or(places[i].top, child.Ino)})
+			if len(places) > lockd.CrowdSize {
 				return nil, false
 			}
 		}
@@ -204,12 +209,7 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 
 	nodes := lockedNodes{d.ino: lockedBelow}
 	for _, p := range places {
-		held, waits := v.RangeUse(p.ino)
-		for range v.PersistentLocks(p.ino) {
-			held = true // IsHeld misses a lock of this host that is about to become an orphan
-			break
-		}
-		if d.showsWaiters && (waits || f.host.HasWaiters(p.ino)) || !d.showsWaiters && (held || f.host.IsHeld(p.ino)) {
+		if d.hasLocksToShow(f, v, p.ino) {
 			nodes[p.ino] |= lockedItself
 			nodes[p.top] |= lockedBelow
 		}
@@ -217,14 +217,32 @@ func (f *FS) findLockedBelow(d locksDir) (_ lockedNodes, ok bool) {
 	return nodes, true
 }
 
+// hasLocksToShow reports whether a node has what d lists: waiting requests, or else held locks.
+func (d locksDir) hasLocksToShow(f *FS, v *state.View, ino uint64) bool {
+	held, waits := v.RangeUse(ino)
+	for range v.PersistentLocks(ino) {
+		held = true // IsHeld misses a lock of this host that is about to become an orphan
+		break
+	}
+	if d.showsWaiters {
+		return waits || f.host.HasWaiters(ino)
+	}
+	return held || f.host.IsHeld(ino)
+}
+
 // findLockedNodes scans the whole tree for nodes with held locks. If the waiting parameter is true,
 // it looks for nodes with waiting requests instead. The second result is the cost of the scan, as
 // the number of lock records visited.
 func (f *FS) findLockedNodes(waiting bool) (_ lockedNodes, locks int) {
-	v, nodes := f.host.View(), make(lockedNodes)
+	v := f.host.View()
+	nodes := make(lockedNodes)
 	f.host.EachLockState(func(ino uint64, held, waits bool) {
 		locks++
-		if waiting && !waits || !waiting && !held {
+		isMatch := held
+		if waiting {
+			isMatch = waits
+		}
+		if !isMatch {
 			return
 		}
 		nodes[ino] |= lockedItself

@@ -22,7 +22,9 @@ func (d treeDir) attr(f *FS, _ *lockd.Call, a *fuse.Attr) bool {
 	if n == nil {
 		return false
 	}
-	a.Mode, a.Uid, a.Gid = syscall.S_IFDIR|n.Perm&(0o555|syscall.S_ISVTX), n.UID, n.GID
+	a.Mode = syscall.S_IFDIR | n.Perm&(0o555|syscall.S_ISVTX)
+	a.Uid = n.UID
+	a.Gid = n.GID
 	return true
 }
 
