@@ -85,7 +85,7 @@ func (p *busyPoll) isSoleClient(thread uint32) bool {
 // shouldPoll reports whether to poll before sleeping. Each call during a backoff counts as one
 // skipped poll.
 func (p *busyPoll) shouldPoll() bool {
-	if !p.isSoleClient(p.thread) || p.isForbidden != nil && p.isForbidden() {
+	if !p.isSoleClient(p.thread) || (p.isForbidden != nil && p.isForbidden()) {
 		return false
 	}
 	if p.skip > 0 {

@@ -71,11 +71,14 @@ func (q *fairQueue) take() Request {
 	uid := q.users[0]
 	list := q.byUser[uid]
 	r := *list[0]
-	list[0], q.users, q.readCount = nil, q.users[1:], 0
+	list[0] = nil
+	q.users = q.users[1:]
+	q.readCount = 0
 	if len(list) == 1 {
 		delete(q.byUser, uid)
 	} else {
-		q.byUser[uid], q.users = list[1:], append(q.users, uid)
+		q.byUser[uid] = list[1:]
+		q.users = append(q.users, uid)
 	}
 	delete(q.byUnique, header(r.Bytes).Unique)
 	if r.isCharged {
@@ -139,5 +142,8 @@ func (l *Loop) mustQueue(request []byte) bool {
 	if isUrgent(request) && h.Opcode != opStatfs {
 		return false
 	}
-	return !l.role.queue.isEmpty() || h.Uid != quota.Root && !l.role.busyPoll.isSoleClient(h.Pid)
+	if !l.role.queue.isEmpty() {
+		return true
+	}
+	return h.Uid != quota.Root && !l.role.busyPoll.isSoleClient(h.Pid)
 }

@@ -52,17 +52,22 @@ func (p *framePool) largeBuffer() *[]byte { return p.buffers.Get().(*[]byte) }
 func (p *framePool) take(request []byte) *frame {
 	h := header(request)
 	f := p.frames.Get().(*frame)
-	f.unique, f.node, f.opcode, f.size = h.Unique, h.NodeId, h.Opcode, parkedBytes
+	f.unique = h.Unique
+	f.node = h.NodeId
+	f.opcode = h.Opcode
+	f.size = parkedBytes
 	if len(request) <= len(f.smallIn) {
 		f.in[0] = f.smallIn[:copy(f.smallIn[:], request)]
 	} else {
-		f.in[0], f.largeIn = request, true
+		f.in[0] = request
+		f.largeIn = true
 		f.size += len(*p.in)
 	}
 	if outHeaderSize+maxOutStruct+payloadSize(f.opcode, request) <= len(f.smallOut) {
 		f.out[0] = f.smallOut[:]
 	} else {
-		f.out[0], f.largeOut = *p.out, true
+		f.out[0] = *p.out
+		f.largeOut = true
 		f.size += len(*p.out)
 	}
 	return f
@@ -89,8 +94,14 @@ func (p *framePool) put(f *frame) {
 	if f.keptOut != nil {
 		p.buffers.Put(f.keptOut)
 	}
-	f.in[0], f.out[0], f.keptIn, f.keptOut = nil, nil, nil, nil
-	f.largeIn, f.largeOut = false, false
-	f.cancel, f.interrupted, f.isOverLimit = nil, false, false
+	f.in[0] = nil
+	f.out[0] = nil
+	f.keptIn = nil
+	f.keptOut = nil
+	f.largeIn = false
+	f.largeOut = false
+	f.cancel = nil
+	f.interrupted = false
+	f.isOverLimit = false
 	p.frames.Put(f)
 }

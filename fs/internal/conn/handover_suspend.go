@@ -203,7 +203,9 @@ func (l *Loop) finishSuspension(abandon bool) bool {
 		s.mu.Unlock()
 		return false
 	}
-	s.stage, s.stopThread, s.abandoned = serveAll, 0, abandon
+	s.stage = serveAll
+	s.stopThread = 0
+	s.abandoned = abandon
 	if s.caughtUp == nil {
 		s.caughtUp = make(chan struct{})
 	}

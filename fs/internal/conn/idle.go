@@ -56,7 +56,7 @@ func (p *parkedRequests) setIdle(unique uint64, idle bool) (isOverLimit bool) {
 		p.lastSeq++
 		p.idle[unique] = idleWait{seq: p.lastSeq}
 		p.noteChange()
-	case idle || wasIdle && p.gate != nil:
+	case idle || (wasIdle && p.gate != nil):
 		// A handler that is woken during a suspension stays in the idle set, so that its request is
 		// still handed over.
 		wait.isWoken = !idle

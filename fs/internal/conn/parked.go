@@ -63,7 +63,10 @@ func (l *Loop) Park(unique uint64) {
 // limit. This applies only to requests with large buffers, which stay allocated if the request
 // parks. Small requests are never rejected, because programs need them to release resources.
 func (l *Loop) refusesForMemory(f *frame) bool {
-	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) || f.opcode == opWrite && l.servesAllWrites {
+	if f.size == parkedBytes || f.hasReservedMemory || isUrgent(f.in[0]) {
+		return false
+	}
+	if f.opcode == opWrite && l.servesAllWrites {
 		return false
 	}
 	credit := memory.DefaultCredit
@@ -101,7 +104,9 @@ func (p *parkedRequests) add(f *frame) (mustCancel bool) {
 	defer p.mu.Unlock()
 	p.byUnique[f.unique] = f
 	_, isIdle := p.idle[f.unique]
-	return f.unique == p.nextInterrupted || p.cancelNew || isIdle && f.isOverLimit
+	isInterrupted := f.unique == p.nextInterrupted
+	isIdleOverLimit := isIdle && f.isOverLimit
+	return isInterrupted || p.cancelNew || isIdleOverLimit
 }
 
 // replaceInterruption changes EINTR to ENOMEM in the reply to a request that was canceled for lack
