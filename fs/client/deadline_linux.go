@@ -154,10 +154,14 @@ func (w *deadlineWatch) read() (lease.Reading, error) {
 	}
 	defer done()
 	r, err := lease.Read(l.fd, 0)
-	if err == nil && w.key.session != 0 && r.Deadline != boottime.Never && r.Session != w.key.session {
-		err = errOtherSession
+	if err != nil {
+		return r, err
 	}
-	return r, err
+	isOtherSession := w.key.session != 0 && r.Session != w.key.session
+	if isOtherSession && r.Deadline != boottime.Never {
+		return r, errOtherSession
+	}
+	return r, nil
 }
 
 // useAnyLock returns any lock whose deadline w is watching, and keeps the lock's descriptor open

@@ -143,8 +143,12 @@ func (o *observer) awaitFile(ctx context.Context) error {
 	}
 
 	for event, err := range events {
-		if err != nil || event.Field("dir") != "" && event.Kind != "created" || !isStillMissing() {
+		if err != nil {
 			return err
+		}
+		mayChangePath := event.Field("dir") != "" && event.Kind != "created"
+		if mayChangePath || !isStillMissing() {
+			return nil
 		}
 	}
 	return nil
@@ -157,7 +161,8 @@ func (o *observer) handle(event Event) (err error) {
 	case "value", "invalid":
 		generation, _ := strconv.ParseUint(event.Field("generation"), 10, 64)
 		o.reportedGeneration = max(o.reportedGeneration, generation)
-		if event.Kind == "value" && generation <= now.generation || generation < now.generation {
+		isKnownValue := event.Kind == "value" && generation == now.generation
+		if isKnownValue || generation < now.generation {
 			return nil
 		}
 		if now, err = readLeader(o.path); err != nil {
@@ -174,13 +179,21 @@ func (o *observer) handle(event Event) (err error) {
 // setLeader records the current leader. It passes the leader's value to o.yield on the first call
 // and whenever the leader has changed.
 func (o *observer) setLeader(now leader) error {
-	before := o.leader
-	isSame := o.hasYielded && bytes.Equal(before.value, now.value) && (now.value == nil || before.generation == now.generation)
-	o.leader, o.hasYielded = now, true
+	isSame := o.hasYielded && isSameLeader(o.leader, now)
+	o.leader = now
+	o.hasYielded = true
 	if !isSame && !o.yield(now.value, nil) {
 		return errIterationStopped
 	}
 	return nil
+}
+
+// isSameLeader reports whether two readings show the same leader, or both show none.
+func isSameLeader(before, now leader) bool {
+	if !bytes.Equal(before.value, now.value) {
+		return false
+	}
+	return now.value == nil || before.generation == now.generation
 }
 
 // hasNoLeader reports whether no process holds EX on a file. It returns false if it cannot tell.

@@ -49,7 +49,9 @@ func pathError(op, path string, err error, meanings map[unix.Errno]error) error 
 		if errno, _ := e.Err.(unix.Errno); meanings[errno] != ErrDisconnected {
 			return err
 		}
-		op, path, err = e.Op, e.Path, e.Err
+		op = e.Op
+		path = e.Path
+		err = e.Err
 	}
 	return &fs.PathError{Op: op, Path: path, Err: explainErrno(err, meanings)}
 }

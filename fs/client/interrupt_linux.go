@@ -84,7 +84,9 @@ func callInterruptibly[T any](ctx context.Context, call func() (T, error)) (v T,
 
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
+	thread := unix.Gettid()
+	returned := make(chan struct{})
+	ended := make(chan struct{})
 	stop := context.AfterFunc(ctx, func() {
 		defer close(ended)
 		tick := time.NewTicker(signalInterval)

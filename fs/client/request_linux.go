@@ -69,7 +69,10 @@ func releaseLock(fd int) error {
 // because a mount with the `posix` view lets programs remove and replace a locked file.
 func isStillAtPath(fd int, file string) bool {
 	var open, named unix.Stat_t
-	return unix.Fstat(fd, &open) == nil && unix.Stat(file, &named) == nil && open.Ino == named.Ino && open.Dev == named.Dev
+	if unix.Fstat(fd, &open) != nil || unix.Stat(file, &named) != nil {
+		return false
+	}
+	return open.Ino == named.Ino && open.Dev == named.Dev
 }
 
 // lockDescriptor requests a lock on an open file and waits for it. With ioc.NoQueue it does not

@@ -15,7 +15,12 @@ func (s *subtree) matches(line string) bool {
 	kind, _, _ := strings.Cut(line, " ")
 	from, to := ioc.Field(line, "path"), ioc.Field(line, "to")
 	matches := kind == "overflow" || s.contains(from) || s.contains(to)
-	if rest, ok := strings.CutPrefix(s.path, from); kind == "renamed" && from != "" && ok && (rest == "" || rest[0] == '/') {
+	if kind != "renamed" || from == "" {
+		return matches
+	}
+	rest, hasPrefix := strings.CutPrefix(s.path, from)
+	isRootMoved := hasPrefix && (rest == "" || rest[0] == '/')
+	if isRootMoved {
 		s.path = to + rest
 	}
 	return matches
