@@ -71,7 +71,8 @@ func (f *FS) Mkdir(_ <-chan struct{}, in *fuse.MkdirIn, name string, out *fuse.E
 // makeName creates a file, directory or link in the request's directory by proposing op. The caller
 // sets the new node's type and mode in op, and makeName fills in the other fields.
 func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse.EntryOut) fuse.Status {
-	parent, dir := h.NodeId, op.Dir
+	parent := h.NodeId
+	dir := op.Dir
 	if errno := f.checkName(parent, name); errno != 0 {
 		return fuse.Status(errno)
 	}
@@ -87,7 +88,10 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		return fuse.EPERM
 	}
 
-	op.Parent, op.Name, op.Uid, op.Gid = parent, []byte(name), h.Uid, h.Gid
+	op.Parent = parent
+	op.Name = []byte(name)
+	op.Uid = h.Uid
+	op.Gid = h.Gid
 	op.Lock = !dir && !f.rules.isWriteThrough
 	if in.Perm&syscall.S_ISGID != 0 {
 		op.Gid = in.GID
@@ -122,11 +126,12 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 //     returns EEXIST.
 func (f *FS) makeNode(h *fuse.InHeader, op *statepb.Make) (*state.Node, syscall.Errno) {
 	isLink := op.Link != 0 || len(op.Target) > 0
+	isNewFile := !op.Dir && !isLink
 	for range maxRetries {
 		res, err := f.host.Execute(f.call(h, nil), &statepb.Command{Op: &statepb.Command_Make{Make: op}})
 		n := f.host.View().Node(res.Ino)
 		switch {
-		case err != nil && (op.Dir || isLink || !errors.Is(err, state.Exists)):
+		case err != nil && (!isNewFile || !errors.Is(err, state.Exists)):
 			return nil, errno(err, treeCall)
 		case err != nil && !f.acceptsExisting(h):
 			return nil, f.errnoForExistingName(h)
@@ -155,7 +160,7 @@ func (f *FS) acceptsExisting(h *fuse.InHeader) bool {
 // gets EEXIST. See makeNode.
 func (f *FS) errnoForExistingName(h *fuse.InHeader) syscall.Errno {
 	if call, repeated := f.staleCalls.Get(h.Pid); repeated && call.FoundNoName() {
-		f.staleCalls.Remove(h.Pid)()
+		f.staleCalls.RemoveAndRelease(h.Pid)
 		return syscall.EEXIST
 	}
 	f.staleCalls.Add(h.Pid)
@@ -304,7 +309,8 @@ func (f *FS) renameOnce(in *fuse.RenameIn, oldName, newName string) fuse.Status 
 
 func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	view := f.host.View()
-	n, target := view.Lookup(from.Parent, from.Name), view.Lookup(to.Parent, to.Name)
+	n := view.Lookup(from.Parent, from.Name)
+	target := view.Lookup(to.Parent, to.Name)
 	if n == nil {
 		f.expireName(from.Parent, from.Name)
 		return state.NotFound
@@ -317,7 +323,8 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	if f.wouldRemoveFence(&in.InHeader, n) || f.wouldRemoveFence(&in.InHeader, target) {
 		return syscall.EPERM
 	}
-	if !n.Dir && n != target && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
+	isFileMove := !n.Dir && n != target
+	if isFileMove && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {
 		return syscall.EBUSY
 	}
 
@@ -350,7 +357,7 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 // files and .lockfs, EINVAL for aliases (even malformed ones), and ENAMETOOLONG for names that are
 // too long.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
-	if nodeid.IsControl(parent) || f.isLockName(name) || parent == rootIno && name == controlName {
+	if isControlEntry(parent, name) || f.isLockName(name) {
 		return syscall.EPERM
 	}
 	if _, a, _ := f.parseAliasIn(parent, name); a.Kind != 0 {
@@ -360,6 +367,12 @@ func (f *FS) checkName(parent uint64, name string) syscall.Errno {
 		return syscall.ENAMETOOLONG
 	}
 	return 0
+}
+
+// isProtectedByStickyBit reports whether the sticky bit of dir keeps a user from removing its entry
+// n. It makes no exception for root.
+func isProtectedByStickyBit(dir, n *state.Node, uid uint32) bool {
+	return permission.IsSticky(dir) && uid != n.UID && uid != dir.UID
 }
 
 // expireName makes the kernel look up a name again. Handlers call it when the kernel's entry may be

@@ -92,6 +92,7 @@ func (f *FS) needsStandIn(h *fuse.InHeader, view *state.View, n *state.Node) boo
 const (
 	standInBit     = 1 << 59
 	standInInoBits = 47
+	standInInoMask = 1<<standInInoBits - 1
 )
 
 func isStandIn(node uint64) bool { return isStaged(node) && node&standInBit != 0 }
@@ -99,7 +100,9 @@ func isStandIn(node uint64) bool { return isStaged(node) && node&standInBit != 0
 // replyStandIn replies to a LOOKUP with a new, uncached inode that has the attributes of n. It is
 // used during rename(2), which the kernel would skip if both names resolved to the same inode.
 func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
-	out.NodeId, out.Generation = stagedBit|standInBit|f.stagedCount.Add(1)<<standInInoBits%standInBit|n.Ino, 1
+	counterBits := (f.stagedCount.Add(1) << standInInoBits) & (standInBit - 1) // wraps below the flags
+	out.NodeId = stagedBit | standInBit | counterBits | n.Ino
+	out.Generation = 1
 	f.fillAttr(&out.Attr, n.Ino, n)
 	return fuse.OK
 }
@@ -108,7 +111,7 @@ func (f *FS) replyStandIn(n *state.Node, out *fuse.EntryOut) fuse.Status {
 // stand-in is a temporary inode that replaces a recently moved node during rename(2); see
 // needsStandIn.
 func (f *FS) standInAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
-	n := f.host.View().Node(in.NodeId % (1 << standInInoBits))
+	n := f.host.View().Node(in.NodeId & standInInoMask)
 	if n == nil {
 		return fuse.Status(syscall.ESTALE)
 	}

@@ -184,8 +184,9 @@ func (r restrictedFS) checkNames(h *fuse.InHeader, dir uint64, removed string) f
 		return st
 	}
 	view := r.host.View()
-	n, parent := view.Lookup(dir, removed), view.Node(dir)
-	if n != nil && permission.IsSticky(parent) && h.Uid != n.UID && h.Uid != parent.UID {
+	n := view.Lookup(dir, removed)
+	parent := view.Node(dir)
+	if n != nil && isProtectedByStickyBit(parent, n, h.Uid) {
 		return fuse.EPERM
 	}
 	return fuse.OK
@@ -208,17 +209,13 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 		return st
 	}
 
-	const times, now = fuse.FATTR_ATIME | fuse.FATTR_MTIME, fuse.FATTR_ATIME_NOW | fuse.FATTR_MTIME_NOW
-	owns, writes := in.InHeader.Uid == a.Uid, classBits(a, &in.InHeader)&permWrite != 0
-	uid, setsUID := in.GetUID()
-	gid, setsGID := in.GetGID()
-	mode, setsMode := in.GetMode()
+	owns := in.InHeader.Uid == a.Uid
+	writes := classBits(a, &in.InHeader)&permWrite != 0
+	_, setsGID := in.GetGID()
 	switch {
-	// A non-owner may clear the set-ID bits, because the kernel does so before a truncation.
-	case !owns && setsMode && (!writes || !dropsOnlySetIDBits(a.Mode, mode)),
-		setsUID && (!owns || uid != a.Uid),
-		setsGID && (!owns || gid != a.Gid && gid != r.GID),
-		!owns && in.Valid&times != 0 && (!writes || in.Valid&now == 0):
+	case owns && !r.mayOwnerSetAttr(in, a):
+		return fuse.EPERM
+	case !owns && !mayNonOwnerSetAttr(in, a, writes):
 		return fuse.EPERM
 	case in.Valid&(fuse.FATTR_SIZE|fuse.FATTR_FH) == fuse.FATTR_SIZE && !writes:
 		return fuse.EACCES
@@ -228,6 +225,35 @@ func (r restrictedFS) checkSetAttr(in *fuse.SetAttrIn) fuse.Status {
 		in.Mode &^= syscall.S_ISGID // as chmod(2) does for a user outside the group
 	}
 	return fuse.OK
+}
+
+// mayOwnerSetAttr reports whether the owner of a file with the attributes a may make the requested
+// changes of user and group.
+func (r restrictedFS) mayOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr) bool {
+	if uid, setsUID := in.GetUID(); setsUID && uid != a.Uid {
+		return false
+	}
+	gid, setsGID := in.GetGID()
+	return !setsGID || gid == a.Gid || gid == r.GID
+}
+
+// mayNonOwnerSetAttr reports whether a user who does not own a file with the attributes a may make
+// the requested changes of user, group, mode and times.
+func mayNonOwnerSetAttr(in *fuse.SetAttrIn, a *fuse.Attr, mayWrite bool) bool {
+	_, setsUID := in.GetUID()
+	_, setsGID := in.GetGID()
+	if setsUID || setsGID {
+		return false
+	}
+	// A non-owner may clear the set-ID bits, because the kernel does so before a truncation.
+	if mode, setsMode := in.GetMode(); setsMode && (!mayWrite || !dropsOnlySetIDBits(a.Mode, mode)) {
+		return false
+	}
+	if in.Valid&(fuse.FATTR_ATIME|fuse.FATTR_MTIME) == 0 {
+		return true
+	}
+	isCurrentTime := in.Valid&(fuse.FATTR_ATIME_NOW|fuse.FATTR_MTIME_NOW) != 0
+	return mayWrite && isCurrentTime
 }
 
 // checkOpen returns an error if the user may not open the file with these flags. As on NFS, the
@@ -314,7 +340,9 @@ func (r restrictedFS) Mknod(cancel <-chan struct{}, in *fuse.MknodIn, name strin
 	if st := r.checkNames(&in.InHeader, in.NodeId, ""); st != fuse.OK {
 		return st
 	}
-	if dir := r.node(in.NodeId); r.isSquashed(in.Uid) && dir != nil && dir.Perm&syscall.S_ISGID != 0 && dir.GID != r.GID {
+	dir := r.node(in.NodeId)
+	isGroupInherited := dir != nil && dir.Perm&syscall.S_ISGID != 0
+	if r.isSquashed(in.Uid) && isGroupInherited && dir.GID != r.GID {
 		in.Mode &^= syscall.S_ISGID // the file gets a group that the user is not in
 	}
 	return r.dispatcher.Mknod(cancel, in, name, out)

@@ -85,8 +85,10 @@ func (f *FS) blockingSessions(n *state.Node) (sessions []uint64) {
 	v := f.host.View()
 	for mode := queue.EX; n != nil; n, mode = v.Node(n.Parent), mode.Intent() {
 		for x := range v.HostLocks(n.Ino) {
-			if v.HostOf(x.Session) != "" && x.Session != f.host.Session() && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
-				if sessions = append(sessions, x.Session); len(sessions) == maxBlockers {
+			isOtherSession := v.HostOf(x.Session) != "" && x.Session != f.host.Session()
+			if isOtherSession && x.Mode != queue.None && !queue.Compatible(x.Mode, mode) {
+				sessions = append(sessions, x.Session)
+				if len(sessions) == maxBlockers {
 					return sessions
 				}
 			}
@@ -238,7 +240,11 @@ func checkXattr(h *fuse.InHeader, n *state.Node, name string) syscall.Errno {
 	if !strings.HasPrefix(name, state.XattrPrefix) {
 		return 0
 	}
-	if rule, ok := state.FindXattrRule(name); ok && (h.Uid == 0 || h.Uid == n.UID && !rule.IsRootOnly) {
+	rule, ok := state.FindXattrRule(name)
+	if !ok {
+		return syscall.EPERM
+	}
+	if h.Uid == 0 || (h.Uid == n.UID && !rule.IsRootOnly) {
 		return 0
 	}
 	return syscall.EPERM
