@@ -111,7 +111,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 			return st
 		}
 
-		f.staleCalls.Remove(in.Pid)() // we retry here, so the kernel won't
+		f.staleCalls.RemoveAndRelease(in.Pid) // we retry here, so the kernel won't
 		staleIno = ino
 		if isTryLock && attempt == maxTryLockAttempts {
 			return fuse.Status(f.rules.busyErrno)
@@ -248,7 +248,8 @@ func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 // parameter is the alias's file at the start of the OPEN, or 0 if it had none. bindAlias does
 // nothing if that file is unchanged, or if h was not opened through an alias.
 func (h *handle) bindAlias(former uint64) {
-	f, id := h.fs, h.nodeID()
+	f := h.fs
+	id := h.nodeID()
 	file := f.fileOf(h.ino)
 	if !nodeid.IsAlias(id) || file == former {
 		return
@@ -259,7 +260,9 @@ func (h *handle) bindAlias(former uint64) {
 	}
 	// From here on, commits to the file invalidate the alias too. Earlier commits did not, so the
 	// size that the kernel has cached for the alias may be wrong.
-	if n := h.currentNode(); former != 0 || n != nil && len(n.Value) > 0 {
+	n := h.currentNode()
+	hasValue := n != nil && len(n.Value) > 0
+	if former != 0 || hasValue {
 		h.refreshSize()
 	}
 }

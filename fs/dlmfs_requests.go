@@ -47,7 +47,10 @@ func (f *FS) mayKeepName(c *lockd.Call, n *state.Node) bool {
 // dlmfs view (see acquireName). Such a lookup must reach the daemon, so the kernel must not serve
 // it from the cache.
 func (f *FS) mayAcquireName(view *state.View, n *state.Node) bool {
-	return f.rules.hasDomains && !f.options.Restrictions.ReadOnly && dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
+	if !f.rules.hasDomains || f.options.Restrictions.ReadOnly {
+		return false
+	}
+	return dlmfs.IsInDomain(view, n) && !f.hostMounts.dlmfsNames.Has(n.Ino)
 }
 
 // isListed reports whether a node appears in directory listings. The dlmfs view lists a name only

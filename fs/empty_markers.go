@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/await"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -119,7 +120,7 @@ func (f *FS) touchEmptyFile(c *lockd.Call, ino uint64) syscall.Errno {
 // hosts. Plain O_RDWR is excluded, because it is the usual way to take a lock and must stay cheap.
 func marksFile(flags uint32) bool {
 	access := flags & syscall.O_ACCMODE
-	return access == syscall.O_WRONLY || access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0
+	return access == syscall.O_WRONLY || (access == syscall.O_RDWR && flags&syscall.O_TRUNC != 0)
 }
 
 // noteEmptyClose tells watchers on other hosts, in the background, that the handle's file was
@@ -144,8 +145,11 @@ func (h *handle) noteEmptyClose() {
 func (f *FS) isEmptyMarker(ino uint64) bool {
 	v := f.host.View()
 	n := v.Node(ino)
-	return n != nil && n.Generation == 0 && !n.IsUnlinked() && v.HasSetAttrByWriter()
+	return hasNeverHadValue(n) && !n.IsUnlinked() && v.HasSetAttrByWriter()
 }
+
+// hasNeverHadValue reports whether n exists and no value has been committed to it.
+func hasNeverHadValue(n *state.Node) bool { return n != nil && n.Generation == 0 }
 
 // announceEmptyCloses notifies watchers on other hosts of the closes of an empty file, at most once
 // per emptyCloseInterval. It returns after an interval in which the file was not closed.

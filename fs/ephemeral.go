@@ -115,9 +115,11 @@ func isUnlockedEphemeral(v *state.View, n *state.Node) bool {
 // lock an ephemeral file in a separate call, as flock(1) does.
 func (f *FS) precedesEphemeralFlock(n *state.Node, flags int) bool {
 	v := f.host.View()
+	if flags&unix.O_CREAT == 0 || !isEphemeral(v, n) || f.options.Restrictions.ReadOnly {
+		return false
+	}
 	// A program that writes a file in the posix view may not intend to lock it.
-	return flags&unix.O_CREAT != 0 && isEphemeral(v, n) && !f.options.Restrictions.ReadOnly &&
-		(flags&unix.O_ACCMODE == unix.O_RDONLY || !isUnlockedEphemeral(v, n))
+	return flags&unix.O_ACCMODE == unix.O_RDONLY || !isUnlockedEphemeral(v, n)
 }
 
 // pinForFlock keeps an ephemeral file alive between an open with O_CREAT and the handle's first

@@ -105,7 +105,8 @@ func (h *handle) flock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.St
 // warnOfFlockAfterWrite logs a warning, once per mount, if a program calls flock(2) on a file that
 // it has already locked by opening it for writing. Scripts written for a local file system do this.
 func (h *handle) warnOfFlockAfterWrite() {
-	if h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough && !h.fs.hasWarnedOfFlock.Swap(true) {
+	isLockedForWriting := h.lock.Mode() == queue.PW && !nodeid.IsAlias(h.nodeID()) && !h.fs.rules.isWriteThrough
+	if isLockedForWriting && !h.fs.hasWarnedOfFlock.Swap(true) {
 		h.fs.log.Warn("a program called flock(2) on a file that it opened for writing, as in `( flock -n 9 ) 9>FILE`; in the lock view the "+
 			"open has already waited for the lock, so -n and -w have no effect; use a mount with the posix view, or lockfs run",
 			"path", h.fs.host.View().Path(h.ino))
@@ -116,7 +117,8 @@ func (h *handle) warnOfFlockAfterWrite() {
 // the `posix` view, any descriptor of a file may take a shared or exclusive lock, as on other file
 // systems.
 func (h *handle) checkFlock(mode queue.Mode) error {
-	if h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID()) && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
+	isPosixFile := h.fs.rules.isWriteThrough && !nodeid.IsLockFile(h.nodeID())
+	if isPosixFile && h.mayLockAsReader(mode) && !h.wouldDeleteReadOnly() {
 		return nil
 	}
 	return h.checkRequest(mode, 0)

@@ -99,11 +99,13 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 	former := formerNames(changes, f.currentNames)
 	var replaced *state.Change // the removal of the name that the next move overwrites
 	for i := range changes {
-		c, own := &changes[i], f.isOwnChange(i, from)
+		c := &changes[i]
+		own := f.isOwnChange(i, from)
 		if c.Name == lockName || c.NewName == lockName {
 			c = f.changeWithoutHiddenName(*c)
 		}
-		name, newName := inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Name{Parent: c.NewParent, Name: c.NewName}
+		name := inotify.Name{Parent: c.Parent, Name: c.Name}
+		newName := inotify.Name{Parent: c.NewParent, Name: c.NewName}
 		entry := inotify.Entry{Ino: c.Ino, Dir: c.Dir}
 		if !own && !c.Dir && changesNames(changes, i) {
 			t.FinishWrites(former[i], c.Ino)
@@ -115,7 +117,7 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 		case own && c.Kind == state.NodeMoved:
 			t.MarkEmitted(name)
 			t.MarkEmitted(newName)
-		case own && (c.Kind == state.NodeCreated || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
+		case own && addsOrRemovesName(c):
 			t.MarkEmitted(name)
 		case own, f.isInUnknownDir(c):
 		case c.Kind == state.NodeCreated:
@@ -151,6 +153,10 @@ func (f *FS) emitChanges(t *inotify.EntryChanges, changes []state.Change, from [
 	}
 }
 
+func addsOrRemovesName(c *state.Change) bool {
+	return c.Kind == state.NodeCreated || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved
+}
+
 // emitAttrChange queues the inotify events for an attribute change. If the file was open for
 // writing at the time, as with touch(1), the change is treated like a write. That way watchers also
 // get IN_CLOSE_WRITE, even though the log does not record the close.
@@ -173,7 +179,9 @@ func (f *FS) emitAttrChange(t *inotify.EntryChanges, c *state.Change, names []in
 // names. All old names are therefore removed before any new name is added.
 func (f *FS) emitSnapshotMoves(t *inotify.EntryChanges, changes []state.Change) {
 	for i := range changes {
-		if c := &changes[i]; c.Kind == state.NodeMoved && c.Session == 0 && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
+		c := &changes[i]
+		isSnapshotMove := c.Kind == state.NodeMoved && c.Session == 0
+		if isSnapshotMove && !f.isLockName(c.Name) && !f.isLockName(c.NewName) {
 			t.RemoveName(inotify.Name{Parent: c.Parent, Name: c.Name}, inotify.Entry{Ino: c.Ino, Dir: c.Dir})
 		}
 	}
@@ -186,7 +194,8 @@ func isReplaced(removal *state.Change, later []state.Change) bool {
 	for i := range later {
 		switch c := &later[i]; c.Kind {
 		case state.NodeMoved:
-			return c.NewParent == removal.Parent && c.NewName == removal.Name && c.Name != lockName && c.NewName != lockName
+			isToRemovedName := c.NewParent == removal.Parent && c.NewName == removal.Name
+			return isToRemovedName && c.Name != lockName && c.NewName != lockName
 		case state.NodeCreated, state.NodeRemoved, state.LinkRemoved, state.CommandDone:
 			return false
 		}
@@ -201,10 +210,13 @@ func (f *FS) changeWithoutHiddenName(c state.Change) *state.Change {
 	from, to := f.isLockName(c.Name), f.isLockName(c.NewName)
 	switch {
 	case c.Kind == state.NodeMoved && from && !to:
-		c.Kind, c.Parent, c.Name = state.NodeCreated, c.NewParent, c.NewName
+		c.Kind = state.NodeCreated
+		c.Parent = c.NewParent
+		c.Name = c.NewName
 	case c.Kind == state.NodeMoved && to && !from:
-		c.Kind, c.Unlinked = state.NodeRemoved, true
-	case from && (c.Kind == state.NodeMoved || c.Kind == state.NodeCreated || c.Kind == state.NodeRemoved || c.Kind == state.LinkRemoved):
+		c.Kind = state.NodeRemoved
+		c.Unlinked = true
+	case from && (c.Kind == state.NodeMoved || addsOrRemovesName(&c)):
 		c.Kind = 0
 	}
 	return &c

@@ -388,7 +388,11 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	h.noticesMu.Unlock()
 
 	if l, ok := h.fs.host.DescribeLock(&h.lock); ok {
-		a.Mode, a.Wanted, a.Token, a.Since, a.Flags = uint32(l.Mode), uint32(l.Wanted), l.Token, l.Since.UnixNano(), toIocFlags(l.Flags)
+		a.Mode = uint32(l.Mode)
+		a.Wanted = uint32(l.Wanted)
+		a.Token = l.Token
+		a.Since = l.Since.UnixNano()
+		a.Flags = toIocFlags(l.Flags)
 		switch {
 		case l.Wanted == queue.None:
 			a.State = ioc.Held

@@ -22,7 +22,9 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	host := h.fs.host
 	// Read the lease before the lock's state. In the opposite order, the lease could belong to a
 	// newer session than the lock.
-	l.Left, l.Session, l.SessionTTL = host.LeaseLeft(), host.Session(), host.SessionTTL()
+	l.Left = host.LeaseLeft()
+	l.Session = host.Session()
+	l.SessionTTL = host.SessionTTL()
 	l.Draining = l.AsksDrain && host.IsDraining()
 	l.State = ioc.Unlocked
 	if h.lock.Mode() != queue.None {

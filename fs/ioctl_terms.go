@@ -73,7 +73,10 @@ func (h *handle) checkKey(c *lockd.Call, t ioc.Terms, reply []byte) error {
 	if err != nil {
 		return err
 	}
-	t.Status, t.Note, t.Left, t.SessionTTL = 0, p.Options.Note, left, h.fs.host.SessionTTL()
+	t.Status = 0
+	t.Note = p.Options.Note
+	t.Left = left
+	t.SessionTTL = h.fs.host.SessionTTL()
 	if p.IsOrphan() {
 		t.Status |= ioc.KeyOrphaned
 	}

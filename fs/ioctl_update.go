@@ -64,8 +64,15 @@ func (h *handle) ioctlUpdate(c *lockd.Call, payload, reply []byte) syscall.Errno
 func (h *handle) isBriefLockForUpdate(c *lockd.Call, r lockd.Request, flags ioc.Flags) bool {
 	v := h.fs.host.View()
 	dir := v.Node(h.ino)
-	return r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0 && r.TTL > 0 && r.TTL <= ioc.UpdateTTL && permission.IsSticky(dir) &&
-		h.checkRequest(queue.PR, 0) == nil && v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
+	isPlainEX := r.Mode == queue.EX && flags&^(ioc.NoQueue|ioc.Async) == 0
+	isBrief := r.TTL > 0 && r.TTL <= ioc.UpdateTTL
+	if !isPlainEX || !isBrief || !permission.IsSticky(dir) {
+		return false
+	}
+	if h.checkRequest(queue.PR, 0) != nil {
+		return false
+	}
+	return v.FenceOf(h.ino, queue.EX) == state.NoFence && h.fs.permissions.MayMakeFilesIn(c, dir)
 }
 
 // commitUpdate commits an update. On error, position is the 1-based index of the offending file, or

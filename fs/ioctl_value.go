@@ -30,7 +30,9 @@ func (h *handle) ioctlValueGet(_ *lockd.Call, payload, reply []byte) syscall.Err
 	}
 	h.mu.Unlock()
 
-	v.Generation, v.Size, v.Valid = generation, uint32(len(value)), !n.Invalid
+	v.Generation = generation
+	v.Size = uint32(len(value))
+	v.Valid = !n.Invalid
 	v.Data = value[min(v.Offset, uint64(len(value))):]
 	v.Data = v.Data[:min(len(v.Data), ioc.MaxPiece)]
 	v.Encode(reply)
@@ -139,12 +141,14 @@ func (p *partialValues) addPiece(process uint32, v ioc.Value) (all []byte, isCom
 	if i >= 0 && v.Offset != 0 {
 		all = (*p)[i].Bytes
 	}
-	if v.Offset != uint64(len(all)) || len(v.Data) == 0 && v.Size != 0 {
+	isMissingData := len(v.Data) == 0 && v.Size != 0
+	if v.Offset != uint64(len(all)) || isMissingData {
 		return nil, false, syscall.EINVAL
 	}
 
 	*p = slices.DeleteFunc(*p, isSame)
-	if all = append(all, v.Data...); len(all) >= int(v.Size) {
+	all = append(all, v.Data...)
+	if len(all) >= int(v.Size) {
 		return all, true, 0
 	}
 	if len(*p) == maxPartialValues {

@@ -155,7 +155,10 @@ func (h *handle) mayLockAsReader(mode queue.Mode) bool {
 // are already open. A handle that was barred when it was opened stays barred even if the setting is
 // changed back.
 func (h *handle) isBarredReader() bool {
-	return h.permissions.Includes(permission.LocksBarred) || !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
+	if h.permissions.Includes(permission.LocksBarred) {
+		return true
+	}
+	return !h.permissions.Includes(permission.Write) && !h.fs.host.View().AllowsReaderLocks(h.ino)
 }
 
 // adoptLock adopts an orphan lock.
@@ -174,7 +177,7 @@ func (h *handle) mayAdoptAny(uid uint32) bool {
 		return false
 	}
 	dir := view.Node(n.Parent)
-	return !permission.IsSticky(dir) || uid == 0 || uid == n.UID || uid == dir.UID
+	return uid == 0 || !isProtectedByStickyBit(dir, n, uid)
 }
 
 // convert changes the mode of the handle's lock. If the new mode does not permit writing, it first

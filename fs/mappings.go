@@ -168,11 +168,13 @@ const maxParallelPageCommits = 64
 // commitMappedWrites commits only those bytes of the written pages that have changed. Another host
 // may be writing other bytes of the same page, under its own byte-range lock.
 func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte) error {
-	v, session := h.fs.host.View(), h.fs.host.Session()
+	v := h.fs.host.View()
+	session := h.fs.host.Session()
 	hasRanges, _ := v.RangeUse(h.ino)
 	isOwn := func(gap pages.Span) bool {
 		for r := range v.Ranges(h.ino) {
-			if r.Session == session && r.Write && r.Start <= gap.Start && gap.End-1 <= r.End {
+			isGapCovered := r.Start <= gap.Start && gap.End-1 <= r.End
+			if r.Session == session && r.Write && isGapCovered {
 				return true
 			}
 		}
@@ -185,7 +187,8 @@ func (h *handle) commitMappedWrites(c *lockd.Call, in *fuse.WriteIn, data []byte
 		var commits sync.WaitGroup
 		errs := make([]error, len(spans))
 		for i, s := range spans {
-			call, write := *c, &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
+			call := *c
+			write := &statepb.Write{Offset: s.Start, Bytes: data[s.Start-in.Offset : s.End-in.Offset]}
 			commits.Go(func() {
 				errs[i] = h.commitUnbuffered(&call, 0, &statepb.Commit{Change: &statepb.Commit_Write{Write: write}})
 			})

@@ -43,11 +43,14 @@ func (h *handle) pollEvents() uint32 {
 		return h.pollBlocking()
 	}
 
-	mode, ownMode, lost := h.lock.Mode(), h.hasOwnMode(), h.isLost(0)
+	mode := h.lock.Mode()
+	ownMode := h.hasOwnMode()
+	lost := h.isLost(0)
 	isBorrower := h.borrowedLoan() != nil
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	if lost || h.notices != nil && h.notices.requestErr != nil {
+	hasRequestFailed := h.notices != nil && h.notices.requestErr != nil
+	if lost || hasRequestFailed {
 		return conn.PollLost
 	}
 	if mode == queue.None && !ownMode {

@@ -59,9 +59,14 @@ func (h *handle) setRange(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse
 		}
 	}
 	if h.fs.host.View().IsFenced(h.ino) {
-		c.RangeFile, c.IsOFD = &h.lock, r.OFD || !wait && process.WaitsForOFD(in.Pid)
+		c.RangeFile = &h.lock
+		c.IsOFD = r.OFD || (!wait && process.WaitsForOFD(in.Pid))
 	}
+	return h.acquireRange(c, cancel, in, r, wait)
+}
 
+// acquireRange requests a byte-range lock that has passed setRange's checks, and records the grant.
+func (h *handle) acquireRange(c *lockd.Call, cancel <-chan struct{}, in *fuse.LkIn, r lockd.Range, wait bool) fuse.Status {
 	// Record the owner before the request. If the process is killed while waiting, its close then
 	// releases a lock that was granted in the meantime.
 	h.addRangeOwner(in.Owner)

@@ -64,7 +64,11 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	isMapped := isPageRead(in) && h.fs.mayBeMapped(h.ino)
 	check := func() syscall.Errno {
 		errno := h.checkRead(owner)
-		if errno == syscall.EACCES && isMapped && int(in.Size)%syscall.Getpagesize() == 0 && h.permissions.Includes(permission.Read) {
+		if errno != syscall.EACCES || !isMapped {
+			return errno
+		}
+		isWholePages := int(in.Size)%syscall.Getpagesize() == 0
+		if isWholePages && h.permissions.Includes(permission.Read) {
 			return 0 // otherwise touching a mapping under NL would raise SIGBUS
 		}
 		return errno
@@ -106,7 +110,10 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 func (h *handle) continuesRead(offset uint64) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return offset != 0 && h.work != nil && h.work.partialRead.value != nil && h.work.partialRead.next == offset
+	if offset == 0 || h.work == nil {
+		return false
+	}
+	return h.work.partialRead.value != nil && h.work.partialRead.next == offset
 }
 
 // readValue reads from the write buffer if there is one. Otherwise, a READ that continues an

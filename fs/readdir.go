@@ -82,10 +82,17 @@ func (f *FS) OpenDir(cancel <-chan struct{}, in *fuse.OpenIn, out *fuse.OpenOut)
 		return st
 	}
 	f.awaitInvalidations(&in.InHeader, cancel)
-	if f.cacheTime() > 0 && !f.rules.hasDomains && !n.Ephemeral && !isLargeDir(f.host.View(), n.Ino) {
+	if f.mayCacheListing(n) {
 		out.OpenFlags = fuse.FOPEN_CACHE_DIR | fuse.FOPEN_KEEP_CACHE
 	}
 	return f.addFile(in, &dirHandle{ino: n.Ino, opener: in.Pid, openedAt: f.host.Now(), charge: memory.Charge{UID: in.Uid}}, out)
+}
+
+func (f *FS) mayCacheListing(dir *state.Node) bool {
+	if f.cacheTime() <= 0 || f.rules.hasDomains {
+		return false
+	}
+	return !dir.Ephemeral && !isLargeDir(f.host.View(), dir.Ino)
 }
 
 // ReadDir lists a directory. It omits the virtual names: .lockfs, aliases and .lock. A real file
@@ -110,7 +117,8 @@ func (f *FS) ReadDirPlus(_ <-chan struct{}, in *fuse.ReadIn, out *fuse.DirEntryL
 			return false
 		}
 		n := view.Node(e.Ino)
-		if n != nil && n.Parent == in.NodeId && n.HasName(e.Name) && !isEphemeral(view, n) {
+		isStillAtName := n != nil && n.Parent == in.NodeId && n.HasName(e.Name)
+		if isStillAtName && !isEphemeral(view, n) {
 			f.fillEntry(entry, n.Ino, n)
 		}
 		return true
@@ -154,7 +162,9 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 	if offset == 0 || d.view == nil {
 		d.resetListing(f)
 		view := f.host.View()
-		d.view, d.nextOffset, d.lastName = view, firstEntry, ""
+		d.view = view
+		d.nextOffset = firstEntry
+		d.lastName = ""
 		d.viewTimer = time.AfterFunc(maxViewTime, func() { d.dropView(f, view) })
 	}
 
@@ -194,7 +204,9 @@ func (d *dirHandle) resetListing(f *FS) {
 	if d.viewTimer != nil {
 		d.viewTimer.Stop()
 	}
-	d.view, d.listingCopy, d.isDropped = nil, nil, false
+	d.view = nil
+	d.listingCopy = nil
+	d.isDropped = false
 	f.host.Memory().Set(&d.charge, 0)
 }
 
@@ -211,7 +223,8 @@ func (d *dirHandle) close(f *FS) {
 func (d *dirHandle) isFarSeek(offset uint64) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return offset > maxCachedEntries && d.listingCopy == nil && (d.view == nil || offset != d.nextOffset)
+	isSequential := d.view != nil && offset == d.nextOffset
+	return offset > maxCachedEntries && d.listingCopy == nil && !isSequential
 }
 
 // seek positions the listing at offset. For sequential reads, it is already there.

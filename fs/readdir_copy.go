@@ -33,7 +33,8 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	defer f.listingCopies.mu.Unlock()
 
 	d.mu.Lock()
-	charge, hasEnded := memory.Charge{UID: d.charge.UID}, d.view != view
+	charge := memory.Charge{UID: d.charge.UID}
+	hasEnded := d.view != view
 	d.mu.Unlock()
 	if hasEnded {
 		return
@@ -47,7 +48,9 @@ func (d *dirHandle) dropView(f *FS, view *state.View) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.view == view {
-		d.view, d.listingCopy, d.isDropped = nil, copied, copied == nil
+		d.view = nil
+		d.listingCopy = copied
+		d.isDropped = copied == nil
 		if copied != nil {
 			d.charge = charge
 			return

@@ -32,8 +32,10 @@ func (f *FS) isSharedMemory(ino uint64) bool {
 	if database, ok := strings.CutSuffix(n.Name, "-lock"); ok {
 		return strings.HasSuffix(database, "mdb") || isLMDB(v.Lookup(n.Parent, database))
 	}
-	database, ok := strings.CutSuffix(n.Name, "-shm")
-	return n.Name == "lock.mdb" || ok && v.Lookup(n.Parent, database+"-wal") != nil
+	if database, ok := strings.CutSuffix(n.Name, "-shm"); ok {
+		return v.Lookup(n.Parent, database+"-wal") != nil
+	}
+	return n.Name == "lock.mdb"
 }
 
 // isLMDB reports whether a file has LMDB's magic number after its first page header, whose size

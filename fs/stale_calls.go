@@ -51,7 +51,7 @@ func (f *FS) removedNodeForAttr(h *fuse.InHeader) (*state.Node, syscall.Errno) {
 	if !process.IsAddingWatch(h.Pid) {
 		return nil, syscall.ESTALE
 	}
-	f.staleCalls.Remove(h.Pid)()
+	f.staleCalls.RemoveAndRelease(h.Pid)
 	if n := f.openNodes.RemovedOrRecent(ino); n != nil {
 		return n, 0
 	}
@@ -77,8 +77,9 @@ func (f *FS) nodeOfStaleCall(h *fuse.InHeader, ino uint64) *state.Node {
 // removed and the OPEN requests a lock, the result is always nil. The caller must call the returned
 // function once the OPEN's lock request has finished.
 func (h *handle) nodeToOpen(in *fuse.InHeader, mode queue.Mode) (n *state.Node, opened func()) {
+	n = h.currentNode()
 	// Retries cannot be recognized without a thread ID.
-	if n = h.currentNode(); n == nil || n.IsUnlinked() && in.Pid != 0 {
+	if n == nil || (n.IsUnlinked() && in.Pid != 0) {
 		h.fs.host.AwaitObservers(func() { h.fs.park(in) })
 		if n = h.fs.nodeOfStaleCall(in, h.ino); n == nil || mode != queue.None {
 			return nil, doNothing
@@ -100,7 +101,8 @@ func (f *FS) pinUntilOpen(h *fuse.InHeader, n *state.Node, made bool) bool {
 
 	flags, known := process.OpenFlags(h.Pid)
 	access := flags & unix.O_ACCMODE
-	if !known || flags&unix.O_EXCL != 0 && !made || access > unix.O_RDWR {
+	willFailAsExisting := flags&unix.O_EXCL != 0 && !made
+	if !known || willFailAsExisting || access > unix.O_RDWR {
 		return true
 	}
 	// The pin is a lock, so it would delete a never-locked ephemeral file even if the open is then
@@ -150,8 +152,10 @@ func (f *FS) checkKernelDirs(h *fuse.InHeader, names []inotify.Name, current ...
 	}
 
 	for i, n := range current {
-		if known := view.Node(lookups[i].Ino); known != nil && known.Dir && (n == nil || n.Ino != known.Ino) {
-			f.staleCalls.Remove(h.Pid)()
+		known := view.Node(lookups[i].Ino)
+		isExistingDir := known != nil && known.Dir
+		if isExistingDir && (n == nil || n.Ino != known.Ino) {
+			f.staleCalls.RemoveAndRelease(h.Pid)
 			if i == 0 {
 				return syscall.ENOENT // the name was briefly unused between the two directories
 			}

@@ -66,11 +66,15 @@ func (f *FS) hasUsableDescriptor(ino uint64) bool {
 func (f *FS) retryWithRetention(c *lockd.Call, ino uint64, operation func() error) error {
 	for range maxRetries {
 		err := operation()
-		if !errors.Is(err, state.NotFound) && !errors.Is(err, state.Stale) || !f.retainUnlinkedFile(c, ino) {
+		if !isDeletedFileError(err) || !f.retainUnlinkedFile(c, ino) {
 			return err
 		}
 	}
 	return state.Stale
+}
+
+func isDeletedFileError(err error) bool {
+	return errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
 }
 
 // retainUnlinkedFile asks the cluster to keep a removed file that is open on this mount, so that
@@ -81,7 +85,9 @@ func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 	view := f.host.View()
 	n := view.Node(ino)
 	switch {
-	case !f.rules.hasUnlinkedFiles || !view.SharesUnlinkedFiles() || n != nil && !n.IsUnlinked():
+	case !f.rules.hasUnlinkedFiles || !view.SharesUnlinkedFiles():
+		return false
+	case n != nil && !n.IsUnlinked():
 		return false
 	case view.IsRetainedBy(ino, f.host.Session()):
 		return true // retained since the caller's operation failed
@@ -99,7 +105,7 @@ func (f *FS) retainUnlinkedFile(c *lockd.Call, ino uint64) bool {
 
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_Keep{Keep: op}})
 	// These errors mean that the file has just been deleted again, so the caller should retry.
-	return err == nil || errors.Is(err, state.NotFound) || errors.Is(err, state.Stale)
+	return err == nil || isDeletedFileError(err)
 }
 
 // noteClose records that a descriptor has been closed. An unlinked file stays in the replicated
@@ -113,7 +119,7 @@ func (f *FS) noteClose(ino uint64, uid uint32) {
 		view := f.host.View()
 		// If only this host retains the file, its deletion arrives through the log and emits the
 		// event.
-		if n := view.Node(ino); n == nil || n.IsUnlinked() && len(view.RetainingSessions(ino)) > 1 {
+		if n := view.Node(ino); n == nil || (n.IsUnlinked() && len(view.RetainingSessions(ino)) > 1) {
 			f.emitLastClose(ino)
 		}
 	} else if f.openNodes.MayBeUsed(ino) {

@@ -39,10 +39,13 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 }
 
 func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint32, fuse.Status) {
-	off, atEnd, limit := in.Offset, in.Flags&syscall.O_APPEND != 0, h.writeLimit()
+	off := in.Offset
+	atEnd := in.Flags&syscall.O_APPEND != 0
+	limit := h.writeLimit()
 	if h.fs.rules.writesPartly {
 		if atEnd { // as in dlmfs_file_open: a value block cannot be appended to
-			off, atEnd = 0, false
+			off = 0
+			atEnd = false
 		}
 		if off >= uint64(limit.Size) {
 			return 0, fuse.Status(limit.Errno)
