@@ -44,7 +44,10 @@ func checkCanFence() error {
 func isInOwnContainer() bool {
 	own, ownErr := os.ReadFile("/proc/self/cgroup")
 	first, firstErr := os.ReadFile("/proc/1/cgroup")
-	return ownErr == nil && firstErr == nil && !bytes.Equal(own, first) && findRoot(os.Getpid()) != findRoot(1)
+	if ownErr != nil || firstErr != nil {
+		return false
+	}
+	return !bytes.Equal(own, first) && findRoot(os.Getpid()) != findRoot(1)
 }
 
 // findRoot identifies a process's root directory as "device:path". It returns "" if the root is

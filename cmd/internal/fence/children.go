@@ -83,7 +83,8 @@ func (l *childLister) read(parent *kill.Process, now time.Duration) (known child
 
 	known, isKnown := l.lists[parent.PID]
 	lastPID = readLastPID()
-	if isKnown && lastPID != 0 && lastPID >= known.lastPID && lastPID-known.lastPID <= maxNewPIDs {
+	hasFewNewPIDs := lastPID != 0 && lastPID >= known.lastPID && lastPID-known.lastPID <= maxNewPIDs
+	if isKnown && hasFewNewPIDs {
 		return known, lastPID
 	}
 

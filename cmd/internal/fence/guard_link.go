@@ -241,7 +241,9 @@ func (c *Client) handleMessage(m *guard.Message) error {
 
 	r := &call.request
 	isAdmitted := r.Hold != nil && call.err == nil
-	needsWatchdog := isAdmitted && r.Hold.Watchdog != nil || r.Hello != nil && r.Hello.Watchdog != nil
+	holdHasWatchdog := isAdmitted && r.Hold.Watchdog != nil
+	helloHasWatchdog := r.Hello != nil && r.Hello.Watchdog != nil
+	needsWatchdog := holdHasWatchdog || helloHasWatchdog
 	c.mayBeArmed = m.Answer.IsArmed && (c.mayBeArmed || needsWatchdog)
 	switch {
 	case r.Hello != nil && call.err != nil:

@@ -42,7 +42,11 @@ func (c *Client) Status() Status {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.Holders, s.GuardPID, s.WatchdogTimeout, s.Counts = len(c.holders), c.guardPID, c.watchdogTimeout, c.counts
-	s.IsArmed, s.IsDisarmed = s.Capability == "reset" && c.countResetHolders() > 0, c.isDisarmed
+	s.Holders = len(c.holders)
+	s.GuardPID = c.guardPID
+	s.WatchdogTimeout = c.watchdogTimeout
+	s.Counts = c.counts
+	s.IsArmed = s.Capability == "reset" && c.countResetHolders() > 0
+	s.IsDisarmed = c.isDisarmed
 	return s
 }

@@ -170,7 +170,7 @@ func (g *guard) terminateDueHolders() (next time.Duration) {
 // It returns nil if no holder needs the watchdog.
 func (g *guard) findResetDue() (first *resetDue) {
 	note := func(h *holder, at time.Duration) {
-		if first == nil || at < first.at || at == first.at && h.isTerminating() && h.ID < first.holder.ID {
+		if first == nil || isDueBefore(h, at, first) {
 			first = &resetDue{at: at, margin: KillMargin(h.lease.TTL), holder: h}
 		}
 	}
@@ -186,6 +186,15 @@ func (g *guard) findResetDue() (first *resetDue) {
 		}
 	}
 	return first
+}
+
+// isDueBefore reports whether h, with the given deadline, takes precedence over other. It wins a
+// tie only if it is being terminated and has the lower ID.
+func isDueBefore(h *holder, at time.Duration, other *resetDue) bool {
+	if at != other.at {
+		return at < other.at
+	}
+	return h.isTerminating() && h.ID < other.holder.ID
 }
 
 func (g *guard) extendLease(l Lease) {

@@ -153,7 +153,9 @@ func (t *heirTracker) syncSearches(g *guard) {
 // As a side effect, the guard remembers the holder's current descendants. It could not find them
 // later if their parents exited.
 func (t *heirTracker) findMembers(spared []int) {
-	now, members, references := boottime.Now(), map[*target][]int{}, map[int]map[process.File][]process.Reference{}
+	now := boottime.Now()
+	members := map[*target][]int{}
+	references := map[int]map[process.File][]process.Reference{}
 	for _, s := range t.searches {
 		s.members = map[int]bool{}
 		for _, target := range s.targets {

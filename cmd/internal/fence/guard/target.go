@@ -42,7 +42,8 @@ func (g *guard) addProcesses(h *holder, pids []int) (failed error) {
 	for t := range h.targets {
 		// Dropping is safe only while a daemon is connected, because the daemon reports a process's
 		// children before that process exits.
-		if t.process != nil && !g.isTracking && !h.isTerminating() && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
+		mayDrop := t.process != nil && !g.isTracking && !h.isTerminating()
+		if mayDrop && errors.Is(unix.Kill(t.key.pid, 0), unix.ESRCH) {
 			g.dropTarget(h, t)
 		}
 	}

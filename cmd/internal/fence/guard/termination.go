@@ -177,7 +177,9 @@ func runCommand(h *holder, command string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), h.lease.TTL)
 	defer cancel()
 	c := exec.CommandContext(ctx, "/bin/sh", "-c", command)
-	c.Dir, c.Stdout, c.Stderr = "/", os.Stderr, os.Stderr
+	c.Dir = "/"
+	c.Stdout = os.Stderr
+	c.Stderr = os.Stderr
 	c.Env = []string{"PATH=" + commandPath, "LOCKFS_PATH=" + h.Path, fmt.Sprint("LOCKFS_PID=", h.PID), fmt.Sprint("LOCKFS_TOKEN=", h.Token)}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return unix.Kill(-c.Process.Pid, unix.SIGKILL) }
