@@ -62,7 +62,8 @@ func Await(ctx context.Context, trees []*Tree, done func(index int, left []Survi
 			mayEnd := isExiting || slices.ContainsFunc(left, func(s Survivor) bool { return !s.IsRefused })
 			// Keep polling briefly for a process that we cannot signal: killInCgroup may have
 			// killed it.
-			isDone[i] = ctx.Err() != nil || !mayEnd && (len(left) == 0 || pause == lastPause)
+			isSettled := !mayEnd && (len(left) == 0 || pause == lastPause)
+			isDone[i] = ctx.Err() != nil || isSettled
 			if isDone[i] {
 				done(i, left)
 			} else {
@@ -108,10 +109,14 @@ func Stop(trees ...*Tree) {
 // stopAgain sends SIGSTOP to the tree's processes once more, and reports whether the tree is now
 // completely stopped.
 func (s *stopProgress) stopAgain() (isStopped bool) {
-	before, wasStill := s.members, s.isQuiescent
+	before := s.members
+	wasStill := s.isQuiescent
 	s.isQuiescent = true
 	s.members = s.tree.walk(func(p *Process) {
-		if p.signal(unix.SIGSTOP) == nil && !wasStill && p.isRunning() && !p.status().isDying() {
+		if err := p.signal(unix.SIGSTOP); err != nil || wasStill {
+			return
+		}
+		if p.isRunning() && !p.status().isDying() {
 			s.isQuiescent = false
 		}
 	}, nil)

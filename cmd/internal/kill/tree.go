@@ -117,7 +117,9 @@ func (t *Tree) HasHandler(sig unix.Signal, groups []int) (has bool) {
 		status := p.status()
 		group, _ := unix.Getpgid(p.PID) // 0 if it has exited
 		handles := status.hasSignal("SigCgt", sig) || status.hasSignal("SigBlk", sig)
-		has = has || handles && !status.isDying() && slices.Contains(groups, group)
+		if !has {
+			has = handles && !status.isDying() && slices.Contains(groups, group)
+		}
 	}, nil)
 	return has
 }
@@ -208,7 +210,7 @@ func (t *Tree) walk(before, after func(*Process)) map[int]bool {
 
 func (w *treeWalk) visit(p *Process) {
 	isMember := p.PID != ownPID() && !slices.Contains(w.tree.Parents, p)
-	if w.visited[p.PID] || isMember && w.isSpared(p.PID) {
+	if w.visited[p.PID] || (isMember && w.isSpared(p.PID)) {
 		return
 	}
 	w.visited[p.PID] = true
@@ -240,7 +242,7 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 		if p, err = Open(pid); err != nil { // it exited, /proc has hidepid, or we are out of descriptors
 			p = &Process{PID: pid, dir: hiddenDir}
 		}
-		if !p.exists() || parent != nil && !p.isChildOf(parent) {
+		if !p.exists() || (parent != nil && !p.isChildOf(parent)) {
 			p.Close() // the PID may have been reused
 			return
 		}
@@ -258,5 +260,8 @@ func (w *treeWalk) visitPID(pid int, parent *Process) {
 // to be a child.
 func (p *Process) isChildOf(parent *Process) bool {
 	status := p.status()
-	return status == "" || status.number("PPid") == parent.PID && parent.exists()
+	if status == "" {
+		return true
+	}
+	return status.number("PPid") == parent.PID && parent.exists()
 }
