@@ -52,8 +52,7 @@ func (c *Capture) Result() (tail []byte, err error) {
 // there is only one pipe, which preserves the order of writes.
 func (c *Capture) start() (writers []int, err error) {
 	destinations := []*os.File{os.Stdout, os.Stderr}
-	var out, errs unix.Stat_t
-	if unix.Fstat(unix.Stdout, &out) == nil && unix.Fstat(unix.Stderr, &errs) == nil && out.Dev == errs.Dev && out.Ino == errs.Ino {
+	if isStderrSameAsStdout() {
 		destinations = destinations[:1]
 	}
 
@@ -71,6 +70,14 @@ func (c *Capture) start() (writers []int, err error) {
 		go c.copy(p, ends[0])
 	}
 	return writers, nil
+}
+
+func isStderrSameAsStdout() bool {
+	var out, errs unix.Stat_t
+	if unix.Fstat(unix.Stdout, &out) != nil || unix.Fstat(unix.Stderr, &errs) != nil {
+		return false
+	}
+	return out.Dev == errs.Dev && out.Ino == errs.Ino
 }
 
 // copy forwards a pipe's data until EOF, or until Capture.finish has been called and the pipe is

@@ -101,7 +101,11 @@ func (j *Job) terminatesChildrenAfter(status syscall.WaitStatus) bool {
 	if j.TerminatesChildrenOnFailure && exitCode(status) != 0 {
 		return true
 	}
-	return j.TerminatesChildren || status.Signaled() && status.Signal() != unix.SIGPIPE && j.OnLoss != 0 && !j.IsJoined
+	if j.TerminatesChildren {
+		return true
+	}
+	wasKilled := status.Signaled() && status.Signal() != unix.SIGPIPE
+	return wasKilled && j.OnLoss != 0 && !j.IsJoined
 }
 
 // errLostBeforeStart means that the command was not started because its lock was already lost.
@@ -119,7 +123,9 @@ func (j *Job) awaitLease() (err error) {
 		switch {
 		case err != nil || j.lease.State == ioc.LostLock:
 			return errLostBeforeStart
-		case boottime.Now() < j.lease.Deadline-j.leadTime(j.lease) || !isFirst && j.lease.State == ioc.Unlocked:
+		case boottime.Now() < j.lease.Deadline-j.leadTime(j.lease):
+			return nil
+		case !isFirst && j.lease.State == ioc.Unlocked:
 			return nil
 		case !isFirst:
 			time.Sleep(renewalPause)

@@ -170,7 +170,9 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 	if sig <= 0 { // the command exited normally
 		return l, false
 	}
-	tree, tick, count := descendants(), time.Tick(cleanUpInterval), -1
+	tree := descendants()
+	tick := time.Tick(cleanUpInterval)
+	count := -1
 	defer tree.Close()
 	for began := time.Now(); ; {
 		select {
@@ -187,7 +189,8 @@ func (r *reaper) awaitCleanUp(sig unix.Signal, losses <-chan loss, lose func(los
 				count = r.stopCount
 			}
 			mayBeReported := count < 0 && time.Since(began) < signalReportTimeout
-			if r.stopCount != count && !mayBeReported || !tree.HasHandler(sig, r.groups) {
+			mayWait := r.stopCount == count || mayBeReported
+			if !mayWait || !tree.HasHandler(sig, r.groups) {
 				return l, false
 			}
 		}

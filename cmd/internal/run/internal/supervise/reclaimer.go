@@ -124,7 +124,9 @@ func followKey(l KeyedLock, first lease.Reading) (k *Reclaimer, err error) {
 	// The reaper releases the lock only after the supervisor has died, and a service manager
 	// responds to that death with SIGTERM. Nobody is waiting at a terminal then, so keep trying for
 	// a whole session TTL after the signal.
-	k.reclaimDelay, k.signalTimeout, k.isInterrupted = reaperDelay, first.SessionTTL, true
+	k.reclaimDelay = reaperDelay
+	k.signalTimeout = first.SessionTTL
+	k.isInterrupted = true
 	k.refresh(0) // opens the descriptor that declareSoleReleaser needs
 	go k.follow()
 	return k, nil

@@ -139,7 +139,9 @@ func (f *signalFilter) settle(r *receipt, isInListenersGroup bool) bool {
 	had := func(by receiver) bool {
 		return r.receiver == by || f.take(func(other *receipt) bool { return *other == receipt{by, r.sig} })
 	}
-	supervisor, reaper, listener := had(bySupervisor), had(byReaper), had(byListener)
+	supervisor := had(bySupervisor)
+	reaper := had(byReaper)
+	listener := had(byListener)
 	if !supervisor {
 		return reaper && r.sig != unix.SIGCONT // the supervisor sends SIGCONT to wake the reaper
 	}

@@ -175,7 +175,9 @@ func (s *supervisor) startReaper() error {
 
 	inherited := []int{ends[1], s.job.FD}
 	if k := s.job.Reclaimer; k != nil {
-		inherited, s.job.maxOutage, s.job.reclaimFlags = inherited[:1], k.MaxOutage, k.Flags
+		inherited = inherited[:1]
+		s.job.maxOutage = k.MaxOutage
+		s.job.reclaimFlags = k.Flags
 		s.job.reclaimInode = k.Inode
 		s.job.Env = slices.Insert(s.job.Env, 0, fmt.Sprint(keyVariable, "=", k.Key))
 		s.job.Env = slices.Insert(s.job.Env, 0, pathsVariable+"="+strings.Join(k.Paths, pathsSeparator))
@@ -190,7 +192,9 @@ func (s *supervisor) startReaper() error {
 		if err != nil {
 			return err
 		}
-		inherited, s.job.stdout, s.job.stderr = append(inherited, writers...), writers[0], writers[len(writers)-1]
+		inherited = append(inherited, writers...)
+		s.job.stdout = writers[0]
+		s.job.stderr = writers[len(writers)-1]
 	}
 
 	for _, fd := range inherited {
@@ -210,12 +214,26 @@ func (s *supervisor) startReaper() error {
 		s.tree.Spared = self[0].Children() // the listener, and children from before our execve(2)
 	}
 
-	s.reaper, s.reaperExit = peer(ends[0]), make(chan syscall.WaitStatus, 1)
+	s.reaper = peer(ends[0])
+	s.reaperExit = make(chan syscall.WaitStatus, 1)
+	if err := s.forkReaper(ends[1]); err != nil {
+		return err
+	}
+	if reaper, err := kill.Open(s.reaperPID); err == nil && self != nil && slices.Contains(self[0].Children(), reaper.PID) {
+		// Listing the reaper as a parent keeps it from being killed along with the command.
+		s.tree.Parents = append([]*kill.Process{reaper}, self...)
+	}
+	return nil
+}
+
+// forkReaper starts the reaper from a dedicated thread, which then waits for it and sends its exit
+// status to s.reaperExit. The argument is the reaper's end of the socket pair.
+func (s *supervisor) forkReaper(socket int) error {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread()
 		var err error
-		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(ends[1]), &syscall.ProcAttr{
+		s.reaperPID, err = syscall.ForkExec("/proc/self/exe", s.job.reaperArgs(socket), &syscall.ProcAttr{
 			Env: s.job.Env, Files: []uintptr{0, 1, 2},
 			// Wake a stopped reaper if the supervisor dies, so that it kills the command.
 			Sys: &syscall.SysProcAttr{Setpgid: !s.job.sharesGroup, Pdeathsig: unix.SIGCONT},
@@ -226,14 +244,7 @@ func (s *supervisor) startReaper() error {
 			s.reaperExit <- awaitChild(s.reaperPID)
 		}
 	}()
-	if err := <-result; err != nil {
-		return err
-	}
-	if reaper, err := kill.Open(s.reaperPID); err == nil && self != nil && slices.Contains(self[0].Children(), reaper.PID) {
-		// Listing the reaper as a parent keeps it from being killed along with the command.
-		s.tree.Parents = append([]*kill.Process{reaper}, self...)
-	}
-	return nil
+	return <-result
 }
 
 // supervise is the supervisor's main loop.
