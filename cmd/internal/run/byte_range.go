@@ -37,8 +37,10 @@ func (r *byteRange) register(f *pflag.FlagSet) {
 
 // suitsByteRange reports whether the other options are compatible with a byte-range lock.
 func (o *options) suitsByteRange() bool {
-	return (o.requestedMode() == queue.EX || o.requestedMode() == queue.PR) &&
-		o.request.Bits() == 0 && o.slots == 0 && o.ttl == 0 && o.onBlocking == 0 && !o.reentrant
+	if mode := o.requestedMode(); mode != queue.EX && mode != queue.PR {
+		return false
+	}
+	return o.request.Bits() == 0 && o.slots == 0 && o.ttl == 0 && o.onBlocking == 0 && !o.reentrant
 }
 
 // acquireRange is like acquireLock, but takes a byte-range lock. It also takes an NL lock on the

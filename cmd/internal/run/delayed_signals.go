@@ -82,7 +82,9 @@ func cancellable[T any](c *cancellation, wait func() (T, error)) func() (T, erro
 			return v, err
 		}
 
-		thread, returned, ended := unix.Gettid(), make(chan struct{}), make(chan struct{})
+		thread := unix.Gettid()
+		returned := make(chan struct{})
+		ended := make(chan struct{})
 		go func() {
 			defer close(ended)
 			c.interruptAfterSignal(thread, returned)

@@ -39,9 +39,14 @@ func (o *holdOptions) explainOwnHold(path, file string) {
 	if o.quiet || o.waitFlags.NoWait || o.owner.name != "" {
 		return
 	}
-	if l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
-		return l.HoldOwner() == "" && (l.Mode.Writes() || o.requestedMode().Writes()) && !isOwnHost(m, l.Host)
-	}); ok {
+	isBlockingFromOtherHost := func(m control.Mount, l control.Lock) bool {
+		if l.HoldOwner() != "" {
+			return false
+		}
+		hasWriter := l.Mode.Writes() || o.requestedMode().Writes()
+		return hasWriter && !isOwnHost(m, l.Host)
+	}
+	if l, ok := findUsersHold(file, isBlockingFromOtherHost); ok {
 		output.Linef(os.Stderr, "lockfs: hold %s: you already hold it from %s; repeat the command there to extend that hold, "+
 			"or take holds with --owner to extend them from any host", path, output.Printable(l.Host))
 	}
@@ -55,12 +60,16 @@ func (o *holdOptions) describeReplacedHold(file string) string {
 	l, ok := findUsersHold(file, func(m control.Mount, l control.Lock) bool {
 		return l.HoldOwner() == o.owner.name && !l.IsOrphan() && isOwnHost(m, l.Host)
 	})
-	now, end, left := time.Now(), control.ParseTime(l.Fields.Get("ends")), o.timeLeft()
+	now := time.Now()
+	end := control.ParseTime(l.Fields.Get("ends"))
+	left := o.timeLeft()
 	// The listed expiry is an estimate that drifts a little. Allow for that, so that repeating the
 	// same --until does not count as shortening.
 	isShorter := left != 0 && end.Sub(now) > left+left/1000+2*time.Second
 	losesNote := !slices.Contains([]string{"", o.note}, l.Fields.Get("note"))
-	if !ok || (!isShorter && !losesNote && end.IsZero() == (left == 0)) {
+	addsOrDropsExpiry := end.IsZero() != (left == 0)
+	needsWarning := isShorter || losesNote || addsOrDropsExpiry
+	if !ok || !needsWarning {
 		return ""
 	}
 

@@ -94,13 +94,21 @@ func holdError(path string, err error) error {
 	case errors.Is(err, unix.EIO):
 		e.What = describeNoContact(path) // if empty, the default message is used
 	case errors.Is(err, errOwnerUnsupported):
-		e.What, e.Do, e.Code = err.Error(), "upgrade it to version 0.7 or later with lockfs reload", exit.Refused
+		e.What = err.Error()
+		e.Do = "upgrade it to version 0.7 or later with lockfs reload"
+		e.Code = exit.Refused
 	case errors.Is(err, lockfile.ErrView):
-		e.What, e.Do, e.Code = lockfile.ErrView.Error(), "use a mount with the lock or posix view", exit.Refused
+		e.What = lockfile.ErrView.Error()
+		e.Do = "use a mount with the lock or posix view"
+		e.Code = exit.Refused
 	case errors.Is(err, unix.EACCES):
-		e.What, e.Do, e.Code = "no permission", "a lock that outlasts its process needs read and write permission, in every mode", exit.Refused
+		e.What = "no permission"
+		e.Do = "a lock that outlasts its process needs read and write permission, in every mode"
+		e.Code = exit.Refused
 	case errors.Is(err, unix.EPERM):
-		e.What, e.Do, e.Code = "the lock is fenced, so its holder must not outlast an outage", "omit --max-outage", exit.Refused
+		e.What = "the lock is fenced, so its holder must not outlast an outage"
+		e.Do = "omit --max-outage"
+		e.Code = exit.Refused
 	}
 	return e
 }

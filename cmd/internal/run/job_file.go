@@ -45,7 +45,9 @@ func (o *options) openJobFile(path string) (int, error) {
 	}
 
 	fd, err := o.openWithTimeout(func() (int, error) { return lockfile.Open(file, unix.O_NONBLOCK) })
-	if info, _ := ioc.InfoOf(fd); errors.Is(err, lockfile.ErrView) || err == nil && info.View == ioc.ViewDlmfs {
+	info, _ := ioc.InfoOf(fd)
+	isDlmfs := errors.Is(err, lockfile.ErrView) || (err == nil && info.View == ioc.ViewDlmfs)
+	if isDlmfs {
 		return 0, exit.Usagef("run", "--once-per needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", path)
 	} else if err != nil {
 		return 0, fileError(file, err)

@@ -19,7 +19,8 @@ func (o *options) warnOfUnescapedKey(file string) {
 		return
 	}
 	escaped, err := client.KeyName(name)
-	if err != nil || escaped == name || !lockfile.IsKeyDirectory(dir) || isEscapedKey(name) {
+	needsEscaping := err == nil && escaped != name
+	if !needsEscaping || !lockfile.IsKeyDirectory(dir) || isEscapedKey(name) {
 		return
 	}
 	o.hasWarnedOfKey = true

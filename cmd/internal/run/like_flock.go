@@ -107,8 +107,11 @@ func isDirectory(fd int) bool {
 func (o *options) suitsFlock(fd int, info ioc.Info) bool {
 	// Ignore errors: the daemon itself refuses flock(2) on a .lock file.
 	path, _ := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
-	return info.View == ioc.ViewPosix && o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0 &&
-		!isDirectory(fd) && !control.IsLockFile(path)
+	isPlainExclusive := o.requestedMode() == queue.EX && o.request.Bits() == 0 && o.ttl == 0
+	if info.View != ioc.ViewPosix || !isPlainExclusive {
+		return false
+	}
+	return !isDirectory(fd) && !control.IsLockFile(path)
 }
 
 // lockByFlock takes an EX lock with flock(2). As usual for that call, any weaker lock is released

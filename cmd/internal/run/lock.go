@@ -112,7 +112,8 @@ func (o *options) openAndLockOnce(path string) (int, ioc.Request, error) {
 		open = lockfile.OpenExisting
 	}
 	fd, err := o.openWithTimeout(func() (int, error) { return open(path, 0) })
-	if o.isAdoption() && errors.Is(err, unix.ENOENT) || errors.Is(err, errNoResponse) {
+	hasNothingToAdopt := o.isAdoption() && errors.Is(err, unix.ENOENT)
+	if hasNothingToAdopt || errors.Is(err, errNoResponse) {
 		return 0, ioc.Request{}, o.requestError(path, err)
 	}
 
@@ -208,10 +209,18 @@ func isRefusedOpen(err error) bool {
 	return errors.As(err, &e) && e.Op == "open" && errors.Is(e, unix.EACCES)
 }
 
+// isRefusedCreate reports whether err means that this user may not create the missing lock file.
+func isRefusedCreate(err error) bool {
+	var e *fs.PathError
+	if !errors.As(err, &e) || e.Op != "create" {
+		return false
+	}
+	return errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS)
+}
+
 // fileError returns the error for a lock file that cannot be opened or created.
 func fileError(path string, err error) error {
-	var e *fs.PathError
-	if errors.As(err, &e) && e.Op == "create" && (errors.Is(err, unix.EPERM) || errors.Is(err, unix.EACCES) || errors.Is(err, unix.EROFS)) {
+	if isRefusedCreate(err) {
 		return &exit.Error{Op: "run", Path: path, What: "it does not exist, and this user may not create it",
 			Do: "ask a user with write permission for its directory to create it", Code: exit.NoCreate, Err: err}
 	}

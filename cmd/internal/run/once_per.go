@@ -183,7 +183,8 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 	}
 
 	o.quiet = o.quiet || (j.retriesFailed && j.isLastRunInPeriod()) // waiting to retry is routine
-	giveUp, stop := make(chan time.Time, 1), make(chan struct{})
+	giveUp := make(chan time.Time, 1)
+	stop := make(chan struct{})
 	reason := make(chan error, 1)
 	go func() {
 		defer close(reason)
@@ -201,7 +202,9 @@ func (j *periodicJob) acquire() (acquiredLock, error) {
 		}
 	}()
 
-	o.timeLimit, o.hasTimedOut, o.isQuietIfBusy = giveUp, false, true
+	o.timeLimit = giveUp
+	o.hasTimedOut = false
+	o.isQuietIfBusy = true
 	h, err := o.acquireLock(j.path)
 	close(stop)
 	if gaveUp := <-reason; err == nil {
@@ -241,7 +244,10 @@ func (j *periodicJob) checkUnlocked(fd int) error {
 	err = j.checkMayStart(file, j.now())
 	// A run's outcome is worth waiting for even after its period has ended.
 	mayWait := err == nil || (errors.Is(err, errPeriodOver) && j.lastRun.Outcome == job.Running)
-	if j.retriesFailed && mayWait && j.isLastRunInPeriod() && isHeldExclusively(fd) {
+	if !j.retriesFailed || !mayWait {
+		return err
+	}
+	if j.isLastRunInPeriod() && isHeldExclusively(fd) {
 		return errRunning
 	}
 	return err
@@ -334,7 +340,10 @@ func (j *periodicJob) mayBeLosingRace(err error) bool {
 	if errors.Is(err, errRunning) {
 		return !isRunning
 	}
-	return isBusy(err) && !isOutage(j.path, err) && (!isRunning || j.isLastRunInPeriod())
+	if !isBusy(err) || isOutage(j.path, err) {
+		return false
+	}
+	return !isRunning || j.isLastRunInPeriod()
 }
 
 func isDaemonDown(err error) bool {

@@ -76,36 +76,24 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		rest = rest[1:]
 	}
 
-	if err := o.checkMaxOutage(o.shell != nil || len(rest) > 0); err != nil {
+	hasCommand := o.shell != nil || len(rest) > 0
+	if err := o.checkMaxOutage(hasCommand); err != nil {
 		return nil, err
 	}
-	if err := o.checkSchedule(o.shell != nil || len(rest) > 0); err != nil {
+	if err := o.checkSchedule(hasCommand); err != nil {
+		return nil, err
+	}
+
+	if o.shell != nil && len(rest) > 0 {
+		return nil, exit.Usagef("run", "pass either -c or CMD, not both")
+	}
+	if err := o.checkFlagConflicts(hasCommand); err != nil {
 		return nil, err
 	}
 
 	_, err := strconv.Atoi(strings.TrimSpace(args[0]))
 	isNumber := err == nil
 	switch {
-	case o.shell != nil && len(rest) > 0:
-		return nil, exit.Usagef("run", "pass either -c or CMD, not both")
-	case o.closeInChild && o.noFork:
-		return nil, exit.Usagef("run", "the --no-fork and --close options are incompatible")
-	case o.noFork && o.onBlocking != 0:
-		return nil, exit.Usagef("run", "--no-fork leaves no process to send the --on-blocking signal: omit one of them")
-	case o.terminatesChildren && (o.noFork || o.unlock):
-		return nil, exit.Usagef("run", "--no-fork and -u leave no process to carry out --end-children: omit one of them")
-	case o.slots > 0 && (o.requestedMode() != queue.EX || o.unlock || o.request.Bits()&flagsRefusedForSlots != 0):
-		return nil, exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
-	case o.slots > 0 && o.shell == nil && len(rest) == 0:
-		return nil, exit.Usagef("run", "CMD is missing")
-	case o.reentrant && o.slots > 0:
-		return nil, exit.Usagef("run", "a slot cannot be joined: omit --reentrant or --slots")
-	case o.reentrant && o.shell == nil && len(rest) == 0:
-		return nil, exit.Usagef("run", "--reentrant needs PATH and CMD")
-	case o.byteRange.isWanted && !o.suitsByteRange():
-		return nil, exit.Usagef("run", "--fcntl, --start and --length can be combined only with the options of flock(1), --on-loss, --grace and --end-children")
-	case o.grace < 0 || o.ttl < 0:
-		return nil, exit.Usagef("run", "--grace and --ttl must not be negative")
 	case o.shell != nil:
 		return o.shell, nil
 	case len(rest) > 0:
@@ -114,6 +102,38 @@ func (o *options) parseArguments(args []string) ([]string, error) {
 		return nil, exit.Usagef("run", "CMD is missing, and %q is not the number of a descriptor", args[0])
 	}
 	return nil, nil
+}
+
+// checkFlagConflicts rejects flags that conflict with each other, lack the command that they need,
+// or are out of range.
+func (o *options) checkFlagConflicts(hasCommand bool) error {
+	switch {
+	case o.closeInChild && o.noFork:
+		return exit.Usagef("run", "the --no-fork and --close options are incompatible")
+	case o.noFork && o.onBlocking != 0:
+		return exit.Usagef("run", "--no-fork leaves no process to send the --on-blocking signal: omit one of them")
+	case o.terminatesChildren && (o.noFork || o.unlock):
+		return exit.Usagef("run", "--no-fork and -u leave no process to carry out --end-children: omit one of them")
+	case o.slots > 0 && (!o.isAlwaysExclusive() || o.unlock):
+		return exit.Usagef("run", "a slot is always locked in EX: omit other modes, -u, --expedite, --altpr and --altcw")
+	case o.slots > 0 && !hasCommand:
+		return exit.Usagef("run", "CMD is missing")
+	case o.reentrant && o.slots > 0:
+		return exit.Usagef("run", "a slot cannot be joined: omit --reentrant or --slots")
+	case o.reentrant && !hasCommand:
+		return exit.Usagef("run", "--reentrant needs PATH and CMD")
+	case o.byteRange.isWanted && !o.suitsByteRange():
+		return exit.Usagef("run", "--fcntl, --start and --length can be combined only with the options of flock(1), --on-loss, --grace and --end-children")
+	case o.grace < 0 || o.ttl < 0:
+		return exit.Usagef("run", "--grace and --ttl must not be negative")
+	}
+	return nil
+}
+
+// isAlwaysExclusive reports whether the request is for EX, without any flag that is meant for
+// another mode.
+func (o *options) isAlwaysExclusive() bool {
+	return o.requestedMode() == queue.EX && o.request.Bits()&flagsRefusedForSlots == 0
 }
 
 // requestedMode returns the mode to request, by default EX.

@@ -28,17 +28,20 @@ import (
 // a system shutdown, that wait would stall any service whose stop command takes a lock.
 func (o *options) retryThroughOutage(path string, attempt func() error) error {
 	wasRunning := !o.waitFlags.NoWait && isMounted(path) && hostState(path) != "draining"
-	patience, reported := outageRetryTimeout, ""
+	patience := outageRetryTimeout
+	reported := ""
 	for {
 		err := attemptOnMount(path, attempt)
-		// A failed request for a persistent lock may have left an orphan, which would block a
-		// retry.
-		mayBeOrphan := o.isPersistent() && o.slots == 0 && !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
-		if err == nil || o.isAdoption() || mayBeOrphan || !isOutage(path, err) || (!isCutOff(err) && !wasRunning) {
+		if err == nil || o.isAdoption() || o.mayHaveLeftOrphan(err) {
+			return err
+		}
+		shouldRetry := isOutage(path, err) && (isCutOff(err) || wasRunning)
+		if !shouldRetry {
 			return err
 		}
 
-		fault, pause := describeNoContact(path), retryPause()
+		fault := describeNoContact(path)
+		pause := retryPause()
 		if fault == "" && o.waitFlags.Limit == 0 {
 			patience -= pause
 		}
@@ -64,6 +67,15 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 			return err
 		}
 	}
+}
+
+// mayHaveLeftOrphan reports whether a failed request for a persistent lock may have left an orphan,
+// which would block a retry.
+func (o *options) mayHaveLeftOrphan(err error) bool {
+	if !o.isPersistent() || o.slots != 0 {
+		return false
+	}
+	return !isFileError(err) && !errors.Is(err, lockfile.ErrNotMounted)
 }
 
 // attemptOnMount calls attempt, and returns lockfile.ErrNotMounted if it failed because the mount

@@ -19,10 +19,11 @@ func (o *options) isAdoption() bool { return o.request.Bits()&ioc.Adopt != 0 }
 
 // checkPersistence rejects flags that conflict with --persistent and --adopt.
 func (o *options) checkPersistence() error {
+	persistsOrAdopts := o.isPersistent() || o.isAdoption()
 	switch {
 	case o.isPersistent() && o.ttl != 0:
 		return exit.Usagef("run", "a persistent lock has no time to live: omit --ttl or --persistent")
-	case (o.isPersistent() || o.isAdoption()) && (o.reentrant || o.unlock):
+	case persistsOrAdopts && (o.reentrant || o.unlock):
 		return exit.Usagef("run", "--persistent and --adopt cannot be combined with --reentrant or -u")
 	case o.isAdoption() && (o.waitFlags.Limit > 0 || o.request.Bits()&(ioc.AltPR|ioc.AltCW) != 0):
 		return exit.Usagef("run", "--adopt takes one mode and never waits: omit -w, --altpr and --altcw")
@@ -44,16 +45,20 @@ func (o *options) requestError(path string, err error) error {
 		return holdError(path, err)
 	case o.isAdoption() && isNoHold(err):
 		return o.owner.nothingToAdopt(path, err)
-	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy && o.owner.name != "":
-		e.What = fmt.Sprintf("your hold is not in %v, or another process is using it", o.requestedMode())
-		e.Do = "see lockfs ls"
 	case o.isAdoption() && isBusy(err) && o.waitFlags.ConflictCode == exit.Busy:
-		e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
-		e.Do = "pass -m with the mode that lockfs ls shows, or try again if its host has just failed"
+		if o.owner.name != "" {
+			e.What = fmt.Sprintf("your hold is not in %v, or another process is using it", o.requestedMode())
+			e.Do = "see lockfs ls"
+		} else {
+			e.What = fmt.Sprintf("no orphan lock in %v can be adopted now", o.requestedMode())
+			e.Do = "pass -m with the mode that lockfs ls shows, or try again if its host has just failed"
+		}
 	case o.isAdoption() && errors.Is(err, unix.EACCES):
-		e.What, e.Do = "no permission to adopt the lock", "ask the user that left it, or the owner of the file"
+		e.What = "no permission to adopt the lock"
+		e.Do = "ask the user that left it, or the owner of the file"
 	case o.isPersistent() && errors.Is(err, unix.EACCES):
-		e.What, e.Do = "no permission", cmp.Or(permissionAdvice(path), "a persistent lock needs write permission, in every mode")
+		e.What = "no permission"
+		e.Do = cmp.Or(permissionAdvice(path), "a persistent lock needs write permission, in every mode")
 	default:
 		return o.waitFlags.Error(o.commandName, path, err)
 	}

@@ -92,7 +92,8 @@ func (o *options) findCoveringLock(path string, descriptors []int) (int, error) 
 	if err != nil {
 		return -1, err
 	}
-	resource, wanted := filepath.Join("/", rel), o.requestedMode()
+	resource := filepath.Join("/", rel)
+	wanted := o.requestedMode()
 	if control.IsLockFile(path) {
 		resource = filepath.Dir(strings.TrimPrefix(resource, "/.lockfs/tree"))
 	}
@@ -102,8 +103,9 @@ func (o *options) findCoveringLock(path string, descriptors []int) (int, error) 
 	var obstacle error
 	for _, fd := range m.DescriptorsOfDaemon("run", descriptors) {
 		info, err := WithSignalsBlocked(func() (ioc.Info, error) { return ioc.InfoOf(fd) })
+		isSameFile := info.Path == resource || (hasLinks && info.Ino == file.Ino)
 		switch held := queue.Mode(info.Mode); {
-		case err != nil || info.Path != resource && (!hasLinks || info.Ino != file.Ino):
+		case err != nil || !isSameFile:
 			// Not a lock file, or a different one.
 		case info.State == ioc.LostLock:
 			obstacle = &exit.Error{Op: "run", Path: path, What: "the lock to join was lost", Do: "see lockfs status", Code: exit.Lost}

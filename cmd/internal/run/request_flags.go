@@ -164,7 +164,11 @@ var requestFlags = [...]struct {
 // for a lock conversion instead.
 func (r *RequestFlags) Register(fs *pflag.FlagSet, conversion bool) {
 	for i, f := range requestFlags {
-		if !conversion && f.bit == ioc.QueCvt || conversion && !f.conversion {
+		isOffered := f.bit != ioc.QueCvt
+		if conversion {
+			isOffered = f.conversion
+		}
+		if !isOffered {
 			continue
 		}
 		fs.BoolVar(&r.set[i], f.name, false, f.usage)

@@ -15,7 +15,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run/internal/supervise"
 	"github.com/lockfs/lockfs/fs/duration"
 	"github.com/lockfs/lockfs/lockd/job"
-	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // A schedule holds --once-per and the flags that depend on it.
@@ -53,14 +52,15 @@ func (s *schedule) register(f *pflag.FlagSet) {
 // the schedule.
 func (o *options) checkSchedule(hasCommand bool) error {
 	s := &o.schedule
+	hasScheduleFlag := s.startingAt != nil || s.retriesFailed || s.overdueAfter != 0
 	switch {
-	case s.period.IsZero() && (s.startingAt != nil || s.retriesFailed || s.overdueAfter != 0):
+	case s.period.IsZero() && hasScheduleFlag:
 		return exit.Usagef("run", "--starting-at, --retry-failed and --overdue-after need --once-per")
 	case s.period.IsZero() && s.keepsOutput:
 		return exit.Usagef("run", "--keep-output needs --once-per")
 	case s.period.IsZero():
 		return nil
-	case o.requestedMode() != queue.EX || o.request.Bits()&flagsRefusedForSlots != 0:
+	case !o.isAlwaysExclusive():
 		return exit.Usagef("run", "--once-per always locks in EX: omit other modes, --expedite, --altpr and --altcw")
 	case o.unlock || o.slots > 0 || o.byteRange.isWanted || o.isPersistent() || o.isAdoption() || o.reentrant:
 		return exit.Usagef("run", "--once-per cannot be combined with -u, --slots, --fcntl, --persistent, --adopt or --reentrant")

@@ -43,7 +43,12 @@ func Parse(text string) (Period, error) {
 	}
 	d, err := duration.Parse(text)
 	hasUnit := strings.ContainsFunc(text, unicode.IsLetter)
-	if err != nil || d <= 0 || !hasUnit || (d%time.Second != 0 || time.Hour%d != 0) && (d%time.Hour != 0 || day%d != 0) {
+	if err != nil || d <= 0 || !hasUnit {
+		return Period{}, errSyntax
+	}
+	dividesHour := d%time.Second == 0 && time.Hour%d == 0
+	dividesDay := d%time.Hour == 0 && day%d == 0
+	if !dividesHour && !dividesDay {
 		return Period{}, errSyntax
 	}
 	return Period{length: d}, nil
