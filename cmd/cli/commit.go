@@ -100,22 +100,32 @@ func commitError(dir string, err error) error {
 
 	switch errno, _ := errors.AsType[unix.Errno](err); {
 	case errno == unix.ESTALE:
-		e.What, e.Do, e.Code = "the value has changed: its generation does not match --if", "read it again", exit.Busy
+		e.What = "the value has changed: its generation does not match --if"
+		e.Do = "read it again"
+		e.Code = exit.Busy
 	case errno == unix.EACCES:
-		e.What, e.Do = "no permission", "setting a value requires write permission, and a condition requires read permission"
+		e.What = "no permission"
+		e.Do = "setting a value requires write permission, and a condition requires read permission"
 	case errno == unix.EISDIR:
 		e.Do = "each NAME must be a regular file"
 	case errno == unix.EMLINK:
-		e.What, e.Do, e.Code = "an earlier NAME is a hard link to the same file", "use only one of its names", exit.Refused
+		e.What = "an earlier NAME is a hard link to the same file"
+		e.Do = "use only one of its names"
+		e.Code = exit.Refused
 	case isOfFile && (errno == unix.EINVAL || errno == unix.EPERM):
-		e.What, e.Do, e.Code = "invalid file name", "choose another one", exit.NoInput
+		e.What = "invalid file name"
+		e.Do = "choose another one"
+		e.Code = exit.NoInput
 	case errno == unix.EPERM:
-		e.What, e.Do = "the mount has the dlmfs view", "use one with the lock or posix view"
+		e.What = "the mount has the dlmfs view"
+		e.Do = "use one with the lock or posix view"
 	case errno == unix.EBUSY:
-		e.What, e.Do = "a file is in its lock delay, or its name keeps changing", "try again later"
+		e.What = "a file is in its lock delay, or its name keeps changing"
+		e.Do = "try again later"
 	case errno == unix.E2BIG:
 		e.What = fmt.Sprintf("the commit exceeds the limit of %d files or %d MiB", ioc.MaxUpdateFiles, ioc.MaxUpdateSize>>20)
-		e.Do, e.Code = "commit fewer or smaller values", exit.Refused
+		e.Do = "commit fewer or smaller values"
+		e.Code = exit.Refused
 	case errno == unix.EIO:
 		e.Do = "either all values were stored or none; read them before you try again"
 	case errno == unix.EOPNOTSUPP, errno == unix.ENOTTY:

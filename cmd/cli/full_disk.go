@@ -14,7 +14,10 @@ import (
 // kernel passes on only the errno, so the host has to be looked up in the daemon's status.
 func explainFullDisk(err error) {
 	e, is := errors.AsType[*exit.Error](err)
-	if !is || e.What != "" || !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.ENOLCK) {
+	if !is || e.What != "" {
+		return
+	}
+	if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.ENOLCK) {
 		return
 	}
 

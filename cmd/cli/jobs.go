@@ -56,7 +56,8 @@ To retire a job, remove its file.`,
 	showsOutput := cmd.Flags().Bool("output", false, "print the stored output of the job at PATH")
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if *showsOutput && (len(args) == 0 || *showsHistory || *isCheck || *isQuiet || *asJSON) {
+		hasOtherOption := *showsHistory || *isCheck || *isQuiet || *asJSON
+		if *showsOutput && (len(args) == 0 || hasOtherOption) {
 			return exit.Usagef("jobs", "--output needs the PATH of one job, and no other option")
 		}
 		m, path, err := findTreePath("jobs", firstArgument(args))

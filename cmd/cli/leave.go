@@ -45,7 +45,7 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 	cmd.ValidArgsFunction = completeHosts(finder, mount)
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if len(args) > 0 && (args[0] == "" || strings.Contains(args[0], " ") || output.Printable(args[0]) != args[0]) {
+		if len(args) > 0 && !isPrintableWord(args[0]) {
 			// The daemon would parse a second word as an option.
 			return exit.Usagef("leave", "%q is not the name of a host", args[0])
 		}
@@ -79,6 +79,10 @@ removed earlier. Its other orphan locks remain. Without a quorum, leave fails im
 		return nil
 	}
 	return cmd
+}
+
+func isPrintableWord(text string) bool {
+	return text != "" && !strings.Contains(text, " ") && output.Printable(text) == text
 }
 
 // reportHolders lists the processes on this host that still hold locks. The host does not leave

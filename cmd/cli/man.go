@@ -28,7 +28,7 @@ func manCommand() *cobra.Command {
 				return exit.Of("man", args[0], err)
 			}
 			for c := range allCommands(cmd.Root()) {
-				if c.Hidden || c.Name() == "help" || c.HasParent() && c.Parent().Name() == "completion" {
+				if !hasManPage(c) {
 					continue
 				}
 				if err := writeManPage(args[0], c, 1); err != nil {
@@ -38,6 +38,13 @@ func manCommand() *cobra.Command {
 			return writeManPage(args[0], fstab.Command(), 8)
 		},
 	}
+}
+
+func hasManPage(c *cobra.Command) bool {
+	if c.Hidden || c.Name() == "help" {
+		return false
+	}
+	return !c.HasParent() || c.Parent().Name() != "completion"
 }
 
 // writeManPage writes the man page for c into dir.
@@ -145,7 +152,11 @@ func manText(text string) string {
 		line = strings.TrimRight(line, "\n")
 		if indented := strings.HasPrefix(line, "  "); indented != verbatim && line != "" {
 			verbatim = indented
-			b.WriteString(map[bool]string{true: ".nf\n", false: ".fi\n"}[indented])
+			if indented {
+				b.WriteString(".nf\n")
+			} else {
+				b.WriteString(".fi\n")
+			}
 		}
 		if line == "" {
 			b.WriteString(".PP\n")

@@ -30,7 +30,9 @@ func printPaged(w io.Writer, text string) error {
 // runPager pipes text into a shell command, and reports whether the command could be started.
 func runPager(command string, out *os.File, text string) bool {
 	pager := exec.Command("/bin/sh", "-c", command)
-	pager.Stdin, pager.Stdout, pager.Stderr = strings.NewReader(text), out, os.Stderr
+	pager.Stdin = strings.NewReader(text)
+	pager.Stdout = out
+	pager.Stderr = os.Stderr
 	if _, isSet := os.LookupEnv("LESS"); !isSet {
 		pager.Env = append(os.Environ(), "LESS=FX") // exit if the text fits, and leave it on the screen
 	}

@@ -138,7 +138,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		hasRevoked := false
 		for _, l := range locks {
 			err := revokeLock(cmd.ErrOrStderr(), revoker.Revoke, l)
-			if err == errSessionExpired || errors.Is(err, unix.EINPROGRESS) || (errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())) {
+			if mayStillBeHeld(l, err) {
 				err = r.revokeUntilGone(cmd.ErrOrStderr(), &revoker, l, force)
 			}
 			switch {
@@ -152,7 +152,8 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 			}
 		}
 
-		if len(missed) == 0 || !hasRevoked && !isFirst {
+		isStalled := !hasRevoked && !isFirst
+		if len(missed) == 0 || isStalled {
 			return nil
 		}
 		held, err := r.findHolders(func(l control.Lock) bool { return len(missed[l.HolderName()]) > 0 })
@@ -161,6 +162,15 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		}
 		locks = locksToRetry(held, locks, missed)
 	}
+}
+
+// mayStillBeHeld reports whether err, the result of revokeLock, calls for revoking l until it is
+// gone. A keyed lock or a hold whose file is missing may only have changed its name.
+func mayStillBeHeld(l control.Lock, err error) bool {
+	if err == errSessionExpired || errors.Is(err, unix.EINPROGRESS) {
+		return true
+	}
+	return errors.Is(err, os.ErrNotExist) && (l.HasKey() || l.IsHold())
 }
 
 // findHolders returns the locks that are held on the resource and for which isMeant returns true.
@@ -202,8 +212,11 @@ func locksToRetry(held, tried []control.Lock, missed map[string][]control.Lock) 
 	}
 	return slices.DeleteFunc(held, func(l control.Lock) bool {
 		ofProcess := missed[l.HolderName()]
-		isConverted := len(ofProcess) > 0 && ofProcess[0].Mode != l.Mode
-		return len(ofProcess) == 0 || !isConverted && l.Since.After(newest[l.HolderName()].Add(clockJitter))
+		if len(ofProcess) == 0 {
+			return true
+		}
+		isConverted := ofProcess[0].Mode != l.Mode
+		return !isConverted && l.Since.After(newest[l.HolderName()].Add(clockJitter))
 	})
 }
 
@@ -266,12 +279,14 @@ func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l con
 		}
 
 		l = held[0]
-		isAsked, isLate := l.HasKey() && l.NoteSuffix() != "", time.Since(begin) > revokeTimeout // a requested revocation sets the note
+		isAsked := l.HasKey() && l.NoteSuffix() != "" // a requested revocation sets the note
+		isLate := time.Since(begin) > revokeTimeout
+		isUnresponsive := isAsked && (l.IsOrphan() || isLate)
 		revoke := revoker.Revoke
 		e := &exit.Error{Op: "revoke", Path: l.Path, Code: exit.Unavailable,
 			Do: "the command is terminated as soon as lockfs run learns of this; if you know that it is dead, pass --force"}
 		switch {
-		case isAsked && force && (l.IsOrphan() || isLate):
+		case force && isUnresponsive:
 			revoke = revoker.RevokeByForce
 		case isAsked && l.IsOrphan():
 			e.What = fmt.Sprintf("%s is not responding, and its command may still be running, so the lock is kept for another %s",
@@ -281,7 +296,8 @@ func (r resource) revokeUntilGone(log io.Writer, revoker *control.Revoker, l con
 			e.What = l.HolderName() + " has not released the lock within a minute"
 			return e
 		case isLate && time.Since(begin) > 2*revokeTimeout:
-			e.What, e.Do = l.HolderName()+" still holds the lock", "try again"
+			e.What = l.HolderName() + " still holds the lock"
+			e.Do = "try again"
 			return e
 		case isAsked && !hasReported:
 			output.Linef(log, "lockfs: revoke %s: waiting for %s to terminate its command", l.Path, l.HolderName())
