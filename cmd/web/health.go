@@ -65,7 +65,9 @@ func (p *Page) Summarize() {
 	case p.NotReady != "":
 		h.Headline = "Not ready"
 	case len(h.Problems) == 0:
-		h.Level, h.Headline, h.Problems = Good, "No problems", []string{}
+		h.Level = Good
+		h.Headline = "No problems"
+		h.Problems = []string{}
 	}
 }
 
@@ -130,7 +132,8 @@ func (h Host) isVoter() bool { return h.Role == "leader" || h.Role == "voter" }
 // always a problem. An absent nonvoter is not a problem if its daemon was shut down cleanly, or if
 // it is transient (removed from the cluster automatically once it is gone).
 func (h *Host) SetDown(isTransient bool) {
-	h.Down = h.State != "alive" && (h.isVoter() || (h.State != "left" && !isTransient))
+	mayBeAbsent := !h.isVoter() && (h.State == "left" || isTransient)
+	h.Down = h.State != "alive" && !mayBeAbsent
 }
 
 func (h Host) describeOutage() string {

@@ -65,10 +65,15 @@ type Run struct {
 // none of the mounts is accessible to all users, no job is public and the list is nil.
 func PublicJobs(v *state.View, mounts []*fs.Mounted, filter string, now time.Time) (*Jobs, JobCounts) {
 	var counts JobCounts
-	mount, public := slices.IndexFunc(mounts, isPublic), []Job{} // non-nil, so that JSON shows []
+	mount := slices.IndexFunc(mounts, isPublic)
+	public := []Job{} // non-nil, so that JSON shows []
 	for n := range v.JobFiles() {
 		isHidden := mount < 0 || !mounts[mount].FS().IsWorldReadable(n)
-		if (isHidden && counts.Hidden == pageJobsRead) || (!isHidden && len(public) == pageJobsRead) {
+		read := len(public)
+		if isHidden {
+			read = counts.Hidden
+		}
+		if read == pageJobsRead {
 			counts.More = true
 			continue
 		}

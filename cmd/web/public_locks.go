@@ -85,7 +85,9 @@ func PublicLocks(v *state.View, mounts []*fs.Mounted, filter string, now time.Ti
 // findLocks returns the locks and requests that match the filter and that every user may see. If it
 // stops early at the pageLocksRead limit, it sets *more to true.
 func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
-	read, last, matches := 0, uint64(0), false // reports are ordered by file
+	read := 0
+	last := uint64(0) // reports are ordered by file
+	matches := false
 	for r := range p.view.AllReports() {
 		read++
 		if read > pageLocksRead {
@@ -93,7 +95,8 @@ func (p *publicReader) findLocks(more *bool) (held, waits []*state.Report) {
 			break
 		}
 		if r.Ino != last {
-			last, matches = r.Ino, p.mountFS.IsPublic(r.Ino) && p.matches(r.Ino)
+			last = r.Ino
+			matches = p.mountFS.IsPublic(r.Ino) && p.matches(r.Ino)
 		}
 		switch {
 		case !matches:
