@@ -132,7 +132,10 @@ func (o *options) checkFlags() error {
 			return exit.Usagef("bench", "%d processes: expected 1 to %d", n, maxProcesses)
 		}
 	}
-	if o.duration <= 0 || o.duration > time.Minute || o.rounds < 1 || o.rounds > 1000 || o.locks < 1 || o.locks > maxLocks {
+	hasValidDuration := o.duration > 0 && o.duration <= time.Minute
+	hasValidRounds := o.rounds >= 1 && o.rounds <= 1000
+	hasValidLocks := o.locks >= 1 && o.locks <= maxLocks
+	if !hasValidDuration || !hasValidRounds || !hasValidLocks {
 		return exit.Usagef("bench", "expected --for up to 1m, --rounds 1 to 1000, --locks 1 to %d", maxLocks)
 	}
 	for _, w := range o.workloads {
