@@ -193,7 +193,9 @@ func (s *Source) readCA() (*x509.CertPool, error) {
 
 // verify returns an error if other hosts would refuse the certificate.
 func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
-	leaf, now, between := certs[0], s.now(), x509.NewCertPool()
+	leaf := certs[0]
+	now := s.now()
+	between := x509.NewCertPool()
 	for _, c := range certs[1:] {
 		between.AddCert(c)
 	}
@@ -226,9 +228,14 @@ func (s *Source) verify(certs []*x509.Certificate, roots *x509.CertPool) error {
 // logs at most once per warnInterval, but a recent warning does not delay the first error. The
 // caller must hold s.mu, unless s is not shared yet.
 func (s *Source) warnOfExpiry() {
-	now, end := s.now(), s.current.cert.Leaf.NotAfter
+	now := s.now()
+	end := s.current.cert.Leaf.NotAfter
 	hasEnded := now.After(end)
-	if end.Sub(now) > warnBefore || now.Sub(s.warnedAt) < warnInterval && (!hasEnded || s.warnedAt.After(end)) {
+	if end.Sub(now) > warnBefore {
+		return
+	}
+	isFirstError := hasEnded && !s.warnedAt.After(end)
+	if now.Sub(s.warnedAt) < warnInterval && !isFirstError {
 		return
 	}
 
