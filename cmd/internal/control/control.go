@@ -84,10 +84,12 @@ func (m Mount) History(op string, since time.Time, path string) (lines []string,
 func (m Mount) privateFileError(op string, err error) error {
 	e := &exit.Error{Op: op, Path: m.Point, Err: err}
 	if errors.Is(err, unix.EACCES) {
-		e.What, e.Do, e.Code = "no permission", "only root and the daemon's own user may do this", exit.Refused
+		e.What = "no permission"
+		e.Do = "only root and the daemon's own user may do this"
+		e.Code = exit.Refused
 		if status, err := m.Status(op); err == nil && status.Get("restrictions") != "" {
-			e.What, e.Do = "this mount has --"+strings.ReplaceAll(status.Get("restrictions"), ",", " and --"),
-				"use one of the daemon's mount points without this restriction"
+			e.What = "this mount has --" + strings.ReplaceAll(status.Get("restrictions"), ",", " and --")
+			e.Do = "use one of the daemon's mount points without this restriction"
 		}
 	}
 	return e

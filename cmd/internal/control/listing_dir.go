@@ -153,7 +153,9 @@ func (d openListing) newLock(entry string, fields Fields) (Lock, bool) {
 	if !ok {
 		return Lock{}, false
 	}
-	l.Path, l.dir, l.name = d.path, d.file.Name(), entry
+	l.Path = d.path
+	l.dir = d.file.Name()
+	l.name = entry
 	if file != "" {
 		l.Path = filepath.Join(d.path, file)
 	}

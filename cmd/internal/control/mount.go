@@ -158,7 +158,8 @@ func haveOneDaemon(op string, mounts []Mount) bool {
 		}
 		// Include the cluster, because daemons in different containers may have the same PID.
 		daemon := status.Get("pid") + " " + status.Get("cluster")
-		if err != nil || status.Get("pid") == "" || first != "" && daemon != first {
+		isOtherDaemon := first != "" && daemon != first
+		if err != nil || status.Get("pid") == "" || isOtherDaemon {
 			return false
 		}
 		first = daemon
@@ -191,7 +192,9 @@ func resolvePath(path string) (string, error) {
 func innermostMount(mounts []Mount, path string) (m Mount, rel string, ok bool) {
 	for _, c := range mounts {
 		r, err := filepath.Rel(c.Point, path)
-		if err != nil || r == ".." || strings.HasPrefix(r, "../") || ok && len(c.Point) < len(m.Point) {
+		isOutside := err != nil || r == ".." || strings.HasPrefix(r, "../")
+		hasDeeperMatch := ok && len(c.Point) < len(m.Point)
+		if isOutside || hasDeeperMatch {
 			continue
 		}
 		m, ok = c, true
