@@ -138,7 +138,7 @@ or not running.`,
   66   the data directory cannot be used
   69   the guard is not responding`},
 		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) != 1 || args[0] != "disarm" && args[0] != "arm" {
+			if len(args) != 1 || (args[0] != "disarm" && args[0] != "arm") {
 				return exit.Usagef("watchdog", "expected disarm or arm")
 			}
 			return nil

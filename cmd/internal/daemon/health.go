@@ -47,10 +47,12 @@ func (d *daemon) Ready() error {
 	if c := a.Node.Contact(); len(c.Missing) > 0 {
 		missing = "; missing: " + c.String()
 	}
-	switch s := a.Host.Status(); {
+	s := a.Host.Status()
+	isCutOff := s.Session == 0 || s.Jeopardy || s.Leader == ""
+	switch {
 	case s.Draining:
 		return errors.New("draining")
-	case (s.Session == 0 || s.Jeopardy || s.Leader == "") && d.addressProblem() != "":
+	case isCutOff && d.addressProblem() != "":
 		return errors.New(d.addressProblem())
 	case s.Session == 0:
 		return errors.New("no session: the cluster does not answer, or this host has not joined it yet" + missing)

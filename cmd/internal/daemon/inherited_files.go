@@ -16,9 +16,13 @@ func closeInheritedFiles() {
 	list, _ := os.ReadDir("/proc/self/fd") // nothing can be done without /proc
 	for _, e := range list {
 		fd, err := strconv.Atoi(e.Name())
-		var st unix.Statfs_t
-		if err == nil && fd > 2 && unix.Fstatfs(fd, &st) == nil && st.Type == unix.FUSE_SUPER_MAGIC {
+		if err == nil && fd > 2 && isOnFUSE(fd) {
 			_ = unix.Close(fd)
 		}
 	}
+}
+
+func isOnFUSE(fd int) bool {
+	var st unix.Statfs_t
+	return unix.Fstatfs(fd, &st) == nil && st.Type == unix.FUSE_SUPER_MAGIC
 }

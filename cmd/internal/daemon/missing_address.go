@@ -42,7 +42,7 @@ func (d *daemon) awaitAddress(ctx context.Context, open func() error) error {
 		if settings.LacksAddress(d.o.Bind) {
 			err = d.o.MissingAddressError("bind", d.o.Bind)
 		}
-		if IsAwaited() || !systemd.IsListening() && time.Since(began) > addressTimeout {
+		if IsAwaited() || (!systemd.IsListening() && time.Since(began) > addressTimeout) {
 			return err
 		}
 

@@ -39,7 +39,9 @@ func (d *daemon) describeStatus() (s Status) {
 	default:
 		return s
 	}
-	s.Witness, s.Facts, s.Hosts = d.o.Witness, append(s.Facts, d.statusFields()...), d.hostStatuses()
+	s.Witness = d.o.Witness
+	s.Facts = append(s.Facts, d.statusFields()...)
+	s.Hosts = d.hostStatuses()
 	return s
 }
 

@@ -22,8 +22,10 @@ type startBlocker struct {
 func (o startBlocker) String() string {
 	text := o.text
 	for pair := range slices.Chunk(o.logAttrs, 2) {
-		if key := pair[0]; pair[1] != "" && (key == "refusal" || key == "missing" || key == "found" || key == "asking") {
-			text += fmt.Sprintf("; %s: %v", key, pair[1])
+		key, value := pair[0], pair[1]
+		isAboutOtherHosts := key == "refusal" || key == "missing" || key == "found" || key == "asking"
+		if value != "" && isAboutOtherHosts {
+			text += fmt.Sprintf("; %s: %v", key, value)
 		}
 	}
 	return text

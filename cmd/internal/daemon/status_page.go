@@ -23,8 +23,11 @@ func (d *daemon) Page(names bool, filter string) *web.Page {
 	}
 
 	p.Warning = d.Warning()
-	s, n, v := a.Host.Status(), a.Node.Status(), a.Host.View()
-	p.Host, p.State = output.Printable(s.Name), s.State()
+	s := a.Host.Status()
+	n := a.Node.Status()
+	v := a.Host.View()
+	p.Host = output.Printable(s.Name)
+	p.State = s.State()
 	number := strconv.Itoa
 	p.Facts = []web.StatusField{
 		{Key: "State", Value: s.State()}, {Key: "Cluster", Value: n.Cluster}, {Key: "Role", Value: n.Role}, {Key: "Leader", Value: output.Printable(s.Leader)},

@@ -52,7 +52,7 @@ func (d *daemon) stop(hurry <-chan struct{}) error {
 
 	if d.host != nil {
 		limit := d.o.OpTimeout
-		if d.node == nil || d.host.Session() != 0 && d.node.LacksQuorum() {
+		if d.node == nil || (d.host.Session() != 0 && d.node.LacksQuorum()) {
 			limit = min(limit, noQuorumTimeout)
 		}
 		err := d.host.CloseWithin(limit)

@@ -103,7 +103,10 @@ func (d *daemon) dropPrepared() {
 	for _, m := range d.mounts {
 		m.Abandon()
 	}
-	d.mounts, d.host, d.fence, d.isReloaded = nil, nil, nil, false
+	d.mounts = nil
+	d.host = nil
+	d.fence = nil
+	d.isReloaded = false
 }
 
 // stillRunningText tells the operator that a failed reload has done no harm.

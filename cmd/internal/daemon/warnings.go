@@ -29,11 +29,15 @@ func (d *daemon) warnOfMountPoint(dir string) {
 		}
 	}
 
-	var fs unix.Statfs_t
-	isProtected := st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0 || unix.Statfs(dir, &fs) == nil && fs.Flags&unix.ST_RDONLY != 0
+	isProtected := st.Attributes&unix.STATX_ATTR_IMMUTABLE != 0 || isOnReadOnlyMount(dir)
 	if !isProtected && (len(d.o.Join) > 0 || d.host.View().HostCount() > 1) {
 		d.log.Warn("while no daemon is running, programs can lock local files in the mount point; run chattr +i on it before the next start", "mount", dir)
 	}
+}
+
+func isOnReadOnlyMount(dir string) bool {
+	var fs unix.Statfs_t
+	return unix.Statfs(dir, &fs) == nil && fs.Flags&unix.ST_RDONLY != 0
 }
 
 // The daemon warns when the tree reaches fullPercent of its limit on files or bytes. It does not
