@@ -96,7 +96,9 @@ func (r request) startOnce(log *os.File, errs io.Writer, signals <-chan os.Signa
 	d := exec.Command(self, r.daemonArguments()...)
 	d.Args[0] = "lockfs"
 	d.Env = daemon.AwaitedEnvironment()
-	d.Dir, d.Stdout, d.Stderr = "/", writer, log
+	d.Dir = "/"
+	d.Stdout = writer
+	d.Stderr = log
 	d.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	err = d.Start()
 	writer.Close()
