@@ -58,7 +58,8 @@ func collapseHeap() {
 	}
 	mappings, _ := self.ProcMaps() // on failure, keep the small pages
 	for _, m := range mappings {
-		if m.Inode == 0 && m.Perms.Private && m.Perms.Write && !collapse(m.StartAddr, m.EndAddr) {
+		isAnonymousData := m.Inode == 0 && m.Perms.Private && m.Perms.Write
+		if isAnonymousData && !collapse(m.StartAddr, m.EndAddr) {
 			return
 		}
 	}
