@@ -41,7 +41,9 @@ func (s *Size) Set(text string) error {
 		return errSize
 	}
 
-	number, prefix, base := strings.ReplaceAll(m[1], "_", ""), m[2], 1024.0
+	number := strings.ReplaceAll(m[1], "_", "")
+	prefix := m[2]
+	base := 1024.0
 	if m[3] == "b" {
 		base = 1000
 	}

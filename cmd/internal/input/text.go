@@ -15,10 +15,18 @@ const byteOrderMark = "\ufeff"
 // because docker's --env-file does not remove them.
 func Value(text string) string {
 	text = strings.TrimFunc(text, func(r rune) bool { return unicode.IsSpace(r) || unicode.Is(unicode.Cf, r) })
-	if last := len(text) - 1; last > 0 && text[0] == text[last] && (text[0] == '"' || text[0] == '\'') {
-		return text[1:last]
+	if isQuoted(text) {
+		return text[1 : len(text)-1]
 	}
 	return text
+}
+
+func isQuoted(text string) bool {
+	if len(text) < 2 {
+		return false
+	}
+	first, last := text[0], text[len(text)-1]
+	return first == last && (first == '"' || first == '\'')
 }
 
 // FileText converts a text file to UTF-8 with \n line endings. It decodes UTF-16 with a byte order
