@@ -95,7 +95,7 @@ func parseAddress(text string) (netip.Addr, error) {
 		return netip.Addr{}, nil
 	}
 	ip, err := netip.ParseAddr(text)
-	if err != nil || !ip.IsGlobalUnicast() && !ip.IsLoopback() {
+	if err != nil || (!ip.IsGlobalUnicast() && !ip.IsLoopback()) {
 		return netip.Addr{}, &exit.Error{Path: fmt.Sprintf("--address %q", text), What: "expected an IP address of this machine",
 			Do: "to use a DNS name, another port or NAT, configure the bind and advertise settings", Code: exit.Usage}
 	}

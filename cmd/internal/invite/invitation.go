@@ -95,8 +95,13 @@ func (v invitation) isComplete() bool {
 		_, _, gossipErr := net.SplitHostPort(p.Gossip)
 		return addressErr != nil || gossipErr != nil
 	}
-	return v.Cluster != "" && len(v.Secrets) > 0 && len(v.Secrets) <= 2 && !slices.Contains(v.Secrets, cert.OwnCertificates) &&
-		len(v.Hosts) > 0 && !slices.ContainsFunc(v.Hosts, isMalformed)
+	if v.Cluster == "" {
+		return false
+	}
+	if len(v.Secrets) == 0 || len(v.Secrets) > 2 || slices.Contains(v.Secrets, cert.OwnCertificates) {
+		return false
+	}
+	return len(v.Hosts) > 0 && !slices.ContainsFunc(v.Hosts, isMalformed)
 }
 
 // sharesSecret reports whether any of the given secrets is also in the invitation.

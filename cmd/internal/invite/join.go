@@ -221,7 +221,10 @@ func (j *joiner) run(ctx context.Context, config string) (err error) {
 // shares its secret, and is bound to an address that the machine still has.
 func (j *joiner) runsAsMember() bool {
 	m := j.daemonInfo
-	return m != nil && j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)
+	if m == nil {
+		return false
+	}
+	return j.isOwnCluster(*m) && j.invitation.sharesSecret(m.Secrets) && !settings.LacksAddress(m.Bind)
 }
 
 func (j *joiner) note(text string) { output.Linef(j.notes, "lockfs: join: %s", text) }

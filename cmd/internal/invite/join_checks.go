@@ -56,7 +56,7 @@ func (j *joiner) check(ctx context.Context) error {
 // cluster's only member, the invitation must therefore also come from this host's address.
 func (j *joiner) isOwnCluster(own daemon.Membership) bool {
 	inviter := j.invitation.Hosts[0]
-	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || len(own.Peers) > 0 && own.Peers[0] == inviter
+	isOwnInvitation := own.Tree.Names[inviter.Address] != "" || (len(own.Peers) > 0 && own.Peers[0] == inviter)
 	return own.Cluster == j.invitation.Cluster && (own.Tree.Hosts > 1 || isOwnInvitation)
 }
 
@@ -94,7 +94,8 @@ func (j *joiner) checkService() (err error) {
 // It fails if the operator has set a conflicting value in a flag, the environment or the
 // configuration file.
 func (j *joiner) chooseSettings() error {
-	s, v := j.setup, j.invitation
+	s := j.setup
+	v := j.invitation
 	var join []string
 	for _, h := range v.Hosts {
 		join = append(join, h.Gossip)
@@ -105,7 +106,8 @@ func (j *joiner) chooseSettings() error {
 		j.settings["name"] = j.name
 	}
 	for key, isAsked := range map[string]bool{"witness": j.witness, "transient": j.transient} {
-		if isAsked || s.Stored[key] != "" && s.Own[key].Value == "" {
+		isOnlyStored := s.Stored[key] != "" && s.Own[key].Value == ""
+		if isAsked || isOnlyStored {
 			j.settings[key] = strconv.FormatBool(j.isKind(key, isAsked))
 		}
 	}
@@ -145,7 +147,8 @@ func (j *joiner) isKind(key string, isAsked bool) bool {
 // host is already a member and --address was not passed, the stored bind address is kept, provided
 // that the machine still has that address.
 func (j *joiner) chooseBind() (err error) {
-	s, ip := j.setup, j.address
+	s := j.setup
+	ip := j.address
 	if err := checkBind(s, ip); err != nil {
 		return err
 	}
@@ -154,7 +157,7 @@ func (j *joiner) chooseBind() (err error) {
 	}
 
 	_, isGiven := s.Own["bind"]
-	if isGiven || !ip.IsValid() && s.Stored["bind"] != "" && s.Stored["cluster-id"] == j.invitation.Cluster && !settings.LacksAddress(s.Stored["bind"]) {
+	if isGiven || (!ip.IsValid() && j.canKeepStoredBind()) {
 		return nil
 	}
 	if !ip.IsValid() {
@@ -162,6 +165,13 @@ func (j *joiner) chooseBind() (err error) {
 	}
 	j.settings["bind"] = ip.String()
 	return err
+}
+
+// canKeepStoredBind reports whether a bind address is stored for the inviting cluster, and the
+// machine still has that address.
+func (j *joiner) canKeepStoredBind() bool {
+	bind := j.setup.Stored["bind"]
+	return bind != "" && j.setup.Stored["cluster-id"] == j.invitation.Cluster && !settings.LacksAddress(bind)
 }
 
 // checkData returns an error if joining would abandon this host's existing files or its current
