@@ -30,7 +30,9 @@ func escapeUnprintable(s string, escape func(character string) string) string {
 	copied := 0
 	for i := 0; i < len(s); {
 		r, size := utf8.DecodeRuneInString(s[i:])
-		if character := s[i : i+size]; !unicode.IsPrint(r) || r == utf8.RuneError && size == 1 {
+		isInvalidByte := r == utf8.RuneError && size == 1
+		if !unicode.IsPrint(r) || isInvalidByte {
+			character := s[i : i+size]
 			escaped, isKnown := escapes[character]
 			if !isKnown {
 				if escapes == nil {
