@@ -25,7 +25,7 @@ type Credentials struct {
 func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 	if o.SecretFile == "" {
 		c, err = o.loadOwnCertificates(log)
-		if err == nil && o.Insecure && (c.tls == nil || c.gossipKeys == nil && !isLoopback(o.Gossip)) {
+		if err == nil && o.Insecure && o.hasUnprotectedPort(c) {
 			log.Warn("--insecure: anyone who can connect to the ports of this host can take, break and read its locks", "bind", o.Bind,
 				"gossip", o.Gossip)
 		}
@@ -44,6 +44,15 @@ func (o *Options) LoadCredentials(log *slog.Logger) (c Credentials, err error) {
 		log.Warn("--tls-ca, --tls-cert, --tls-key and --gossip-key-file are ignored: the secret takes their place", "secret", o.SecretFile)
 	}
 	return o.DeriveCredentials(secrets, c)
+}
+
+// hasUnprotectedPort reports whether c lacks a TLS certificate, or lacks a gossip key although
+// other machines can reach the gossip port.
+func (o *Options) hasUnprotectedPort(c Credentials) bool {
+	if c.tls == nil {
+		return true
+	}
+	return c.gossipKeys == nil && !isLoopback(o.Gossip)
 }
 
 // DeriveCredentials derives a host's credentials from the cluster's shared secrets. While a cluster

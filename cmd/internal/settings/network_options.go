@@ -98,7 +98,7 @@ func machineUUID() string {
 func isLoopback(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
 
 // isUnspecified reports whether address is a wildcard such as 0.0.0.0, which other hosts cannot
@@ -106,7 +106,7 @@ func isLoopback(address string) bool {
 func isUnspecified(address string) bool {
 	host, _, _ := net.SplitHostPort(address)
 	ip := net.ParseIP(host)
-	return host == "" || ip != nil && ip.IsUnspecified()
+	return host == "" || (ip != nil && ip.IsUnspecified())
 }
 
 // describeAddressError describes what is wrong with an ADDR:PORT address, or returns "" if it is
@@ -139,7 +139,9 @@ func withPort(address, port string) string {
 // listen on a non-loopback address without authentication, unless --insecure is set.
 func (o *Options) completeNetwork() error {
 	n := &o.Network
-	n.Bind, n.Gossip, n.Vote = withPort(n.Bind, bindPort), withPort(n.Gossip, gossipPort), strings.ToLower(n.Vote)
+	n.Bind = withPort(n.Bind, bindPort)
+	n.Gossip = withPort(n.Gossip, gossipPort)
+	n.Vote = strings.ToLower(n.Vote)
 	n.Moved = strings.ToLower(strings.TrimSpace(n.Moved))
 	if _, port, err := net.SplitHostPort(n.Bind); err == nil {
 		n.Advertise = withPort(n.Advertise, port)
@@ -152,6 +154,22 @@ func (o *Options) completeNetwork() error {
 		n.Gossip = net.JoinHostPort(host, port)
 	}
 
+	if err := o.checkNetworkValues(); err != nil {
+		return err
+	}
+
+	if n.Transient {
+		n.Vote = string(cluster.VoteNever)
+	}
+	if err := o.completeJoin(); err != nil {
+		return err
+	}
+	return o.checkNetworkSecurity()
+}
+
+// checkNetworkValues rejects network settings that are malformed or contradict each other.
+func (o *Options) checkNetworkValues() error {
+	n := &o.Network
 	for _, a := range []struct{ flag, value string }{{"bind", n.Bind}, {"gossip", n.Gossip}, {"advertise", n.Advertise}} {
 		if a.value == "" && a.flag == "advertise" {
 			continue
@@ -185,14 +203,7 @@ func (o *Options) completeNetwork() error {
 	case len(n.Zone) > maxZone || strings.ContainsFunc(n.Zone, func(r rune) bool { return !unicode.IsPrint(r) || r == ' ' }):
 		return o.settingError("zone", n.Zone, "expected a name of at most %d bytes without spaces", maxZone)
 	}
-
-	if n.Transient {
-		n.Vote = string(cluster.VoteNever)
-	}
-	if err := o.completeJoin(); err != nil {
-		return err
-	}
-	return o.checkNetworkSecurity()
+	return nil
 }
 
 // completeJoin validates the --join addresses and adds the default gossip port to them.

@@ -67,7 +67,11 @@ func (o *Options) CheckPorts(pid int) error {
 // not.
 func (o *Options) checkAdvertisedPort(bind *net.TCPAddr, pid int) error {
 	a, err := net.ResolveTCPAddr("tcp", o.Advertise)
-	if err != nil || a.Port == 0 || overlap(a, bind) || !errors.Is(probePort("tcp", a.String()), unix.EADDRINUSE) || isUsedByOthers("tcp", a, pid) {
+	if err != nil || a.Port == 0 || overlap(a, bind) {
+		return nil
+	}
+	isInUse := errors.Is(probePort("tcp", a.String()), unix.EADDRINUSE)
+	if !isInUse || isUsedByOthers("tcp", a, pid) {
 		return nil
 	}
 	return &exit.Error{Op: "mount", Path: "--advertise " + o.Advertise, What: "this host does not listen there (--bind " + o.Bind + ")",
@@ -101,8 +105,11 @@ func probePort(network, address string) (err error) {
 
 // overlap reports whether listening on a and b at the same time would conflict.
 func overlap(a, b *net.TCPAddr) bool {
+	if a.Port == 0 || a.Port != b.Port {
+		return false
+	}
 	isWildcard := func(ip net.IP) bool { return ip == nil || ip.IsUnspecified() }
-	return a.Port != 0 && a.Port == b.Port && (a.IP.Equal(b.IP) || isWildcard(a.IP) || isWildcard(b.IP))
+	return a.IP.Equal(b.IP) || isWildcard(a.IP) || isWildcard(b.IP)
 }
 
 // isUsedByOthers reports whether a busy port would remain in use after the given process exits. It
