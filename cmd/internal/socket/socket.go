@@ -68,7 +68,8 @@ func (l *Listener) Accept() (*Conn, error) {
 			continue
 		}
 		c, err := newConn(u)
-		if err != nil || c.peer.Uid != 0 && int(c.peer.Uid) != os.Geteuid() {
+		isTrusted := err == nil && (c.peer.Uid == 0 || int(c.peer.Uid) == os.Geteuid())
+		if !isTrusted {
 			u.Close()
 			continue
 		}
