@@ -62,7 +62,8 @@ func (u unit) shouldRun(isWaiting bool) bool {
 	case !u.isUp(), state == "deactivating":
 		return isWaiting
 	}
-	return u["Type"] != "oneshot" || u["ActiveState"] == "active" && u["ExecStop"] != "" || u["SubState"] == "auto-restart"
+	isUndoneByStop := u["ActiveState"] == "active" && u["ExecStop"] != ""
+	return u["Type"] != "oneshot" || isUndoneByStop || u["SubState"] == "auto-restart"
 }
 
 func stopDependents(mounts []string) error {
