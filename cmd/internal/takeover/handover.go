@@ -200,7 +200,8 @@ func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *stat
 	h := Handover{Host: a.Host.Export(), PausedSince: since, Former: a.source.previousInstancesWith(a.Options.Instance)}
 	clock := a.Node.ReadClock()
 	age := time.Since(clock.SeenAt) // read first, so that a delay can only make ClockSeenAt later
-	h.Clock, h.ClockSeenAt = clock.Value, boottime.Now()-age
+	h.Clock = clock.Value
+	h.ClockSeenAt = boottime.Now() - age
 
 	var err error
 	h.Fence, err = a.Fence.Export(a.pauseTimeout() - (a.Host.Now() - time.Duration(since)))
@@ -224,10 +225,13 @@ func (a *handoverAttempt) sendHandover(c *socket.Conn, format uint32, sent *stat
 		if err != nil {
 			return err
 		}
-		h.Mounts, devices = append(h.Mounts, x), append(devices, device)
+		h.Mounts = append(h.Mounts, x)
+		devices = append(devices, device)
 	}
 
 	ledger := a.Host.Memory() // after the export, which charges for listings
-	h.MemoryLimit, h.Memory, h.RemovedValues = ledger.Limit(), ledger.ByUser(), ledger.KindByUser(memory.RemovedValues)
+	h.MemoryLimit = ledger.Limit()
+	h.Memory = ledger.ByUser()
+	h.RemovedValues = ledger.KindByUser(memory.RemovedValues)
 	return h.send(c, format, devices)
 }

@@ -15,23 +15,29 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 
 	switch own := MountNames(a.Options); {
 	case !a.isReady:
-		answer.Refused, answer.Do, answer.TryAgain = "the running daemon is not ready yet", "try again when its mounts respond; to change its settings before that, restart it", true
+		answer.Refused = "the running daemon is not ready yet"
+		answer.Do = "try again when its mounts respond; to change its settings before that, restart it"
+		answer.TryAgain = true
 	case r.Instance != "" && a.source.IsPreviousInstance(r.Instance) && !a.source.allowsHandBack.Load():
-		answer.Refused, answer.Do = "the instance "+r.Instance+" has handed over before, and the running daemon is a later one", "pass a different --instance"
+		answer.Refused = "the instance " + r.Instance + " has handed over before, and the running daemon is a later one"
+		answer.Do = "pass a different --instance"
 		answer.Superseded = true
 	case a.IsOutsideService(pid):
 		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"
 	case r.Format == 0:
-		answer.Refused, answer.Do = "version "+r.Version+" cannot take over from version "+a.Version, "restart the daemon"
+		answer.Refused = "version " + r.Version + " cannot take over from version " + a.Version
+		answer.Do = "restart the daemon"
 	case r.Level < level:
 		answer.Refused = fmt.Sprintf("version %s reads format level %d, and the cluster has level %d, which version %s reads", r.Version, r.Level,
 			level, a.Version)
 		answer.Do = "install a version that reads it; hosts can no longer be downgraded"
 	case a.Secrets != "" && r.Level < firstLevelWithSecrets:
-		answer.Refused, answer.Do = "version "+r.Version+" does not support secrets, and would be cut off from the cluster", "install version 0.4 or a later one"
+		answer.Refused = "version " + r.Version + " does not support secrets, and would be cut off from the cluster"
+		answer.Do = "install version 0.4 or a later one"
 	case a.Options.Witness != (len(r.Mounts) == 0):
-		answer.Refused, answer.Do = "a reload cannot change the witness setting", "restart the daemon"
+		answer.Refused = "a reload cannot change the witness setting"
+		answer.Do = "restart the daemon"
 	case !slices.Equal(own, r.Mounts):
 		answer.Refused = fmt.Sprintf("the running daemon serves %v, and not %v", own, r.Mounts)
 		answer.Do = "pass the same mount points in the same order; to change them, restart the daemon"
