@@ -30,7 +30,10 @@ const (
 func isTerminal(in io.Reader, out io.Writer) (i, o *os.File, ok bool) {
 	i, inFile := in.(*os.File)
 	o, outFile := out.(*os.File)
-	return i, o, inFile && outFile && term.IsTerminal(int(i.Fd())) && term.IsTerminal(int(o.Fd()))
+	if !inFile || !outFile {
+		return i, o, false
+	}
+	return i, o, term.IsTerminal(int(i.Fd())) && term.IsTerminal(int(o.Fd()))
 }
 
 // start switches the terminal to raw mode and the alternate screen.
