@@ -100,7 +100,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 			t.Fatalf("%s at byte %d: Restore succeeded, want an error", what, at)
 		}
 		// Damage to the version field makes the file look as if a newer version wrote it.
-		newer := errors.Is(err, state.ErrNewerVersion) || at >= len("lockfsSV") && at < len("lockfsSV")+4
+		newer := errors.Is(err, state.ErrNewerVersion) || (at >= len("lockfsSV") && at < len("lockfsSV")+4)
 		if !errors.Is(err, storage.ErrSnapshot) && !newer {
 			t.Fatalf("%s at byte %d: Restore = %v, want ErrSnapshot", what, at, err)
 		}

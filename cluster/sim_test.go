@@ -386,7 +386,7 @@ type daemonLog struct {
 func (l daemonLog) Handle(ctx context.Context, r slog.Record) error {
 	isNoise := l.daemon.isKilled.Load()
 	r.Attrs(func(a slog.Attr) bool {
-		isNoise = isNoise || a.Key == "host" && strings.HasPrefix(a.Value.String(), "write")
+		isNoise = isNoise || (a.Key == "host" && strings.HasPrefix(a.Value.String(), "write"))
 		return !isNoise
 	})
 	if isNoise {

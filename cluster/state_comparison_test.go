@@ -50,8 +50,8 @@ func TestHostThatDiffersIsNoticed(t *testing.T) {
 	faulty.again()
 	changeUntil("the leader and the faulty host name each other", func() bool {
 		leader := c.leader()
-		return slices.Contains(faulty.Status().DiffersFrom, leader.name()) && slices.Equal(leader.Status().DiffersFrom, []string{faulty.name()}) ||
-			leader == faulty && len(leader.Status().DiffersFrom) == 2
+		return (slices.Contains(faulty.Status().DiffersFrom, leader.name()) && slices.Equal(leader.Status().DiffersFrom, []string{faulty.name()})) ||
+			(leader == faulty && len(leader.Status().DiffersFrom) == 2)
 	})
 
 	faulty.stop()

@@ -71,7 +71,7 @@ func TestAcquiringDlmfsNameNeedsWritePermission(t *testing.T) {
 		r.wantStatus("lookup", c.fs.Lookup(nil, &h, c.name, &out), fuse.OK)
 		locks := r.host.Locks(r.host.View().Lookup(c.parent, Resource(c.name)).Ino)
 		isKept := len(locks) == 1 && locks[0].UID == c.uid && locks[0].PID == 0 && locks[0].PseudoPID == 0
-		if isKept != c.isKept || !isKept && len(locks) > 0 || (out.EntryTimeout() > 0) != c.isCached {
+		if isKept != c.isKept || (!isKept && len(locks) > 0) || (out.EntryTimeout() > 0) != c.isCached {
 			t.Errorf("lookup of %s by user %d: cached for %v, locks %+v; want cached %v, name acquired %v", c.name, c.uid, out.EntryTimeout(), locks, c.isCached, c.isKept)
 		}
 	}

@@ -12,7 +12,7 @@ func TestPiecesOfSeveralSendersAreNotMixed(t *testing.T) {
 	for offset := range uint64(2) {
 		for _, s := range senders {
 			all, isComplete, errno := p.addPiece(s.Process, ioc.Value{Offset: offset, Generation: s.Tag, Size: 2, Data: s.Bytes[offset:][:1]})
-			if errno != 0 || isComplete != (offset == 1) || isComplete && string(all) != string(s.Bytes) {
+			if errno != 0 || isComplete != (offset == 1) || (isComplete && string(all) != string(s.Bytes)) {
 				t.Errorf("addPiece %d of %q = %q, %v, %v; want the whole value after the last piece only", offset, s.Bytes, all, isComplete, errno)
 			}
 		}

@@ -102,7 +102,7 @@ func TestLookups(t *testing.T) {
 		if got := out.EntryTimeout() > 0; got != test.kept {
 			t.Errorf("lookup %s: cached for %v, want cached = %v", test.name, out.EntryTimeout(), test.kept)
 		}
-		if nodeid.IsAlias(out.NodeId) != test.alias || !test.alias && out.NodeId != test.node {
+		if nodeid.IsAlias(out.NodeId) != test.alias || (!test.alias && out.NodeId != test.node) {
 			t.Errorf("lookup %s: node ID %#x, want %#x or alias = %v", test.name, out.NodeId, test.node, test.alias)
 		}
 		if test.alias {

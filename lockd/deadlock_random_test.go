@@ -106,7 +106,7 @@ func (c *crowd) live(p *person) {
 	for c.goesOn(end) {
 		p.sleep(150 * time.Millisecond)
 		switch n := p.rng.IntN(10); {
-		case len(p.held) == 4 || n < 3 && len(p.held) > 0:
+		case len(p.held) == 4 || (n < 3 && len(p.held) > 0):
 			c.letGo(p, p.rng.IntN(len(p.held)))
 		case n < 5 && len(p.held) > 0 && !c.ordered:
 			c.convert(p, p.held[p.rng.IntN(len(p.held))])
@@ -160,7 +160,7 @@ func (c *crowd) take(p *person) {
 	for _, h := range p.held {
 		at := slices.Index(c.inos, h.ino)
 		// Two processes that share the directory can still deadlock on the files below it.
-		if at == i || c.ordered && (at > i || h.ino == c.dir && i < 4) {
+		if at == i || (c.ordered && (at > i || (h.ino == c.dir && i < 4))) {
 			return
 		}
 	}

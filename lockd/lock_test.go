@@ -278,7 +278,7 @@ func TestTokensGrow(t *testing.T) {
 		for i := range 100 {
 			mode := []queue.Mode{queue.EX, queue.PW, queue.PR, queue.CW}[i%4]
 			l := r.lock(ino, mode, 1)
-			if token := l.Token(); mode.Writes() && token <= last || token < last {
+			if token := l.Token(); (mode.Writes() && token <= last) || token < last {
 				t.Fatalf("token %d for %v did not increase from %d", token, mode, last)
 			}
 			last = l.Token()
@@ -487,7 +487,7 @@ func TestConversionKeepsSetsOrEndsTheTTL(t *testing.T) {
 				t.Fatalf("to %v for %v: %v", c.mode, c.ttl, err)
 			}
 			info, _ := r.h.DescribeLock(l)
-			if left := info.TTL; c.ends == 0 && left != 0 || c.ends != 0 && left != c.ends-time.Since(start) {
+			if left := info.TTL; (c.ends == 0 && left != 0) || (c.ends != 0 && left != c.ends-time.Since(start)) {
 				t.Errorf("conversion to %v with TTL %v: wrong remaining TTL %v", c.mode, c.ttl, left)
 			}
 			if c.mode == queue.EX && l.Token() != token {

@@ -373,7 +373,7 @@ func (p *processes) IsStuck(q process.StuckQuery) (bool, uint64) {
 			continue
 		}
 		holders := append([]uint32{opener}, p.heirs[opener]...)
-		if opener == 0 || slices.ContainsFunc(holders, func(pid uint32) bool { return p.busy[pid] || p.strict && !p.stuck(pid, q.Waits) }) {
+		if opener == 0 || slices.ContainsFunc(holders, func(pid uint32) bool { return p.busy[pid] || (p.strict && !p.stuck(pid, q.Waits)) }) {
 			return false, 0
 		}
 	}

@@ -273,7 +273,7 @@ func TestDiskLogModel(t *testing.T) {
 		c := &Contents{values: map[string][]byte{}}
 		must(r, c.readStore(filepath.Join(dir, storeName)))
 		must(r, c.readSegments(filepath.Join(dir, logName)))
-		if last := first + uint64(len(model)) - 1; len(model) > 0 && (c.Last < last || c.Last > last && maybe == nil) {
+		if last := first + uint64(len(model)) - 1; len(model) > 0 && (c.Last < last || (c.Last > last && maybe == nil)) {
 			r.Fatalf("verified up to %d, want %d", c.Last, last)
 		}
 	})

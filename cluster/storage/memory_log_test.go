@@ -74,7 +74,7 @@ func TestMemoryModel(t *testing.T) {
 					return j.store.putJSON(bucketLog, keyLogLocation, logLocation{})
 				})
 				j.fails.Clear()
-				if err != nil && op == "" || err == nil && op == "commit" && inMemory {
+				if (err != nil && op == "") || (err == nil && op == "commit" && inMemory) {
 					r.Fatalf("toDisk with injected failure %q = %v", op, err)
 				}
 				inMemory = inMemory && err != nil
@@ -102,7 +102,7 @@ func TestMemoryModel(t *testing.T) {
 				must(r, err)
 				hi, err := j.LastIndex()
 				must(r, err)
-				if len(model) == 0 && lo != 0 || len(model) > 0 && (lo != first || hi != first+uint64(len(model))-1) {
+				if (len(model) == 0 && lo != 0) || (len(model) > 0 && (lo != first || hi != first+uint64(len(model))-1)) {
 					r.Fatalf("entries %d to %d, want %d from %d on", lo, hi, len(model), first)
 				}
 				for i, want := range model {

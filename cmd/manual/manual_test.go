@@ -39,7 +39,7 @@ func TestFindByUniqueTitleWord(t *testing.T) {
 		byWord[strings.TrimSuffix(page.Topic, "s")] = []string{page.Topic}
 	}
 	for word, topics := range byWord {
-		if page, ok := Find(word); ok != (len(topics) == 1) || ok && page.Topic != topics[0] {
+		if page, ok := Find(word); ok != (len(topics) == 1) || (ok && page.Topic != topics[0]) {
 			t.Errorf("%q belongs to %v, and finds %q", word, topics, page.Topic)
 		}
 	}

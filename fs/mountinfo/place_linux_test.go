@@ -14,7 +14,7 @@ func TestFindNamesTheMountOfADirectory(t *testing.T) {
 		t.Fatal(err)
 	}
 	p, err := Find(link)
-	if err != nil || p.Path != "/proc/sys" || p.Mount.Point != "/proc" && p.Mount.Point != "/proc/sys" || p.Mount.Type != "proc" {
+	if err != nil || p.Path != "/proc/sys" || (p.Mount.Point != "/proc" && p.Mount.Point != "/proc/sys") || p.Mount.Type != "proc" {
 		t.Errorf("Find of a link to /proc/sys = %+v, %v; want /proc/sys on a proc mount", p, err)
 	}
 	if p, err = Find("/proc"); err != nil || !p.IsMountPoint() {

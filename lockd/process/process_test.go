@@ -185,7 +185,7 @@ func TestProcessNamesMayContainAnyBytes(t *testing.T) {
 	c := start(t, odd, `echo ready; read x`)
 	c.line()
 	var st stat
-	if err := st.read(c.pid()); err != nil || st.ppid != uint32(os.Getpid()) || st.state == 'R' && st.start == 0 {
+	if err := st.read(c.pid()); err != nil || st.ppid != uint32(os.Getpid()) || (st.state == 'R' && st.start == 0) {
 		t.Errorf("stat = %+v, %v; want this process as the parent", st, err)
 	}
 	if info, err := ReadInfo(c.pid()); err != nil || info.Comm != ") R 1 (\n" {

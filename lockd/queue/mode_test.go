@@ -164,7 +164,7 @@ func TestFlagsCheck(t *testing.T) {
 		{Try, None, EX, nil},
 		{Persistent << 1, None, EX, ErrFlag},
 	} {
-		if err := c.flags.Check(c.from, c.to); !errors.Is(err, c.want) || err != nil && c.want == nil {
+		if err := c.flags.Check(c.from, c.to); !errors.Is(err, c.want) || (err != nil && c.want == nil) {
 			t.Errorf("(%v).Check(%v, %v) = %v, want %v", c.flags, c.from, c.to, err, c.want)
 		}
 	}

@@ -183,8 +183,8 @@ func (m *model) promote(h int) bool {
 	}
 	a, ahead := m.conv[i], m.conv[j]
 	blocks := func(h int) bool { return m.granted[h] != None && !naiveCompatible(m.granted[h], a.Mode) }
-	isBlocked := ahead.convert && blocks(ahead.Holder) || slices.ContainsFunc(ahead.OwnEntries, blocks) ||
-		ahead.OwnIntents[0] > 0 && !naiveCompatible(CR, a.Mode) || ahead.OwnIntents[1] > 0 && !naiveCompatible(CW, a.Mode)
+	isBlocked := (ahead.convert && blocks(ahead.Holder)) || slices.ContainsFunc(ahead.OwnEntries, blocks) ||
+		(ahead.OwnIntents[0] > 0 && !naiveCompatible(CR, a.Mode)) || (ahead.OwnIntents[1] > 0 && !naiveCompatible(CW, a.Mode))
 	if isBlocked || slices.Contains(ahead.OwnEntries, h) || !m.blocksAllModes(ahead, m.granted[h]) {
 		return false
 	}

@@ -363,7 +363,7 @@ func (p *pair) checkLine(t *rapid.T) {
 	if i != len(line) || p.q.WaiterCount() != i {
 		t.Fatalf("%d waiters, want %d", i, len(line))
 	}
-	if e, ok := p.q.Head(); ok != (i > 0) || ok && e.Holder != line[0].Holder {
+	if e, ok := p.q.Head(); ok != (i > 0) || (ok && e.Holder != line[0].Holder) {
 		t.Fatalf("Head() = %+v, %v; want the first of %+v", e, ok, line)
 	}
 }

@@ -381,7 +381,7 @@ func (r *script) parseCommand(line string) *statepb.Command {
 	opt := map[string]string{}
 	args = slices.DeleteFunc(args, func(a string) bool {
 		k, v, has := strings.Cut(a, "=")
-		is := has && !strings.HasPrefix(k, "/") && !strings.HasPrefix(k, "#") || slices.Contains(flagOptions, a)
+		is := (has && !strings.HasPrefix(k, "/") && !strings.HasPrefix(k, "#")) || slices.Contains(flagOptions, a)
 		if is {
 			opt[k] = v
 		}

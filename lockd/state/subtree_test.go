@@ -53,7 +53,7 @@ func compareWithWalk(s *State, session uint64, lives bool) error {
 		}
 		slices.SortStableFunc(got.recalls, func(a, b Change) int { return cmp.Compare(a.Ino, b.Ino) })
 		switch {
-		case got.busy != want.busy || !got.busy && !slices.Equal(got.recalls, want.recalls):
+		case got.busy != want.busy || (!got.busy && !slices.Equal(got.recalls, want.recalls)):
 			return fmt.Errorf("node %d: busy is %v with the recalls %v, want %v with %v", ino, got.busy, got.recalls, want.busy, want.recalls)
 		case uint64(s.subtreeHeights.height(ino)) != height || s.cur.HasSlots(n) != hasSlots:
 			return fmt.Errorf("node %d: height %d, slots %v; want %d, %v", ino, s.subtreeHeights.height(ino), s.cur.HasSlots(n), height, hasSlots)

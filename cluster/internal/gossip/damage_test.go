@@ -136,7 +136,7 @@ func damaged(messages [][]byte) iter.Seq[[]byte] {
 		for _, m := range messages {
 			for bit := range 8 * len(m) {
 				b := bytes.Clone(m)
-				if b[bit/8] ^= 1 << (bit % 8); !yield(b) || bit%8 == 0 && !yield(bytes.Clone(m[:bit/8])) {
+				if b[bit/8] ^= 1 << (bit % 8); !yield(b) || (bit%8 == 0 && !yield(bytes.Clone(m[:bit/8]))) {
 					return
 				}
 			}

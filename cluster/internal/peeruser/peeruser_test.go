@@ -43,7 +43,7 @@ func TestEachEndLearnsTheUserOfTheOther(t *testing.T) {
 			peer int
 		}{{CheckAccepted(accepted), users.dialer}, {CheckDialed(t.Context(), dialed), users.acceptor}} {
 			stranger, _ := errors.AsType[*UntrustedPeerError](end.err)
-			if end.peer == 0 && end.err != nil || end.peer != 0 && (stranger == nil || stranger.UID != otherUser) {
+			if (end.peer == 0 && end.err != nil) || (end.peer != 0 && (stranger == nil || stranger.UID != otherUser)) {
 				t.Errorf("%+v: the check of the end of user %d returns %v", users, end.peer, end.err)
 			}
 		}

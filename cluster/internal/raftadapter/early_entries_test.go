@@ -154,7 +154,7 @@ func TestDropEntries(t *testing.T) {
 		upTo := rapid.Uint64Range(0, 20).Draw(t, "up to")
 		short := dropEntries(req, upTo)
 		if lastIndex(short) != lastIndex(req) || short.PrevLogEntry != min(max(upTo, 10), lastIndex(req)) ||
-			short.PrevLogTerm != termOf(short.PrevLogEntry) || len(short.Entries) > 0 && short.Entries[0].Index != short.PrevLogEntry+1 {
+			short.PrevLogTerm != termOf(short.PrevLogEntry) || (len(short.Entries) > 0 && short.Entries[0].Index != short.PrevLogEntry+1) {
 			t.Fatalf("dropEntries up to %d of %+v = %+v, which has the wrong previous or last entry", upTo, req, short)
 		}
 	})

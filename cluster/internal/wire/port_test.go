@@ -176,7 +176,7 @@ func TestInvalidPrefaceReplies(t *testing.T) {
 			}()
 			a := newPort(t, Identity{"c1", "a"})
 			_, err = a.Dial(t.Context(), l.Addr().String(), Raft)
-			if err == nil || test.code != 0 && !IsRefusal(err, test.code) {
+			if err == nil || (test.code != 0 && !IsRefusal(err, test.code)) {
 				t.Errorf("Dial = %v, want an error (refusal code %d, if not 0)", err, test.code)
 			}
 			if strings.ContainsFunc(err.Error(), func(r rune) bool { return r == 0 || r == '\n' || r == utf8.RuneError }) {

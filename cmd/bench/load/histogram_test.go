@@ -13,7 +13,7 @@ func TestBuckets(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		ns := rapid.Uint64Range(0, 1<<40).Draw(t, "ns")
 		b := bucket(ns)
-		if l := bucketStart(b); l > ns || ns-l > ns/64 || bucket(l) != b || b > 0 && bucketStart(b-1) >= l {
+		if l := bucketStart(b); l > ns || ns-l > ns/64 || bucket(l) != b || (b > 0 && bucketStart(b-1) >= l) {
 			t.Fatalf("%d is in bucket %d, which begins at %d", ns, b, l)
 		}
 	})

@@ -156,16 +156,16 @@ func TestEveryWorkloadReturnsFigures(t *testing.T) {
 			if f.Ops == 0 || f.OpsPerSecond <= 0 || f.Max < f.P50 {
 				t.Errorf("figures = %+v, want operations, a positive rate and Max >= P50", f)
 			}
-			if h := f.HandOff; (h != nil) != (w.Name == "W3" || w.Name == "W8") || h != nil && (h.MostShare < 1 || h.LeastShare > 1 || h.WaitToFair <= 0) {
+			if h := f.HandOff; (h != nil) != (w.Name == "W3" || w.Name == "W8") || (h != nil && (h.MostShare < 1 || h.LeastShare > 1 || h.WaitToFair <= 0)) {
 				t.Errorf("HandOff = %+v, want plausible shares for W3 and W8, and nil otherwise", h)
 			}
 			if w.Name == "W4" && (held != 100 || f.Ops != 100) {
 				t.Errorf("%d held, %d counted, want 100", held, f.Ops)
 			}
-			if o := f.Outage; (o != nil) != (w.Name == "W5") || o != nil && (o.NewLock < 30*time.Millisecond || o.WarmGap < 30*time.Millisecond || o.Failures == 0) {
+			if o := f.Outage; (o != nil) != (w.Name == "W5") || (o != nil && (o.NewLock < 30*time.Millisecond || o.WarmGap < 30*time.Millisecond || o.Failures == 0)) {
 				t.Errorf("Outage = %+v, want failures and gaps of at least 30ms for W5, and nil otherwise", o)
 			}
-			if n := f.News; (n != nil) != (w.HasWriter) || n != nil && (n.Changes < 2 || n.Max == 0) {
+			if n := f.News; (n != nil) != (w.HasWriter) || (n != nil && (n.Changes < 2 || n.Max == 0)) {
 				t.Errorf("News = %+v, want at least two changes if there is a writer, and nil otherwise", n)
 			}
 		})

@@ -401,7 +401,7 @@ func TestGossipKey(t *testing.T) {
 			t.Fatal(err)
 		}
 		key, err := ReadGossipKey(file)
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) || err == nil && len(key) < 16 {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) || (err == nil && len(key) < 16) {
 			t.Errorf("ReadGossipKey of %q = %d bytes, %v; want error %q", c.text, len(key), err, c.want)
 		}
 	}

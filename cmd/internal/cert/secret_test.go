@@ -98,7 +98,7 @@ func TestReadSecrets(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := ReadSecrets(file)
-		if string(got.FileText()) != c.want || err != nil && (c.problem == "" || !strings.Contains(err.Error(), c.problem)) {
+		if string(got.FileText()) != c.want || (err != nil && (c.problem == "" || !strings.Contains(err.Error(), c.problem))) {
 			t.Errorf("ReadSecrets of %q = %q, %v; want %q, error %q", c.text, got.FileText(), err, c.want, c.problem)
 		}
 	}

@@ -70,7 +70,7 @@ func TestParseEntry(t *testing.T) {
 		{"orders", 0, 0, "", false},
 	} {
 		l, ok := parseEntry(c.name)
-		if ok != c.ok || ok && (l.QueuePosition != c.place || l.Mode != c.mode || l.HolderName() != c.who) {
+		if ok != c.ok || (ok && (l.QueuePosition != c.place || l.Mode != c.mode || l.HolderName() != c.who)) {
 			t.Errorf("parseEntry(%q) = %+v, %v; want %+v", c.name, l, ok, c)
 		}
 	}

@@ -46,7 +46,7 @@ func TestParse(t *testing.T) {
 		if err == nil {
 			got = strings.Join(r.daemonArguments(), " ")
 		}
-		if got != c.want || (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if got != c.want || (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: %q, %v; want %q, %q", c.args, got, err, c.want, c.err)
 		}
 	}

@@ -68,7 +68,7 @@ func TestFlagsAcceptWhatPeopleType(t *testing.T) {
 		AcceptAsTyped(f)
 		err := f.Set(c.flag, c.text)
 		got := f.Lookup(c.flag).Value.String()
-		if c.err == "" && (err != nil || got != c.want) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+		if (c.err == "" && (err != nil || got != c.want)) || (c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err))) {
 			t.Errorf("--%s %q: %q, %v; want %q%s", c.flag, c.text, got, err, c.want, c.err)
 		}
 	}

@@ -89,7 +89,7 @@ func TestChooseAddress(t *testing.T) {
 			device, ip, _ := strings.Cut(a, "=")
 			all = append(all, localAddress{netip.MustParseAddr(ip), device})
 		}
-		if got, err := chooseAddress(all); err == nil && got.String() != want || err != nil && !strings.Contains(err.Error(), want) {
+		if got, err := chooseAddress(all); (err == nil && got.String() != want) || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("chooseAddress(%s) = %v, %v; want %q", addresses, got, err, want)
 		}
 	}

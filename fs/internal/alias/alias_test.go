@@ -89,7 +89,7 @@ func TestParseAlias(t *testing.T) {
 		{"@ex", "", Alias{}, syscall.EINVAL},
 	} {
 		base, got, errno := Parse(test.name)
-		if base != test.base || errno != test.errno || errno == 0 && got != test.want {
+		if base != test.base || errno != test.errno || (errno == 0 && got != test.want) {
 			t.Errorf("Parse(%q) = %q, %+v, %v, want %q, %+v, %v", test.name, base, got, errno, test.base, test.want, test.errno)
 		}
 	}

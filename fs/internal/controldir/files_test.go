@@ -62,7 +62,7 @@ func TestDigest(t *testing.T) {
 	}
 
 	i1, d1 := shown()
-	if i2, d2 := shown(); i1 == i2 && d1 != d2 || len(d1) != 64 {
+	if i2, d2 := shown(); (i1 == i2 && d1 != d2) || len(d1) != 64 {
 		t.Errorf("want the same 64-digit digest for the same index; got index %s digest %q, then index %s digest %q", i1, d1, i2, d2)
 	}
 	r.makeFile("b")

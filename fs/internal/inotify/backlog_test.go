@@ -62,7 +62,7 @@ func checkSteps(t *rapid.T) {
 		"move": func(*rapid.T) {
 			from, to := name("from"), name("to")
 			e, replaced := actual[from], actual[to]
-			if e.isNone() || from == to || actual.isBelow(to.Parent, e.Ino) || !replaced.isNone() && (replaced.Dir != e.Dir || !actual.isEmpty(replaced.Ino)) {
+			if e.isNone() || from == to || actual.isBelow(to.Parent, e.Ino) || (!replaced.isNone() && (replaced.Dir != e.Dir || !actual.isEmpty(replaced.Ino))) {
 				return
 			}
 			names.MoveName(from, to, e, !replaced.isNone())
@@ -151,7 +151,7 @@ func (shown tree) apply(t *rapid.T, s Step, ended []uint64, awaited map[Name]boo
 		}
 		return ended[1:]
 	case Move:
-		if !s.Name.isNone() && shown[s.Name].isNone() || shown[s.To].isNone() == s.Replaces {
+		if (!s.Name.isNone() && shown[s.Name].isNone()) || shown[s.To].isNone() == s.Replaces {
 			t.Fatalf("step %+v is impossible in the tree that watchers have seen: %v", s, shown)
 		}
 		delete(shown, s.Name)

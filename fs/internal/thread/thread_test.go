@@ -43,7 +43,7 @@ func TestDescriptorsAreSeparate(t *testing.T) {
 
 	var here, there unix.Stat_t
 	thread.Do(func() { err = unix.Fstat(own, &there) })
-	if unix.Fstat(own, &here) == nil && here.Ino == there.Ino && here.Dev == there.Dev || err != nil {
+	if (unix.Fstat(own, &here) == nil && here.Ino == there.Ino && here.Dev == there.Dev) || err != nil {
 		t.Errorf("the thread's descriptor %d is shared with the process, or fstat failed: %v", own, err)
 	}
 

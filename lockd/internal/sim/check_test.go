@@ -16,7 +16,7 @@ type grantedToken struct {
 // checkStep checks the invariants after an event.
 func (s *sim) checkStep() {
 	for _, h := range s.hosts {
-		if !h.up || !h.needsCheck && s.Events%1024 > 0 {
+		if !h.up || (!h.needsCheck && s.Events%1024 > 0) {
 			continue
 		}
 		h.needsCheck = false
@@ -99,7 +99,7 @@ func findConflict(a, b heldLock) (x, y queue.Mode, ino uint64) {
 			continue
 		}
 		x, y := a.lock.modeAt(ino), b.lock.modeAt(ino)
-		if ino == a.lock.Ino && ino == b.lock.Ino || !own {
+		if (ino == a.lock.Ino && ino == b.lock.Ino) || !own {
 			if !queue.Compatible(x, y) {
 				return x, y, ino
 			}
@@ -123,7 +123,7 @@ func (s *sim) checkToken(k *lock) {
 		return
 	}
 	last := s.tokens[k.Ino]
-	if k.Token < last.value || k.Token == last.value && last.lock != k && (k.job == nil || k.job != last.lock.job) {
+	if k.Token < last.value || (k.Token == last.value && last.lock != k && (k.job == nil || k.job != last.lock.job)) {
 		s.failf("%s: %v has token %d.%d, but %v had %d.%d before", k.proc.h.name, k, k.Token>>20, k.Token&(1<<20-1),
 			last.lock, last.value>>20, last.value&(1<<20-1))
 	}
@@ -142,7 +142,7 @@ func (s *sim) checkValue(k *lock) {
 		return mine.Generation < newest.Generation &&
 			(k.proc.h.view.Path(k.Ino) != s.raft.view.Path(k.Ino) || !slices.Equal(mine.Links, newest.Links))
 	}
-	if mine == nil || newest == nil || mine.Generation != newest.Generation && !hasNewPath() || string(mine.Value) != string(newest.Value) {
+	if mine == nil || newest == nil || (mine.Generation != newest.Generation && !hasNewPath()) || string(mine.Value) != string(newest.Value) {
 		s.failf("%s: %v has %v and sees %+v, the newest is %+v", k.proc.h.name, k, k.Mode, mine, newest)
 	}
 	if number, _ := strconv.Atoi(string(newest.Value)); s.counters[k.Ino] != nil && number < s.counters[k.Ino].done {
@@ -270,7 +270,7 @@ func (k *lock) isExcludedAt(o *lock, path, other []uint64) bool {
 		if ino == k.Ino {
 			want = k.Wanted
 		}
-		if o != k && slices.Contains(other, ino) && (o.proc != k.proc || ino == k.Ino && ino == o.Ino) && !queue.Compatible(want, o.modeAt(ino)) {
+		if o != k && slices.Contains(other, ino) && (o.proc != k.proc || (ino == k.Ino && ino == o.Ino)) && !queue.Compatible(want, o.modeAt(ino)) {
 			return true
 		}
 	}
@@ -290,7 +290,7 @@ func (k *lock) isBehind(o *lock) bool {
 	at := k.WaitsAt()
 	plain := o.proc.h == k.proc.h && !k.IsConverting() && !k.ownerHoldsAt(at)
 	passed := o.proc.h.view.Ancestors(nil, o.WaitsAt())
-	if len(passed) == 0 || !slices.Contains(passed[:len(passed)-1], at) || !plain && !o.ownerHoldsAt(at) {
+	if len(passed) == 0 || !slices.Contains(passed[:len(passed)-1], at) || (!plain && !o.ownerHoldsAt(at)) {
 		return false
 	}
 	want := k.Wanted.Intent()

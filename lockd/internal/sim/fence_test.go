@@ -71,7 +71,7 @@ func (k *lock) startWriting() {
 // excludes reports whether two writers' locks conflict, so that the writers must not run
 // concurrently. Different files that had the same path are treated as the same file.
 func (w *writer) excludes(next *writer) bool {
-	if w.lock.Ino == next.lock.Ino || w.name == next.name && w.name != "" {
+	if w.lock.Ino == next.lock.Ino || (w.name == next.name && w.name != "") {
 		return !queue.Compatible(w.mode, next.mode)
 	}
 	return w.lock.proc != next.lock.proc && slices.ContainsFunc(w.path, func(ino uint64) bool {

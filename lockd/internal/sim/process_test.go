@@ -85,7 +85,7 @@ func (p *proc) takeStep() {
 		p.makeFile()
 	case len(p.openFiles) > 0 && s.chance(0.1):
 		p.lockOpenFile()
-	case len(p.locks) == 0 || len(p.locks) < 4 && s.chance(s.cfg.nestedLocks):
+	case len(p.locks) == 0 || (len(p.locks) < 4 && s.chance(s.cfg.nestedLocks)):
 		p.requestLock()
 	default:
 		k := p.locks[s.rng.IntN(len(p.locks))]
@@ -356,7 +356,7 @@ func (k *lock) commit() {
 		if k.ended || k.Mode == queue.None {
 			return
 		}
-		if n := h.view.Node(k.Ino); known && c.Code != state.OK || n == nil || n.Generation <= base || base != 0 && n.Generation != base+1 || string(n.Value) != value {
+		if n := h.view.Node(k.Ino); (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != base+1) || string(n.Value) != value {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})

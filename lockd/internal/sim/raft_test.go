@@ -229,7 +229,7 @@ func (r *raft) checkRefusal(entry []byte, c *state.Change) {
 func (r *raft) mayComeLate(cmd *statepb.Command) bool {
 	if release := cmd.GetRelease(); release != nil {
 		n := r.view.Node(release.Ino)
-		return n == nil || n.IsUnlinked() && !r.view.IsRetainedBy(n.Ino, cmd.Session)
+		return n == nil || (n.IsUnlinked() && !r.view.IsRetainedBy(n.Ino, cmd.Session))
 	}
 	return cmd.GetInUse() != nil || cmd.GetSetRemovable() != nil
 }

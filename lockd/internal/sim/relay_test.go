@@ -131,7 +131,7 @@ func (h *host) sendFeed(f *host) {
 	first := l.sentIndex + 1
 	l.sentIndex = max(l.sentIndex, h.view.Index())
 	count := int(l.sentIndex + 1 - first)
-	if h.cutUntil > s.now || !s.draining && s.chance(s.cfg.loss/20) {
+	if h.cutUntil > s.now || (!s.draining && s.chance(s.cfg.loss/20)) {
 		return
 	}
 	l.lastArrival = max(l.lastArrival, s.now+h.messageTime())

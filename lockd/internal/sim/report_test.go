@@ -197,7 +197,7 @@ func (h *host) isWaitCurrent(l state.CycleLink) bool {
 		}
 	}
 	for b := range h.table.Blockers(&w.lock.Lock, math.MaxInt) {
-		if other != nil && b.Lock == &other.lock.Lock || other == nil && b.Host {
+		if (other != nil && b.Lock == &other.lock.Lock) || (other == nil && b.Host) {
 			return true
 		}
 	}

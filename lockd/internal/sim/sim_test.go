@@ -89,7 +89,7 @@ type agenda []event
 
 func (q agenda) Len() int { return len(q) }
 func (q agenda) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].serial < q[j].serial
+	return q[i].at < q[j].at || (q[i].at == q[j].at && q[i].serial < q[j].serial)
 }
 func (q agenda) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *agenda) Push(x any)   { *q = append(*q, x.(event)) }

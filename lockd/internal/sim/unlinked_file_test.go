@@ -18,7 +18,7 @@ func (p *proc) lockOpenFile() {
 	switch {
 	case h.session == 0:
 		return
-	case n != nil && !n.IsUnlinked() || h.view.IsRetainedBy(ino, h.session):
+	case (n != nil && !n.IsUnlinked()) || h.view.IsRetainedBy(ino, h.session):
 		p.openFiles = p.openFiles[1:]
 		p.requestLockOf(n)
 		return

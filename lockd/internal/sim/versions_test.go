@@ -24,7 +24,7 @@ func (s *sim) startVersions() {
 func (h *host) chooseProgram() {
 	s := h.s
 	h.reads = state.NewestLevel
-	if s.seed%4 == 2 || s.seed%4 == 3 && s.versions.IntN(2) == 0 {
+	if s.seed%4 == 2 || (s.seed%4 == 3 && s.versions.IntN(2) == 0) {
 		h.reads = state.FirstLevel
 		s.schedule(int64(s.versions.ExpFloat64()*float64(s.cfg.length))/4, h.upgrade)
 	}

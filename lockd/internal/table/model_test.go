@@ -274,7 +274,7 @@ func (m *tableModel) checkBlockers(l *Lock) {
 		isListed[b.Lock] = true
 	}
 	for _, o := range m.locks {
-		if o.PID != l.PID && m.tab.IsBlockedBy(l, o) != isListed[o] || l.WaitsForHostLock() != isListed[nil] {
+		if (o.PID != l.PID && m.tab.IsBlockedBy(l, o) != isListed[o]) || l.WaitsForHostLock() != isListed[nil] {
 			m.t.Fatalf("%s lists %s: %v, and the host lock: %v", describe(l), describe(o), isListed[o], isListed[nil])
 		}
 	}
@@ -284,8 +284,8 @@ func (m *tableModel) checkBlockers(l *Lock) {
 // be queued behind a blocked request at the same resource.
 func (m *tableModel) mayWait(l *Lock) bool {
 	return slices.ContainsFunc(m.locks, func(o *Lock) bool {
-		return m.isBlockedBy(l, o) || o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
-			slices.ContainsFunc(m.locks, func(p *Lock) bool { return m.isBlockedBy(o, p) })
+		return m.isBlockedBy(l, o) || (o != l && o.IsWaiting() && o.WaitsAt() == l.WaitsAt() &&
+			slices.ContainsFunc(m.locks, func(p *Lock) bool { return m.isBlockedBy(o, p) }))
 	})
 }
 
@@ -295,7 +295,7 @@ func (m *tableModel) mayWait(l *Lock) bool {
 // The intents of a waiting request normally yield to a conversion. The exception is when o's
 // process already has a lock or intent at the node where l is waiting.
 func (m *tableModel) isBlockedBy(l, o *Lock) bool {
-	return m.isExcluded(l, l.Wanted, o) || o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || !l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt())) && m.isBlockedByIntentOf(l, o)
+	return m.isExcluded(l, l.Wanted, o) || (o.IsWaiting() && (m.ownerHoldsAt(o, l.WaitsAt()) || (!l.IsConverting() && !m.ownerHoldsAt(l, l.WaitsAt()))) && m.isBlockedByIntentOf(l, o))
 }
 
 // isBlockedByIntentOf reports whether l is blocked by one of the intents that the waiting request o

@@ -96,7 +96,7 @@ func measure(program string, l load, size, crowd int) ([]phase, error) {
 		for _, p := range phases {
 			total += p.cpu
 		}
-		if err != nil || len(runs) == 0 && total > longRun {
+		if err != nil || (len(runs) == 0 && total > longRun) {
 			return phases, err
 		}
 		runs = append(runs, phases)

@@ -161,7 +161,7 @@ func (w row) ratio(a, b float64) float64 {
 // services that the goal compares lockfs with.
 func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 	for _, s := range r.Services {
-		if !g.includes(s) || g.fairOnly && !r.isFair(s) {
+		if !g.includes(s) || (g.fairOnly && !r.isFair(s)) {
 			continue
 		}
 		if v, measured := r.figure(w, s); measured && (!ok || w.ratio(v, value) > 1) {

@@ -176,7 +176,7 @@ func (r *round) awaitProgress() {
 
 // isSuccess reports whether a worker's output line indicates a successful step.
 func (r *round) isSuccess(line string) bool {
-	return line == doneLine || strings.HasPrefix(line, storedPrefix) || line == refusedLine && r.isLevelLow
+	return line == doneLine || strings.HasPrefix(line, storedPrefix) || (line == refusedLine && r.isLevelLow)
 }
 
 // finish stops the workers, checks their results, and checks that they left no locks or keys
@@ -232,7 +232,7 @@ func (r *round) checkCounts(w *work, lines []string) {
 		slices.Sort(list)
 		last := 0
 		for _, n := range list {
-			if n == last || n != last+1 && r.kind != losesLocks {
+			if n == last || (n != last+1 && r.kind != losesLocks) {
 				r.t.Errorf("%s: the file %s got the count %d after %d", w.name, file, n, last)
 				break
 			}

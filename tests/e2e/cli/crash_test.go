@@ -72,7 +72,7 @@ func TestCrash(t *testing.T) {
 			}
 			// The value after the last recorded one may have been committed without being
 			// acknowledged.
-			if have, err := strconv.Atoi(strings.TrimSpace(string(out))); err != nil || have != noted && have != noted+1 {
+			if have, err := strconv.Atoi(strings.TrimSpace(string(out))); err != nil || (have != noted && have != noted+1) {
 				t.Errorf("round %d: value%d is %q, %d was committed", round, w, out, noted)
 			}
 			checkIncreasing(t, filepath.Join(notes, "token"+strconv.Itoa(w)))

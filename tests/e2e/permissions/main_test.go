@@ -144,7 +144,7 @@ func tableProgram(args []string) (code int) {
 				fmt.Printf("%s, as %s: %s\n", op.name, r.name, fault)
 				code = 1
 			}
-			if fault != "" || op.prepare != nil || isAllowed && op.effect == changes {
+			if fault != "" || op.prepare != nil || (isAllowed && op.effect == changes) {
 				a = nil
 			}
 		}
@@ -195,7 +195,7 @@ func (a *attempt) try(op operation, isAllowed bool) string {
 	a.descriptors = nil
 	becomeUser(root)
 
-	isRefused := errors.Is(err, os.ErrPermission) || errors.Is(err, errRefused) || a.isReadOnly && errors.Is(err, unix.EROFS)
+	isRefused := errors.Is(err, os.ErrPermission) || errors.Is(err, errRefused) || (a.isReadOnly && errors.Is(err, unix.EROFS))
 	switch {
 	case isAllowed && err != nil:
 		return "want success, got " + err.Error()

@@ -89,7 +89,7 @@ func command(args ...string) step {
 		if err == nil {
 			return nil
 		}
-		if text := string(out); strings.Contains(text, "permission") || a.isReadOnly && strings.Contains(text, "read-only") {
+		if text := string(out); strings.Contains(text, "permission") || (a.isReadOnly && strings.Contains(text, "read-only")) {
 			err = errRefused
 		}
 		return fmt.Errorf("%w: %s", err, out)

@@ -17,7 +17,7 @@ func HasSharedMappings() bool {
 	if _, err := fmt.Sscanf(unix.ByteSliceToString(u.Release[:]), "%d.%d", &major, &minor); err != nil {
 		return false
 	}
-	return major > 6 || major == 6 && minor >= 6
+	return major > 6 || (major == 6 && minor >= 6)
 }
 
 // MmapReadFlag returns the mmap(2) flag to use for reading a file on a mount: MAP_SHARED if the

@@ -102,7 +102,7 @@ func (c *conn) transmit() bool {
 	if !n.reaches(c.process.ip, to.process.ip) || time.Now().Before(c.lostUntil) {
 		return false
 	}
-	if to.broken != nil || to.isClosed && len(c.unsent) > 0 {
+	if to.broken != nil || (to.isClosed && len(c.unsent) > 0) {
 		if !n.reaches(to.process.ip, c.process.ip) {
 			return false
 		}

@@ -151,7 +151,7 @@ type eventHeap []event
 func (e eventHeap) Len() int      { return len(e) }
 func (e eventHeap) Swap(i, j int) { e[i], e[j] = e[j], e[i] }
 func (e eventHeap) Less(i, j int) bool {
-	return e[i].at < e[j].at || e[i].at == e[j].at && e[i].order < e[j].order
+	return e[i].at < e[j].at || (e[i].at == e[j].at && e[i].order < e[j].order)
 }
 func (e *eventHeap) Push(x any) { *e = append(*e, x.(event)) }
 func (e *eventHeap) Pop() any {
