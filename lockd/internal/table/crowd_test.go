@@ -31,3 +31,21 @@ func TestCrowdIsNotifiedOnceForEachMode(t *testing.T) {
 		}
 	}
 }
+
+func TestCrowdLeavesTheTokenIndexWithItsSession(t *testing.T) {
+	const file = 3
+	tab, _ := newCachedTable(t, 2)
+	seq := uint64(100)
+	for range fewHolders + 1 {
+		tab.Request(&Lock{Ino: file}, queue.PR, 0, OwnLocks{})
+		grantAll(tab, &seq)
+	}
+	if len(tab.byToken) == 0 {
+		t.Fatal("no lock of the crowd is indexed by its token")
+	}
+
+	tab.EndSession()
+	if len(tab.byToken) != 0 {
+		t.Errorf("%d tokens are still indexed after the session has ended, want none", len(tab.byToken))
+	}
+}

@@ -90,6 +90,7 @@ func (t *Table) discardResources() {
 	clear(t.ownLockUsers)
 	clear(t.tryLocks)
 	clear(t.waitIntents)
+	clear(t.byToken)
 	t.allResources = intrusive.List[resource]{}
 	t.idle = intrusive.List[resource]{}
 	t.idleCount = 0
