@@ -44,8 +44,18 @@ func isNamed(name string) func(*service) bool {
 	return func(s *service) bool { return s.Name == name }
 }
 
-func perSecond(m measurement) float64 { return m.OpsPerSecond }
-func handOffs(m measurement) float64  { return m.HandOff.PerSecond }
+func perSecond(m measurement) float64   { return m.OpsPerSecond }
+func handOffs(m measurement) float64    { return m.HandOff.PerSecond }
+func longestWait(m measurement) float64 { return m.HandOff.WaitToFair }
+
+// propagationTime is the time from a write until a reader sees it. If no reader saw one, it took at
+// least the whole round.
+func propagationTime(m measurement) float64 {
+	if m.News == nil {
+		return float64(m.Elapsed)
+	}
+	return float64(m.News.P50)
+}
 
 var rows = []row{
 	{"W1", 1, "pairs/s", perSecond, formatNumber, false, []goal{
@@ -54,7 +64,7 @@ var rows = []row{
 	{"W2", 64, "pairs/s", perSecond, formatNumber, false, []goal{
 		{"the best replicated peer", isReplicated, 8, false}, {"Redis in memory", isMemory, 1.5, false}}},
 	{"W3", 16, "hand-offs/s", handOffs, formatNumber, false, []goal{{"the best fair replicated peer", isReplicated, 10, true}}},
-	{"W3", 16, "longest wait, in fair turns", func(m measurement) float64 { return m.HandOff.WaitToFair }, formatNumber, true,
+	{"W3", 16, "longest wait, in fair turns", longestWait, formatNumber, true,
 		atMost(fairWait)},
 	{"W3", 16, "least share", func(m measurement) float64 { return m.HandOff.LeastShare }, formatNumber, false, nil},
 	{"W4", 64, "time to hold them", func(m measurement) float64 { return float64(m.Elapsed) }, formatDuration, true, nil},
@@ -71,7 +81,7 @@ var rows = []row{
 	{"W9", 64, "pairs/s", perSecond, formatNumber, false, []goal{
 		{"etcd", isEtcd, 2, false}, {"three durable servers", isNamed("Redlock"), 0, false}}},
 	{"W7", 64, "reads/s", perSecond, formatNumber, false, nil},
-	{"W7", 64, "write to first read", func(m measurement) float64 { return float64(m.News.P50) }, formatDuration, true, nil},
+	{"W7", 64, "write to first read", propagationTime, formatDuration, true, nil},
 	{"kept", 64, "reads/s", perSecond, formatNumber, false, nil},
 	{"sure", 1, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 1, false}}},
 	{"sure", 64, "reads/s", perSecond, formatNumber, false, []goal{{"the linearizable get", isReplicated, 2, false}}},
@@ -174,8 +184,8 @@ func (r *results) bestOf(w row, g goal) (name string, value float64, ok bool) {
 // isFair reports whether the service granted a contended lock fairly. It did so if no client in
 // workload W3 waited more than fairWait times as long as it would in a perfect round-robin.
 func (r *results) isFair(s *service) bool {
-	m, ok := r.findCell("W3", 16, s.Name).median()
-	return ok && m.HandOff != nil && m.HandOff.WaitToFair <= fairWait
+	wait, ok := r.figure(row{workload: "W3", clients: 16, value: longestWait}, s)
+	return ok && wait <= fairWait
 }
 
 // table returns the results as Markdown.
