@@ -63,13 +63,13 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 				l.wait.selfDeadlockSince = 0
 			}
 		}
-		isOverdue := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
+		hasWaitElapsed := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
 			d.stopSelfDeadlockWatch(l)
 			d.unlock()
 			return
 		}
-		check := d.planSelfDeadlockCheck(l, own, isOverdue && !l.wait.ignoresDeadlockWait)
+		check := d.planSelfDeadlockCheck(l, own, hasWaitElapsed && !l.wait.ignoresDeadlockWait)
 		d.unlock()
 
 		if d.isSelfDeadlocked(check) {
@@ -100,7 +100,7 @@ func (d *deadlockDetector) stopSelfDeadlockWatch(l *Lock) {
 // selfDeadlockCheck describes one round of watchSelfDeadlock. It is filled in under the mutex, so
 // that /proc can be read without it.
 type selfDeadlockCheck struct {
-	isOverdueCycle bool // conversions have waited for each other for Config.DeadlockWait
+	isOverdueCycle bool // the request is overdue, and its blocker's conversion waits for it
 	shouldInspect  bool // this round inspects the processes in /proc
 
 	// The arguments for isStuck.
@@ -113,7 +113,8 @@ type selfDeadlockCheck struct {
 }
 
 // planSelfDeadlockCheck decides how to check l's request, which is blocked by own. isOverdue means
-// that Config.DeadlockWait applies to the request and has elapsed. The caller must hold the mutex.
+// that Config.DeadlockWait applies to the request and has elapsed. Planning an inspection can use
+// up the turn of the request's group. The caller must hold the mutex.
 func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) selfDeadlockCheck {
 	waits := d.host.waiting.byProcess[l.wait.process].Len()
 	check := selfDeadlockCheck{

@@ -131,8 +131,8 @@ func (p *probes) allAlive() bool {
 	p.mu.Unlock()
 	alive := true
 	for _, probe := range list {
-		isAlive := *probe
-		if !isAlive() {
+		runProbe := *probe
+		if !runProbe() {
 			alive = false
 		}
 	}

@@ -138,7 +138,7 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 		hasRevoked := false
 		for _, l := range locks {
 			err := revokeLock(cmd.ErrOrStderr(), revoker.Revoke, l)
-			if mayStillBeHeld(l, err) {
+			if shouldRevokeUntilGone(l, err) {
 				err = r.revokeUntilGone(cmd.ErrOrStderr(), &revoker, l, force)
 			}
 			switch {
@@ -164,9 +164,10 @@ func (r resource) revokeLocks(cmd *cobra.Command, locks []control.Lock, force bo
 	}
 }
 
-// mayStillBeHeld reports whether err, the result of revokeLock, calls for revoking l until it is
-// gone. A keyed lock or a hold whose file is missing may only have changed its name.
-func mayStillBeHeld(l control.Lock, err error) bool {
+// shouldRevokeUntilGone reports whether err, the result of revokeLock, calls for revoking l
+// until it is gone. A keyed lock or a hold that is missing from .lockfs/held may only have changed
+// its name.
+func shouldRevokeUntilGone(l control.Lock, err error) bool {
 	if err == errSessionExpired || errors.Is(err, unix.EINPROGRESS) {
 		return true
 	}

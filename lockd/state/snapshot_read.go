@@ -37,7 +37,7 @@ type snapshotReader struct {
 	sum        hash.Hash32
 	n          int64
 	count      uint64
-	stage      int // statepb.Record field number of the last record
+	rank       int // statepb.Record field number of the last record
 	lastNumber uint64
 	buf        []byte
 	s          *State
@@ -171,7 +171,8 @@ func (r *snapshotReader) readTrailer() error {
 	return nil
 }
 
-// The kinds of records, in the order in which they follow the header of a snapshot.
+// The kinds of records, in the order in which they follow the header of a snapshot. The values are
+// their field numbers in statepb.Record.
 const (
 	rankSession = iota + 2
 	rankNode
@@ -242,31 +243,31 @@ func (r *snapshotReader) loadRecord(rec *statepb.Record) error {
 }
 
 // loadInOrder checks that a record is in the right position in the snapshot, and then calls load.
-// The stage argument is the rank of the record's kind, and number is its sort key within that kind,
+// The rank argument stands for the record's kind, and number is its sort key within that kind,
 // such as an inode number or a session ID.
 //
-// Records must be sorted by stage and then by number. Only byte-range records and reports may
+// Records must be sorted by rank and then by number. Only byte-range records and reports may
 // repeat a number, because a file can have several of them. Host IDs are not numbers, so loadHost
 // checks their order.
-func (r *snapshotReader) loadInOrder(stage int, number uint64, m proto.Message, load func() error) error {
+func (r *snapshotReader) loadInOrder(rank int, number uint64, m proto.Message, load func() error) error {
 	if err := checkFields(m); err != nil {
 		return err
 	}
-	if !r.isInOrder(stage, number) {
+	if !r.isInOrder(rank, number) {
 		return fmt.Errorf("%w: out of order", ErrCorrupt)
 	}
-	r.stage, r.lastNumber = stage, number
+	r.rank, r.lastNumber = rank, number
 	return load()
 }
 
-func (r *snapshotReader) isInOrder(stage int, number uint64) bool {
-	if stage != r.stage {
-		return stage > r.stage
+func (r *snapshotReader) isInOrder(rank int, number uint64) bool {
+	if rank != r.rank {
+		return rank > r.rank
 	}
 	if number != r.lastNumber {
 		return number > r.lastNumber
 	}
-	return stage == rankRanges || stage == rankReport
+	return rank == rankRanges || rank == rankReport
 }
 
 func (r *snapshotReader) loadHeader(h *statepb.Header) error {

@@ -35,8 +35,8 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 		if err == nil || o.isAdoption() || o.mayHaveLeftOrphan(err) {
 			return err
 		}
-		shouldRetry := isOutage(path, err) && (isCutOff(err) || wasRunning)
-		if !shouldRetry {
+		isRetryable := isOutage(path, err) && (isCutOff(err) || wasRunning)
+		if !isRetryable {
 			return err
 		}
 
