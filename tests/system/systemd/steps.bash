@@ -544,7 +544,7 @@ test_changed_address() {
 test_once_per() {
 	local job=/usr/local/bin/backup output
 	printf '#!/bin/sh\necho "$1 $(date +%%R)" >>/run/backups\n' | install /dev/stdin "$root$job"
-	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2 cron/p' README.md | grep . | on crontab -
+	sed -n 's/^0 3 \(.*--once-per\) 1d\(.*\)/* * \1 1m\2 cron/p' README.md | sed s,/usr/local/bin/lockfs,/usr/bin/lockfs, | grep . | on crontab -
 	await prints cron on cat /run/backups
 	output=$(on_peer run --once-per 1m /run/host2/backup echo twice)
 	[ -z "$output" ]
