@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"errors"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
@@ -8,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
@@ -43,12 +45,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		w.writeBuffer.Start(n.Value, n.Generation)
 		w.writeBuffer.FollowGeneration(n.Value, n.Generation)
 	}
-	op := w.writeBuffer.Command(h.ino)
-
-	// mu must not be held while waiting for the log. commitDoneCh keeps writers out instead.
-	h.mu.Unlock()
-	err := h.proposeCommit(c, op)
-	h.mu.Lock()
+	err := h.commitBuffer(c, &w.writeBuffer)
 
 	h.resetPartialRead()
 	if err != nil {
@@ -57,6 +54,29 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	}
 	w.writeBuffer.Discard()
 	return done, 0
+}
+
+// commitBuffer commits the buffer and waits for the result. A link or rename needs no lock, so it
+// can raise the file's generation while the commit is on its way. The commit is then repeated.
+//
+// The caller must hold mu and have called startCommit, which keeps writers out while commitBuffer
+// releases mu to wait for the log.
+func (h *handle) commitBuffer(c *lockd.Call, buffer *writebuffer.Buffer) error {
+	for range maxRetries {
+		op := buffer.Command(h.ino)
+		h.mu.Unlock()
+		err := h.proposeCommit(c, op)
+		h.mu.Lock()
+		if !errors.Is(err, state.Stale) {
+			return err
+		}
+
+		n := h.currentNode()
+		if n == nil || !buffer.FollowGeneration(n.Value, n.Generation) {
+			return err
+		}
+	}
+	return state.Stale
 }
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller
@@ -157,7 +177,7 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 		return syscall.EACCES
 	}
 
-	h.ensureWork().writeBuffer.Replace(value, n.Generation)
+	h.ensureWork().writeBuffer.Replace(value, n.Value, n.Generation)
 	h.mu.Unlock()
 	return h.commit(c)
 }

@@ -96,11 +96,13 @@ func (d *Buffer) Start(value []byte, generation uint64) {
 
 // FollowGeneration rebases the buffer on the file's current generation, provided that the value
 // itself is unchanged. A rename or link increases the generation without changing the value, and
-// must not cause the buffered writes to be rejected.
-func (d *Buffer) FollowGeneration(value []byte, generation uint64) {
-	if generation != d.baseGeneration && hashValue(value) == d.baseHash {
-		d.baseGeneration = generation
+// must not cause the buffered writes to be rejected. It reports whether the base has changed.
+func (d *Buffer) FollowGeneration(value []byte, generation uint64) bool {
+	if generation == d.baseGeneration || hashValue(value) != d.baseHash {
+		return false
 	}
+	d.baseGeneration = generation
+	return true
 }
 
 var valueSeed = maphash.MakeSeed()
@@ -155,10 +157,10 @@ func (d *Buffer) SetTime(mtime int64) {
 	}
 }
 
-// Replace sets the buffer's contents to v, and takes ownership of v. The generation argument
-// identifies the committed value that the buffer will replace.
-func (d *Buffer) Replace(v []byte, generation uint64) {
-	*d = Buffer{state: Dirty, baseGeneration: generation, data: v}
+// Replace sets the buffer's contents to v, and takes ownership of v. The other arguments are the
+// committed value that the buffer will replace, and its generation.
+func (d *Buffer) Replace(v, base []byte, generation uint64) {
+	*d = Buffer{state: Dirty, baseGeneration: generation, baseHash: hashValue(base), data: v}
 }
 
 // AddWriter records the lock owner ID that the kernel sent with a WRITE. The known argument is

@@ -330,6 +330,7 @@ func (k *lock) commit() {
 	}
 
 	base := n.Generation
+	baseValue := string(n.Value)
 	number, _ := strconv.Atoi(string(n.Value))
 	value := strconv.Itoa(number + 1)
 	x := h.s.counters[k.Ino]
@@ -356,7 +357,13 @@ func (k *lock) commit() {
 		if k.ended || k.Mode == queue.None {
 			return
 		}
-		if n := h.view.Node(k.Ino); (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != base+1) || string(n.Value) != value {
+		n := h.view.Node(k.Ino)
+		hasOnlyNewPath := n != nil && n.Generation > base && string(n.Value) == baseValue
+		if known && c.Code == state.Stale && hasOnlyNewPath {
+			k.commit() // a link or rename has overtaken the commit, which a mount then repeats
+			return
+		}
+		if (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != base+1) || string(n.Value) != value {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})

@@ -82,3 +82,27 @@ func TestWritesSurviveLink(t *testing.T) {
 		t.Errorf("value: %q", out)
 	}
 }
+
+// TestCommitSurvivesConcurrentLink is like TestWritesSurviveLink, but the link races with the commit,
+// so that it can reach the log after the commit has chosen its base generation.
+func TestCommitSurvivesConcurrentLink(t *testing.T) {
+	t.Parallel()
+	harness.Start(t, "lock", "posix").Shell(t).MustRun(`echo old >$M/a; python3 -c '
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+locked = os.environ["M"] + "/a"
+os.chdir(os.environ["P"])
+with ThreadPoolExecutor(2) as pool:
+    for i in range(100):
+        os.link("a", "b")
+        os.unlink("b")  # the next link to b must raise the generation
+        fd = os.open(locked, os.O_WRONLY | os.O_TRUNC)
+        os.write(fd, b"%d" % i)
+        for call in [pool.submit(os.link, "a", "b"), pool.submit(os.close, fd)]:
+            call.result()
+        with open("a") as file:
+            assert file.read() == str(i), f"write {i} is lost"
+        os.unlink("b")
+'`)
+}
