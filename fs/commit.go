@@ -45,7 +45,12 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 		w.writeBuffer.Start(n.Value, n.Generation)
 		w.writeBuffer.FollowGeneration(n.Value, n.Generation)
 	}
-	err := h.commitBuffer(c, &w.writeBuffer)
+	op := w.writeBuffer.Command(h.ino)
+
+	// mu must not be held while waiting for the log. commitDoneCh keeps writers out instead.
+	h.mu.Unlock()
+	err := h.proposeCommit(c, op)
+	h.mu.Lock()
 
 	h.resetPartialRead()
 	if err != nil {
@@ -54,29 +59,6 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	}
 	w.writeBuffer.Discard()
 	return done, 0
-}
-
-// commitBuffer commits the buffer and waits for the result. A link or rename needs no lock, so it
-// can raise the file's generation while the commit is on its way. The commit is then repeated.
-//
-// The caller must hold mu and have called startCommit, which keeps writers out while commitBuffer
-// releases mu to wait for the log.
-func (h *handle) commitBuffer(c *lockd.Call, buffer *writebuffer.Buffer) error {
-	for range maxRetries {
-		op := buffer.Command(h.ino)
-		h.mu.Unlock()
-		err := h.proposeCommit(c, op)
-		h.mu.Lock()
-		if !errors.Is(err, state.Stale) {
-			return err
-		}
-
-		n := h.currentNode()
-		if n == nil || !buffer.FollowGeneration(n.Value, n.Generation) {
-			return err
-		}
-	}
-	return state.Stale
 }
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller
@@ -101,11 +83,10 @@ func (h *handle) startCommit() (done func()) {
 func (h *handle) proposeCommit(c *lockd.Call, op *statepb.Commit) error {
 	l := h.borrowedLoan()
 	if l == nil {
-		_, err := h.fs.host.Commit(c, &h.lock, op)
-		return err
+		return h.commitWithRetries(c, &h.lock, op)
 	}
 	return l.underLock(c, func(lock *lockd.Lock) error {
-		if _, err := h.fs.host.Commit(c, lock, op); err != nil {
+		if err := h.commitWithRetries(c, lock, op); err != nil {
 			return err
 		}
 		// The new value supersedes the lender's own writes, such as the truncation by `9>FILE`.
@@ -117,8 +98,36 @@ func (h *handle) proposeCommit(c *lockd.Call, op *statepb.Commit) error {
 	})
 }
 
+// commitWithRetries commits op, which holds h's write buffer. A link or rename needs no lock, so it
+// can raise the file's generation while the commit is on its way. The commit is then repeated.
+func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, op *statepb.Commit) error {
+	for range maxRetries {
+		_, err := h.fs.host.Commit(c, lock, op)
+		if !errors.Is(err, state.Stale) {
+			return err
+		}
+		if op = h.rebasedCommit(); op == nil {
+			return err
+		}
+	}
+	return state.Stale
+}
+
+// rebasedCommit returns a command that commits the write buffer on the file's new generation. It
+// returns nil unless only the generation has changed, and not the value.
+func (h *handle) rebasedCommit() *statepb.Commit {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	buffer := &h.ensureWork().writeBuffer
+	n := h.currentNode()
+	if n == nil || !buffer.FollowGeneration(n.Value, n.Generation) {
+		return nil
+	}
+	return buffer.Command(h.ino)
+}
+
 // lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be
-// interrupted, but a commit finishes within the operation timeout.
+// interrupted, but each attempt to commit finishes within the operation timeout.
 func (h *handle) lockAfterCommit(c *lockd.Call) {
 	for {
 		h.mu.Lock()

@@ -98,11 +98,19 @@ func (d *Buffer) Start(value []byte, generation uint64) {
 // itself is unchanged. A rename or link increases the generation without changing the value, and
 // must not cause the buffered writes to be rejected. It reports whether the base has changed.
 func (d *Buffer) FollowGeneration(value []byte, generation uint64) bool {
-	if generation == d.baseGeneration || hashValue(value) != d.baseHash {
+	if d.baseHash == 0 || generation == d.baseGeneration || hashValue(value) != d.baseHash {
 		return false
 	}
 	d.baseGeneration = generation
 	return true
+}
+
+// RestoreBase lets an imported buffer follow generations again, given the file's current value. The
+// hash of the base is not handed over, because each process has its own seed.
+func (d *Buffer) RestoreBase(value []byte, generation uint64) {
+	if generation == d.baseGeneration {
+		d.baseHash = hashValue(value)
+	}
 }
 
 var valueSeed = maphash.MakeSeed()

@@ -106,3 +106,25 @@ with ThreadPoolExecutor(2) as pool:
         os.unlink("b")
 '`)
 }
+
+func TestWritesSurviveLinksAroundReload(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	shell := d.Shell(t)
+	// The name c has had a higher generation than b, so that both links raise a's.
+	shell.MustRun(`for name in a b b c c c c c c; do echo old >$M/$name; done; rm $M/b $M/c
+		mkfifo $T/written $T/close`)
+	writer := d.Shell(t).Start(`perl -e 'open(F, ">$ENV{M}/a") && syswrite(F, "new") &&
+		open(W, ">$ENV{T}/written") && open(C, "$ENV{T}/close") && close(F) or die $!'`)
+
+	shell.MustRun(`: <$T/written; ln $P/a $P/b`)
+	d.TakeOver()
+	shell.MustRun(`ln $P/a $P/c; : >$T/close`)
+
+	if r := writer.Wait(); r.Code != 0 {
+		t.Errorf("the writer exited with code %d: %s", r.Code, r.Out)
+	}
+	if out := shell.MustRun("cat $M/a"); out != "new" {
+		t.Errorf("value = %q, want new", out)
+	}
+}
