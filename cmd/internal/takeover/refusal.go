@@ -33,7 +33,7 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 			level, a.Version)
 		answer.Do = "install a version that reads it; hosts can no longer be downgraded"
 	case a.Secrets != "" && r.Level < firstLevelWithSecrets:
-		answer.Refused = "version " + r.Version + " does not support secrets, and would be cut off from the cluster"
+		answer.Refused = "version " + r.Version + " does not support secrets, and could not connect to the cluster"
 		answer.Do = "install version 0.4 or a later one"
 	case a.Options.Witness != (len(r.Mounts) == 0):
 		answer.Refused = "a reload cannot change the witness setting"
