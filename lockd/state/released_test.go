@@ -51,6 +51,7 @@ var stepEdits = map[released.Version][]released.Edit{
 	released.V05: {exportSpentSteps},
 	released.V06: {exportSpentSteps},
 	released.V07: {exportSpentSteps},
+	released.V08: {exportSpentSteps},
 }
 
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `

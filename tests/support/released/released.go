@@ -1,6 +1,6 @@
 // Package released builds past releases of lockfs, for tests that run them alongside the current
-// version. The sources come from this checkout's git history and are built against the current
-// dependencies, so no network access is needed.
+// version. The sources come from this checkout's git history. Each release is built with its own
+// go.mod, so that a mixed cluster also mixes the versions of raft and serf, as a real one does.
 package released
 
 import (
@@ -10,8 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	_ "github.com/tidwall/btree" // keeps a library in go.mod that only the released versions use
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // A Version is a release that hosts in a cluster may still run.
@@ -30,8 +32,9 @@ var (
 	V05 = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
 	V06 = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
 	V07 = Version{Name: "0.7", Level: 5, commit: "6a6dc58c30b97217fd43f7591b47f191bb613ce2"}
+	V08 = Version{Name: "0.8", Level: 5, commit: "608a6e70c28e846697c757faaf0ec5aafd3cb4f3"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06, V07} // oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08} // oldest first
 	Last = All[len(All)-1]
 )
 
@@ -62,6 +65,7 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 // in a shallow clone.
 func (v Version) Checkout(t testing.TB, patterns ...string) string {
 	t.Helper()
+	skipUnlessAskedFor(t)
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	if _, err := run(top, "git", "cat-file", "-e", v.commit+"^{commit}"); err != nil {
 		t.Skip("needs the git history, to build earlier releases; use a full clone, or run git fetch --unshallow")
@@ -115,6 +119,7 @@ func buildOnce(name string, build func() string) string {
 
 func buildFaulty(t testing.TB) string {
 	t.Helper()
+	skipUnlessAskedFor(t)
 	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), t.TempDir()
 	mustRun(t, top, "cp", "-r", "cluster", "cmd", "fs", "lockd", "go.mod", "go.sum", dir)
 	Edit{
@@ -124,43 +129,51 @@ func buildFaulty(t testing.TB) string {
 	return build(t, dir, "./cmd/lockfs")
 }
 
-// sources extracts the release's sources into a temporary directory, adds the current go.mod and
-// go.sum, and returns the directory.
+func skipUnlessAskedFor(t testing.TB) {
+	t.Helper()
+	if !effort.IncludesSlowTests() {
+		t.Skip("needs -run, because it builds another version; make test-all runs it if its name starts with TestReleasedVersion")
+	}
+}
+
+// sources extracts the release's sources into a temporary directory, and returns the directory.
 func (v Version) sources(t testing.TB) string {
 	t.Helper()
-	top, dir := filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")), v.Checkout(t, "cluster", "cmd", "fs", "lockd")
-	for _, name := range []string{"go.mod", "go.sum"} {
-		copyFile(t, filepath.Join(top, name), filepath.Join(dir, name))
-	}
-	return dir
+	return v.Checkout(t, "cluster", "cmd", "fs", "lockd", "go.mod", "go.sum")
 }
 
-// build builds the main package in dir and returns the path of the binary. Its flags are chosen to
-// keep the build fast:
-//   - With -trimpath, the temporary directory is not part of the cache key, so later runs reuse
-//     the compiled packages.
-//   - GOFLAGS is left unchanged, so the dependencies have the same cache keys as in the tests' own
-//     build and are not compiled again.
+// build builds a main package from the sources in dir, and returns the path of the binary.
+//
+// A package's directory is part of its key in Go's build cache. The sources are therefore copied to
+// a fixed place, so that later runs reuse the compiled packages. -trimpath would do that too, but
+// would compile all libraries a second time.
 func build(t testing.TB, dir, main string) string {
 	t.Helper()
-	defer takeTurn(t).Close()
-	mustRun(t, dir, "go", "build", "-trimpath", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w", "-o", "released", main)
-	return filepath.Join(dir, "released")
+	workspace := lockWorkspace(t)
+	defer workspace.Close()
+
+	sources := filepath.Join(workspace.Name(), "sources")
+	fixture.Must(t, os.RemoveAll(sources)) // in case an earlier build was interrupted
+	defer os.RemoveAll(sources)
+	mustRun(t, ".", "cp", "-r", dir, sources)
+
+	program := filepath.Join(dir, "released")
+	mustRun(t, sources, "go", "build", "-buildvcs=false", "-mod=readonly", "-ldflags=-s -w", "-o", program, main)
+	return program
 }
 
-// takeTurn locks the checkout's top directory, so that only one test at a time builds a binary.
-// Concurrent builds would each compile the same uncached packages. Close the returned file to
-// unlock the directory.
-func takeTurn(t testing.TB) *os.File {
+// lockWorkspace opens and locks the directory in which all tests of this user build releases. Close
+// the returned file to unlock it.
+func lockWorkspace(t testing.TB) *os.File {
 	t.Helper()
-	file, err := os.Open(filepath.Dir(mustRun(t, ".", "go", "env", "GOMOD")))
-	if err == nil {
-		err = unix.Flock(int(file.Fd()), unix.LOCK_EX)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	return file
+	cache, err := os.UserCacheDir()
+	fixture.Must(t, err)
+	path := filepath.Join(cache, "lockfs-tests")
+	fixture.Must(t, os.MkdirAll(path, 0o700))
+	workspace, err := os.Open(path)
+	fixture.Must(t, err)
+	fixture.Must(t, unix.Flock(int(workspace.Fd()), unix.LOCK_EX))
+	return workspace
 }
 
 func copyFile(t testing.TB, from, to string) {
@@ -174,10 +187,10 @@ func copyFile(t testing.TB, from, to string) {
 	}
 }
 
-// run runs a command with module downloads disabled, and returns its trimmed output.
+// run runs a command, and returns its trimmed output.
 func run(dir, name string, args ...string) (string, error) {
 	cmd := exec.Command(name, args...)
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOPROXY=off", "GOWORK=off")
+	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOWORK=off")
 	out, err := cmd.CombinedOutput()
 	return strings.TrimSpace(string(out)), err
 }

@@ -6,12 +6,13 @@ import (
 	"testing"
 )
 
-// TestProgramsBuild checks that the tested releases and the deliberately faulty binary build and
-// run. It also warms the build cache: make test runs it first, so that the compiler does not
+// TestReleasedVersionsBuild checks that the tested releases and the deliberately faulty binary build
+// and run. It also warms the build cache: make test-all runs it early, so that the compiler does not
 // compete for CPU with the timing-sensitive tests that use these binaries.
-func TestProgramsBuild(t *testing.T) {
+func TestReleasedVersionsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
 	builds[V06.Name] = V06.BuildProgram // the last release without the alias option create
+	builds[V07.Name] = V07.BuildProgram // the last release without the alias option held
 	for _, v := range Tested {
 		builds[v.Name] = v.BuildProgram
 	}

@@ -174,11 +174,13 @@ test_policy() {
 
 # test_released_units runs the current binary with each release's unit files.
 test_released_units() {
-	local commit
+	local commit units
 	for commit in $(grep -oE '[0-9a-f]{40}' tests/support/released/released.go); do
+		units=$commit:examples/systemd
+		git cat-file -e "$units/lockfs.service" 2>/dev/null || units=$commit:examples # before 0.8
 		on systemctl stop lockfs
-		git show "$commit:examples/lockfs.service" | sed 's,/usr/local/bin/,/usr/bin/,' >"$root/etc/systemd/system/lockfs.service"
-		git show "$commit:examples/locks.mount" >"$root/etc/systemd/system/locks.mount" || true # an empty file masks the unit
+		git show "$units/lockfs.service" | sed 's,/usr/local/bin/,/usr/bin/,' >"$root/etc/systemd/system/lockfs.service"
+		git show "$units/locks.mount" >"$root/etc/systemd/system/locks.mount" || true # an empty file masks the unit
 		on systemctl daemon-reload
 		on systemctl start lockfs
 		hold
