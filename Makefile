@@ -15,6 +15,12 @@ LOADS      ?=
 DIVIDE     ?= 1
 LIBDLM     ?= build/libdlm
 
+# The longer runs use all rounds, and a new seed each time. To repeat one, pass the SEED it printed.
+ifndef SEED
+SEED := $(shell shuf -i 2-2000000000 -n 1)
+endif
+LONG_TEST = LOCKFS_TEST_LONG=1 LOCKFS_TEST_SEED=$(SEED) $(GO) test -count=1 -timeout 0
+
 .DEFAULT_GOAL := build
 
 ## Getting started
@@ -37,19 +43,19 @@ install: ## install into PREFIX (/usr/local), with mount.lockfs in SBIN (/sbin),
 demo: ## run a self-checking tour; mounts in this directory and cleans up afterward
 	@examples/demo.sh
 
-.PHONY: quick
-quick: ## build, run gofmt and vet, run the tests of the pure packages, and smoke-test real mounts; takes about a minute
-	@tests/scripts/quick.sh
-
 .PHONY: test
-test: ## run all checks and tests that this machine can run; installs dependencies (as root on Debian)
-	@tests/scripts/all.sh
+test: ## run the Go tests, and the basic tests on real mounts; installs a few small packages (as root on Debian)
+	@tests/scripts/all.sh basic
 
 .PHONY: help
 help: ## show this list
 	@sed -n 's/^## \(.*\)/\1:/p; s/^\([a-z-]*\):.*## \(.*\)/  \1\t\2/p' $(MAKEFILE_LIST) | expand -t 20
 
 ## Development
+
+.PHONY: test-all
+test-all: test ## run make test, then the linters, the race detector and all other tests on real mounts, as CI does; installs their tools
+	@tests/scripts/all.sh rest
 
 .PHONY: lint
 lint: ## run the linters (golangci-lint, ruff, eslint, shellcheck, actionlint, helm), including on tests, and the type checkers (mypy, tsc)
@@ -69,13 +75,7 @@ proto: ## regenerate the .pb.go files; installs the generators (protoc as root)
 
 .PHONY: race
 race: ## run the race detector with all rounds, including the simulations
-	$(GO) test -race -timeout 0 ./lockd/... ./fs/... ./cluster/... ./cmd/...
-
-.PHONY: check
-check: build ## run vet, the full-length Go tests and the examples, without installing anything
-	$(GO) vet ./...
-	$(GO) test -timeout 0 ./...
-	LOCKFS_BIN=build/lockfs examples/run.sh
+	$(LONG_TEST) -race ./lockd/... ./fs/... ./cluster/... ./cmd/...
 
 .PHONY: clean
 clean: ## remove build output
@@ -83,10 +83,14 @@ clean: ## remove build output
 
 ## Fault injection and fuzzing
 
+.PHONY: test-long
+test-long: ## run all Go tests with all their rounds, and a new SEED; installs nothing
+	$(LONG_TEST) -p 1 -run . ./...
+
 .PHONY: chaos
 chaos: ## run every workload under every fault, with 1,000 reloads, then the leader-kill, tree and inotify stress tests; CHAOS (10) scales the rounds
-	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v ./tests/e2e/chaos
-	LOCKFS_CHAOS=$(CHAOS) $(GO) test -count=1 -timeout 0 -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/e2e/cluster ./tests/e2e/posix ./tests/e2e/recovery
+	LOCKFS_CHAOS=$(CHAOS) $(LONG_TEST) -v -run . ./tests/e2e/chaos
+	LOCKFS_CHAOS=$(CHAOS) $(LONG_TEST) -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/e2e/cluster ./tests/e2e/posix ./tests/e2e/recovery
 
 .PHONY: histories
 histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements
@@ -94,11 +98,11 @@ histories: ## fuzz the state machine for HISTORIES (30m) at the newest format le
 
 .PHONY: sim-long
 sim-long: sim-cluster ## run the cluster simulation, and the lock simulation with SEEDS (20000) seeds
-	LOCKFS_SIM_SEEDS=$(SEEDS) $(GO) test -count=1 -timeout 0 -run TestSim -v ./lockd/internal/sim
+	LOCKFS_SIM_SEEDS=$(SEEDS) LOCKFS_SIM_FROM=$(SEED) $(LONG_TEST) -run TestSim -v ./lockd/internal/sim
 
 .PHONY: sim-cluster
 sim-cluster: ## run the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults
-	LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRandomFaults -v ./cluster
+	LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) LOCKFS_CLUSTER_FIRST=$(SEED) $(LONG_TEST) -run TestRandomFaults -v ./cluster
 
 .PHONY: sim-corrections
 sim-corrections: ## check that the simulation detects the removal of each raft correction matching REMOVE (all)
@@ -106,7 +110,7 @@ sim-corrections: ## check that the simulation detects the removal of each raft c
 
 .PHONY: deadlocks
 deadlocks: ## run 1000 random multi-host scenarios in simulated time, half of them without a deadlock
-	LOCKFS_DEADLOCK_RUNS=500 $(GO) test -count=1 -timeout 0 -run TestRandomDeadlocks -v ./lockd
+	LOCKFS_DEADLOCK_RUNS=500 LOCKFS_DEADLOCK_FROM=$(SEED) $(LONG_TEST) -run TestRandomDeadlocks -v ./lockd
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (1m)
@@ -126,9 +130,9 @@ kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kerne
 
 .PHONY: test-releases
 test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last; needs root
-	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/support/released
+	$(GO) test -tags oldreleases -count=1 -timeout 0 -run . ./tests/support/released
 	$(GO) test -tags oldreleases -count=1 -timeout 0 -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
-	$(GO) test -tags oldreleases -count=1 -timeout 0 ./tests/e2e/upgrade
+	$(GO) test -tags oldreleases -count=1 -timeout 0 -run . ./tests/e2e/upgrade
 
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed

@@ -20,6 +20,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -111,7 +112,7 @@ func (w *work) begin(n *testNode) {
 	w.mu.Unlock()
 	h := hostOf(n)
 	for i := range 4 {
-		rnd := rand.New(rand.NewPCG(rand.Uint64(), 0))
+		rnd := rand.New(rand.NewPCG(effort.ConfiguredSeed(), uint64(i)))
 		c.all.Go(func() {
 			for k := 0; c.running(); k++ {
 				w.count(h, uint32(i+1), w.files[rnd.IntN(len(w.files))])
@@ -281,7 +282,7 @@ func TestNothingIsLostWhenLeaderChanges(t *testing.T) {
 	}
 
 	rounds := 2
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 1
 	}
 	for range rounds {

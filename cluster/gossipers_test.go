@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"path/filepath"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/loopaddr"
@@ -53,7 +53,7 @@ type gossiper struct {
 // are idle, so a busy machine causes neither timeouts nor elections.
 func simulateGossipers(t *testing.T, test func(*testing.T, *gossipers)) {
 	faketime.Test(t, func(t *testing.T) {
-		g := &gossipers{t: t, loop: "127.0.1", network: simnet.New(rand.Uint64(), time.Millisecond)}
+		g := &gossipers{t: t, loop: "127.0.1", network: simnet.New(effort.Seed(t), time.Millisecond)}
 		defer time.Sleep(time.Minute) // some library goroutines exit only at their next timeout
 		defer g.stopAll()
 		test(t, g)

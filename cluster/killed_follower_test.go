@@ -20,6 +20,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/loopaddr"
 )
 
@@ -287,14 +288,13 @@ func TestKilledAfterInstall(t *testing.T) {
 // directory must always be valid, and must never lose what was once on disk.
 func TestKilledFollower(t *testing.T) {
 	rounds := 30
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 10
 	}
-	seed := rand.Uint64()
+	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	defer func() {
 		if t.Failed() {
-			t.Logf("seed %d", seed)
 		}
 	}()
 

@@ -17,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // killDir is the environment variable that passes the data directory to the subprocess that runs
@@ -87,15 +88,14 @@ func hammer(dir string) {
 // verification, every acknowledged file must exist, and no number may have been skipped.
 func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	rounds := 20
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 5
 	}
 	dir := filepath.Join(t.TempDir(), "data")
-	seed := rand.Uint64()
+	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	defer func() {
 		if t.Failed() {
-			t.Logf("seed %d", seed)
 		}
 	}()
 

@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -91,7 +92,7 @@ func TestDamagedBackupIsRefused(t *testing.T) {
 	b, _, _ := saved(t)
 	dir := filepath.Join(t.TempDir(), "data")
 	step := 37
-	if testing.Short() {
+	if effort.IsShort() {
 		step = 1009
 	}
 	try := func(what string, at int, b []byte) {

@@ -13,6 +13,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -115,7 +116,7 @@ func TestReturningHostsGetSnapshot(t *testing.T) {
 	}
 
 	total := int64(24 << 20)
-	if testing.Short() {
+	if effort.IsShort() {
 		total = 6 << 20
 	}
 	write(func() bool { return wrote.Load() > total })

@@ -17,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 	"github.com/lockfs/lockfs/tests/benchmarks/trips"
 	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
@@ -69,7 +70,7 @@ func startDistantHosts(t *testing.T, voters int, meter *costMeter) (hosts []dist
 	t.Cleanup(func() { time.Sleep(time.Minute) })
 	var nodes []*Node
 	for i := range voters + 1 {
-		dir, err := os.MkdirTemp("/dev/shm", "lockfs-trips") // a real disk would only slow the test
+		dir, err := os.MkdirTemp(fixture.FastTempRoot(), "lockfs-trips")
 		must(t, err)
 		ip, log := fmt.Sprint("10.0.0.", i+1), slog.New(slog.DiscardHandler)
 		process := network.Start(ip)

@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 // seedVariable names the environment variable that makes TestRandomFaults run a single seed in the
@@ -71,7 +73,7 @@ func runSeeds(ctx context.Context, program string, first, count uint64, failed f
 
 func runSeed(program string, seed uint64) (log []byte, err error) {
 	// The parent owns the directory, because a process that panics cannot clean up.
-	dir, err := os.MkdirTemp("/dev/shm", "lockfs-seed")
+	dir, err := os.MkdirTemp(fixture.FastTempRoot(), "lockfs-seed")
 	if err != nil {
 		return []byte(err.Error()), err
 	}

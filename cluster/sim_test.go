@@ -21,6 +21,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
@@ -86,7 +87,7 @@ const simDirVariable = "LOCKFS_SIM_DIR"
 // simulate runs test on a simulation that has no hosts yet. All hosts log to out.
 func simulate(t *testing.T, o simOptions, out io.Writer, test func(*simulation)) {
 	// Use tmpfs, because a real disk would only slow the test.
-	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), "/dev/shm"), "lockfs-sim")
+	dir, err := os.MkdirTemp(cmp.Or(os.Getenv(simDirVariable), fixture.FastTempRoot()), "lockfs-sim")
 	must(t, err)
 	defer os.RemoveAll(dir)
 	faketime.Test(t, func(t *testing.T) {

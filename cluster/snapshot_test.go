@@ -17,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -52,7 +53,7 @@ func TestLogIsBounded(t *testing.T) {
 		t.Run(x.name, func(t *testing.T) {
 			c := testConfig(t, filepath.Join(t.TempDir(), "data"))
 			c.limits = storage.Limits{Entries: 8000, Bytes: 4 << 20, TrailingEntries: 1000, TrailingBytes: 1 << 20, SegmentBytes: 1 << 20}
-			if testing.Short() {
+			if effort.IsShort() {
 				x.entries /= 4
 			}
 			n, h := start(t, c)
@@ -114,7 +115,7 @@ func TestSnapshotWhileApplying(t *testing.T) {
 
 	var cmds []*statepb.Command
 	files := uint64(50_000)
-	if testing.Short() {
+	if effort.IsShort() {
 		files = 10_000
 	}
 	for i := range files {

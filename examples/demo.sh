@@ -14,7 +14,7 @@
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/mount.bash"
-lockfs_check_machine || exit 77 # make test counts this exit code as a skip
+lockfs_check_machine || exit 77 # make test-all counts this exit code as a skip
 
 bold= plain=
 [ -t 1 ] && bold=$'\e[1m' plain=$'\e[0m'

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Starts three hosts, mounted at LOCKS, LOCKS2 and LOCKS3, and runs the given examples on them (by
-# default all). make test calls this script. It prints the output of failed examples, and fails if
+# default all). make test-all calls this script. It prints the output of failed examples, and fails if
 # any example fails or leaves files in the tree.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/mount.bash"
-lockfs_check_machine || exit 77 # make test counts this exit code as a skip
+lockfs_check_machine || exit 77 # make test-all counts this exit code as a skip
 lockfs_needs perl perl || exit 77
 lockfs_up 3 || exit 1
 export LOCKS LOCKS2=$lockfs_dir/b/locks LOCKS3=$lockfs_dir/c/locks

@@ -2,7 +2,6 @@ package lockd_test
 
 import (
 	"encoding/binary"
-	"flag"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -12,19 +11,13 @@ import (
 	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
-var firstSeed = flag.Uint64("seed", 1, "seed for the first round of randomized tests, incremented for each later round; 0 uses the clock")
-
-// seedOf returns and logs the random seed for one round of a test.
+// seedOf returns the random seed for one round of a test.
 func seedOf(t *testing.T, round int) uint64 {
 	t.Helper()
-	if *firstSeed == 0 {
-		*firstSeed = uint64(time.Now().UnixNano())
-	}
-	seed := *firstSeed + uint64(round)
-	t.Logf("seed %d: -seed %[1]d", seed)
-	return seed
+	return effort.Seed(t) + uint64(round)
 }
 
 // chaos is a test workload in which several hosts increment counters, stored as values, under EX
@@ -47,7 +40,7 @@ type chaos struct {
 // and that each acknowledged increment is applied exactly once.
 func TestChaos(t *testing.T) {
 	rounds := 3
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 1
 	}
 	for round := range rounds {

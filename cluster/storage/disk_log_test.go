@@ -15,6 +15,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // must fails the test immediately if err is not nil.
@@ -175,7 +176,7 @@ func TestDiskLogAfterFailures(t *testing.T) {
 // restarts, and checks that they agree. It simulates killing the daemon by calling Close, which
 // leaves the same files behind.
 func TestDiskLogModel(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
+	property.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
 		must(r, err)
 		defer os.RemoveAll(dir)

@@ -10,13 +10,15 @@ import (
 	"github.com/hashicorp/raft"
 	"golang.org/x/sys/unix"
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestMemoryModel applies random operations to an in-memory log and to a slice, and checks that
 // they agree. It also moves the log to disk, with failures at any step, and restarts at random. A
 // restart loses an in-memory log, but not one on disk.
 func TestMemoryModel(t *testing.T) {
-	rapid.Check(t, func(r *rapid.T) {
+	property.Check(t, func(r *rapid.T) {
 		dir, err := os.MkdirTemp(t.TempDir(), "")
 		must(r, err)
 		defer os.RemoveAll(dir)

@@ -10,6 +10,8 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // openTestDirectory creates and opens a data directory whose log has several segments. It also
@@ -64,7 +66,7 @@ func TestStoreBits(t *testing.T) {
 	used := lastByte(b) + 1
 	rnd := rand.New(rand.NewPCG(5, 6))
 	flips := 800
-	if testing.Short() {
+	if effort.IsShort() {
 		flips = 100
 	}
 

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // pair is a Queue and its reference model. rapid applies the same operations to both.
@@ -35,7 +37,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestQueueAgainstModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		ceiling := rapid.SampledFrom([]Mode{None, PR, PW, EX, EX, EX, EX}).Draw(t, "ceiling")
 		p := &pair{
 			q: New[int](ceiling), m: newModel(ceiling),

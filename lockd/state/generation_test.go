@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // pathGenerations records the last value seen at each path.
@@ -45,7 +46,7 @@ func (seen pathGenerations) check(v *View) error {
 // the step budget allows, and otherwise records one lower bound for the whole subtree. The test
 // varies the budget to cover both methods.
 func TestGenerationNeverRepeatsBelowMovedDirectories(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, seen := New(), pathGenerations{}
 		s.cur.level = NewestLevel
 		s.SetStepsPerEntry(stepsPerMovedNode * rapid.IntRange(0, 4).Draw(t, "small"))

@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestStoredFormOfHoldLabel checks that the encoding of a HoldLabel does not change. Hosts of all
@@ -27,7 +28,7 @@ func TestStoredFormOfHoldLabel(t *testing.T) {
 
 func TestNoNoteIsMistakenForAnOwner(t *testing.T) {
 	parts := rapid.SampledFrom([]string{`[lockfs owner=`, `[lockfs sudo=`, `"x"]`, `"`, `\`, "]", " ", "é", "\xff", ""})
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		text := func() string { return parts.Draw(t, "") + parts.Draw(t, "") + parts.Draw(t, "") }
 		want := state.HoldLabel{Owner: text(), SudoUser: text(), Note: text()}
 		if rapid.Bool().Draw(t, "is plain") {

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // applyTo applies one command, checks the invariants and returns the changes. If the command has a
@@ -181,7 +182,7 @@ func (m *treeModel) write(path string, off int, data string, limit int) Code {
 }
 
 func TestTreeModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s := New()
 		applyTo(t, s, 0, &statepb.OpenSession{Host: "a", Nonce: 1})
 		applyTo(t, s, 0, &statepb.SetLimits{Depth: 4, Nodes: 12, ValueLen: 8, Bytes: 20})
@@ -324,7 +325,7 @@ func (m *rangeModel) grant() (ids []uint64) {
 }
 
 func TestRangeModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s := New()
 		for i := range uint64(2) {
 			applyTo(t, s, 0, &statepb.OpenSession{Host: "h", Nonce: i})
@@ -404,7 +405,7 @@ func TestRangeModel(t *testing.T) {
 
 // TestHostModel checks that the state's host list behaves like a plain map.
 func TestHostModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, m := New(), map[string]Host{}
 		word := rapid.SampledFrom([]string{"", "a", "b", "c", "d", "e"})
 		for range 40 {

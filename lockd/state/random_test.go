@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // checkCtimes checks that every node whose value, attributes or path changed has a later Ctime.
@@ -29,7 +31,7 @@ func checkCtimes(before, after *View) error {
 // from a snapshot. Both must produce the same changes and digests, satisfy the invariants, and
 // leave earlier views unchanged.
 func TestRandomHistories(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s, replica := New(), New()
 		g := &commandGenerator{draw: drawnByRapid(t), state: s, lastLevel: NewestLevel}
 		s.stepsPerEntry, s.cur.level = pick(g, maxWorkSteps, stepChange), NewestLevel-g.small(NewestLevel-1)

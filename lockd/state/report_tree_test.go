@@ -6,10 +6,12 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 func TestReportTreeAndItsCopiesAgreeWithMaps(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		tree, model := newReportTree(), map[ReportKey]*Report{}
 		number := rapid.Uint64Range(1, 5)
 		for range 200 {

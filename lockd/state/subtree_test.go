@@ -10,12 +10,13 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestSubtreeIndexesMatchTreeWalk compares the subtree indexes that Rename uses with a full walk of
 // the tree, after each entry of a random log.
 func TestSubtreeIndexesMatchTreeWalk(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s := New()
 		g := &commandGenerator{draw: drawnByRapid(t), state: s}
 		start := []*statepb.Command{

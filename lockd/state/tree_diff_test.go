@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // namedTree is a model of the tree, limited to what a Change can describe. It holds all directory
@@ -67,7 +69,7 @@ func (t namedTree) apply(changes []Change, v *View) {
 // TestChangesSinceLeadToSameTree checks that the changes returned by ChangesSince turn the old tree
 // into the new tree. This must hold even if the new view was restored from a snapshot.
 func TestChangesSinceLeadToSameTree(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s := New()
 		s.cur.level = rapid.SampledFrom([]uint32{NewestLevel, FirstLevel}).Draw(t, "level")
 		g := &commandGenerator{draw: drawnByRapid(t), state: s}

@@ -6,6 +6,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestRemovedFileKeepsItsCommits checks that an unlinked file never loses an acknowledged commit.
@@ -13,7 +14,7 @@ import (
 // test saves a copy. The hosts try to recreate the file by sending these copies, including outdated
 // ones, in Keep commands.
 func TestRemovedFileKeepsItsCommits(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		s := New()
 		for _, host := range []string{"a", "b", "c"} { // the sessions 1, 2 and 3
 			applyTo(t, s, 0, &statepb.OpenSession{Host: host, Nonce: 1})

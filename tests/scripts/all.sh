@@ -1,18 +1,23 @@
 #!/usr/bin/env bash
-# make test: builds and lints lockfs, and runs its tests, the examples and the demo, one step after
-# another. As root on Debian, it first installs the programs that they need.
+# make test and make test-all: runs the checks, one step after another. As root on Debian, it first
+# installs the programs that they need.
 #
 # Whatever this machine cannot run is skipped, and listed at the end with the reason.
 #
-#   tests/scripts/all.sh              run all steps
-#   tests/scripts/all.sh STEP…        run only these steps
-#   NO_SKIPS=1 tests/scripts/all.sh   fail if anything is skipped, as CI does
+#   tests/scripts/all.sh basic          the steps of make test
+#   tests/scripts/all.sh rest           the steps that make test-all adds
+#   tests/scripts/all.sh STEP…          only these steps
+#   NO_SKIPS=1 tests/scripts/all.sh …   fail if anything is skipped, as CI does
+#
+# Whatever one step selects with -run, another leaves out with -skip and the same pattern. No test
+# can therefore fall between the two tiers.
 set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/scripts/tools.bash
 . tests/scripts/results.bash
 
-steps=(install build lint unit race e2e examples demo clean)
+basic_steps=(prepare build unit mounts clean)
+rest_steps=(install build lint simulation releases race e2e examples demo clean)
 
 umask 022 # some tests compare file modes, or share files with other users
 export LC_ALL=C.UTF-8
@@ -21,9 +26,8 @@ command -v go >/dev/null || {
 	echo "make test needs Go, but there is no go on the PATH; see https://go.dev/doc/install" >&2
 	exit 1
 }
-# Compile as make dist does, so that the tests run the binary that users get.
-GOFLAGS="$(go env GOFLAGS) -trimpath"
-export GOFLAGS CGO_ENABLED=0
+
+step_prepare() { check prepare install_basic_programs; }
 
 step_install() { check install install_test_programs; }
 
@@ -41,35 +45,80 @@ step_lint() {
 	done
 }
 
-# The race detector has nothing to find in packages without goroutines. It is too slow for cluster
-# and gossip, of which make race runs all tests, and step_race only a sample.
-without_race='/lockd/(queue|state|expiry|internal/(intrusive|table|pending|steps|sim))(/|$)|/lockfs/cluster(/internal/gossip)?$'
+# These tests outside tests/e2e have to build earlier releases first.
+release_tests=TestReleasedVersion
 
 # Without -e, one broken package would make go list print none of them.
 step_unit() {
 	local packages
-	mapfile -t packages < <(
-		go list -e ./lockd/... ./cluster/... | grep -E "$without_race"
-		go list -e ./tests/... | grep -v /tests/e2e/
-	)
-	LOCKFS_CLUSTER_SEEDS=12 go_test unit "${packages[@]}"
+	mapfile -t packages < <(go list -e ./... | grep -v /tests/e2e/)
+	go_test unit -skip "^$release_tests" "${packages[@]}"
 }
+
+step_releases() {
+	local packages
+	mapfile -t packages < <(
+		list_sources '*_test.go' | grep -v ^tests/e2e/ | xargs grep -l "^func $release_tests" | xargs dirname | sort -u
+	)
+	go_test releases -run "^$release_tests" "${packages[@]/#/./}"
+}
+
+# step_unit runs the seeds 1 to 3.
+step_simulation() {
+	LOCKFS_CLUSTER_FIRST=4 LOCKFS_CLUSTER_SEEDS=9 go_test simulation -run '^TestRandomFaults$' ./cluster
+}
+
+# The race detector has nothing to find in packages without goroutines. It is too slow for cluster
+# and gossip, of which make race runs all tests, and step_race only a sample.
+without_race='/lockd/(queue|state|expiry|internal/(intrusive|table|pending|steps|sim))(/|$)|/lockfs/cluster(/internal/gossip)?$'
 
 step_race() {
 	local packages
 	mapfile -t packages < <(go list -e ./lockd/... ./fs/... ./cluster/... ./cmd/... | grep -vE "$without_race")
 	if ! command -v "$(go env CC)" >/dev/null; then
 		record skip "the race detector" "needs a C compiler"
-		go_test race "${packages[@]}"
 		return
 	fi
 	local -x CGO_ENABLED=1 GORACE=atexit_sleep_ms=0
-	go_test race -race "${packages[@]}" ./tests/support/faketime
+	go_test race -race -skip "^$release_tests" "${packages[@]}" ./tests/support/faketime
 	go_test race-cluster -race -run 'Handover|Leader.*Leaves|Snapshot|Relayed.*Replace' ./cluster
 }
 
+list_basic_e2e() { grep '^[a-z]' tests/scripts/basic-e2e.txt; }
+
+# basic_e2e_pattern PACKAGE: prints a pattern that matches exactly the tests that make test runs in
+# this package. It is empty if there are none.
+basic_e2e_pattern() {
+	list_basic_e2e | awk -v package="$1" '$1 == package { gsub("/", "$/^", $2); print "^" $2 "$" }' | paste -s -d '|'
+}
+
+# A test that was renamed would otherwise move to make test-all unnoticed.
+basic_e2e_tests_exist() {
+	local package name status=0
+	while read -r package name; do
+		if ! grep -q "^func ${name%%/*}(" "tests/e2e/$package"/*_test.go; then
+			echo "tests/scripts/basic-e2e.txt lists $name, but tests/e2e/$package has no such test"
+			status=1
+		fi
+	done < <(list_basic_e2e)
+	return "$status"
+}
+
+step_mounts() {
+	local package
+	check basic-e2e-list basic_e2e_tests_exist
+	for package in $(list_basic_e2e | cut -d' ' -f1 | sort -u); do
+		go_test "mounts-${package//\//-}" -run "$(basic_e2e_pattern "$package")" "./tests/e2e/$package"
+	done
+}
+
 # A package runs four tests at a time, each with up to five daemons. That keeps two cores busy.
-step_e2e() { go_test e2e -p $((($(nproc) + 1) / 2)) ./tests/e2e/...; }
+step_e2e() {
+	local package
+	for package in $(go list -e ./tests/e2e/... | sed 's,.*/tests/e2e/,,'); do
+		go_test "e2e-${package//\//-}" -run . -skip "$(basic_e2e_pattern "$package")" "./tests/e2e/$package"
+	done
+}
 
 step_examples() { check examples examples/run.sh; }
 
@@ -84,13 +133,23 @@ list_files_and_mounts() {
 
 nothing_is_left_behind() { diff <(echo "$files_and_mounts") <(list_files_and_mounts); }
 
-for step; do
-	[[ " ${steps[*]} " == *" $step "* ]] || {
-		echo "there is no step $step; the steps are: ${steps[*]}" >&2
+case "$*" in
+basic)
+	start_results basic
+	set -- "${basic_steps[@]}"
+	;;
+rest)
+	start_results rest
+	set -- "${rest_steps[@]}"
+	;;
+*) start_results steps ;;
+esac
+for step in "${@:-}"; do
+	declare -F "step_$step" >/dev/null || {
+		echo "there is no step '$step'; pass basic (${basic_steps[*]}), rest (${rest_steps[*]}), or some of their steps" >&2
 		exit 2
 	}
 done
-[ $# -gt 0 ] || set -- "${steps[@]}"
 
 programs=$(mktemp -d) || exit 1
 trap 'rm -rf "$programs"' EXIT

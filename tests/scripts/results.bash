@@ -1,19 +1,22 @@
 # Runs the checks of tests/scripts/all.sh, and counts and prints their results.
 
 logs=build/tests
-# One line per test, with tabs between the result (pass, fail or skip), the name, and the reason for
-# a skip.
-results=$logs/results.tsv
-if ! { mkdir -p $logs && : >$results; }; then
-	echo "cannot write to $logs; if root ran the tests before, run sudo make clean" >&2
-	exit 1
-fi
+
+# start_results NAME: starts the file build/tests/NAME.tsv. It has one line per test, with tabs
+# between the result (pass, fail or skip), the name, and the reason for a skip.
+start_results() {
+	results=$logs/$1.tsv
+	if ! { mkdir -p $logs && : >"$results"; }; then
+		echo "cannot write to $logs; if root ran the tests before, run sudo make clean" >&2
+		exit 1
+	fi
+}
 
 # record RESULT NAME [REASON]
-record() { printf '%s\t%s\t%s\n' "$1" "$2" "${3:-}" >>$results || exit 1; }
+record() { printf '%s\t%s\t%s\n' "$1" "$2" "${3:-}" >>"$results" || exit 1; }
 
 # count RESULT
-count() { grep -c "^$1" $results; }
+count() { grep -c "^$1" "$results"; }
 
 # check NAME COMMAND…: runs a command that counts as one test. Exit code 77 means that this machine
 # cannot run it, for the reason in its last line of output.
@@ -45,9 +48,9 @@ go_test() {
 	local name=$1 failed_before
 	shift
 	failed_before=$(count fail)
-	go test -json -short -count=1 -vet=off -timeout 40m "$@" 2>&1 |
+	go test -json -count=1 -vet=off -timeout 40m "$@" 2>&1 |
 		tee "$logs/$name.json" |
-		CGO_ENABLED=0 go run ./tests/scripts/tally $results
+		go run ./tests/scripts/tally "$results"
 	if [ "${PIPESTATUS[*]}" != "0 0 0" ] && [ "$(count fail)" = "$failed_before" ]; then
 		record fail "$name"
 	fi
@@ -62,7 +65,7 @@ list_skips() {
 				printf "  %s\n%s", reason, names[reason]
 				if (count[reason] > shown) printf "    and %d more\n", count[reason] - shown
 			}
-		}' $results
+		}' "$results"
 }
 
 # finish prints the summary and exits.
@@ -79,7 +82,7 @@ finish() {
 	fi
 	if [ "$(count fail)" -gt 0 ]; then
 		echo "Failed ($logs has the full output):"
-		awk -F'\t' '$1 == "fail" { print "  " $2 }' $results
+		awk -F'\t' '$1 == "fail" { print "  " $2 }' "$results"
 		status=1
 	fi
 	echo "$(count pass) passed, $(count fail) failed, $(count skip) skipped"

@@ -43,12 +43,18 @@ install_node() {
 	hash -r
 }
 
-# install_test_programs installs what the tests need, and prepares FUSE.
-install_test_programs() {
-	apt_install make gcc libc6-dev git fuse3 attr sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
-		inotify-tools util-linux iproute2 procps perl ruby dash bindfs curl jq strace \
-		python3 python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet || return
+# install_basic_programs installs what make test needs, and prepares FUSE.
+install_basic_programs() {
 	[ "$(id -u)" != 0 ] || prepare_fuse
+	apt_install fuse3 attr inotify-tools iproute2 procps python3 strace
+}
+
+# install_test_programs installs what make test-all needs.
+install_test_programs() {
+	install_basic_programs || return
+	apt_install make gcc libc6-dev git sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
+		util-linux perl ruby dash bindfs curl jq \
+		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet || return
 	install_node || return
 	unpack_prometheus || return
 	apt_install chromium

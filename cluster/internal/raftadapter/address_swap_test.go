@@ -3,12 +3,11 @@ package raftadapter
 import (
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -22,15 +21,10 @@ const (
 
 // TestHostsSwapAddresses randomly stops, starts, partitions and moves hosts, often to a recent
 // leader's address. No term may have two leaders, and in the end every host must have every
-// acknowledged value. LOCKFS_SWAP_SEED reruns a seed, though it does not control scheduling or disk
+// acknowledged value. LOCKFS_TEST_SEED reruns a seed, though it does not control scheduling or disk
 // timing.
 func TestHostsSwapAddresses(t *testing.T) {
-	seed := rand.Uint64()
-	if one := os.Getenv("LOCKFS_SWAP_SEED"); one != "" {
-		var err error
-		seed, err = strconv.ParseUint(one, 10, 64)
-		must(t, err)
-	}
+	seed := effort.Seed(t)
 	t.Run("this version", func(t *testing.T) { swapAddresses(t, seed, false) })
 	t.Run("beside 2620714", func(t *testing.T) { swapAddresses(t, seed, true) })
 }
@@ -41,7 +35,7 @@ func TestHostsSwapAddresses(t *testing.T) {
 func swapAddresses(t *testing.T, seed uint64, released bool) {
 	defer func() {
 		if t.Failed() {
-			t.Logf("run it again: LOCKFS_SWAP_SEED=%d go test -run %s ./cluster/internal/raftadapter", seed, t.Name())
+			t.Logf("run it again: LOCKFS_TEST_SEED=%d go test -run %s ./cluster/internal/raftadapter", seed, t.Name())
 		}
 	}()
 

@@ -7,12 +7,14 @@ import (
 
 	"github.com/hashicorp/raft"
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestSplitMessage checks that the parts of a split message are consecutive and contain all its
 // entries in order. A part may exceed MessageBytes only if it consists of a single entry.
 func TestSplitMessage(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		req := &raft.AppendEntriesRequest{Term: 9, PrevLogEntry: 4, PrevLogTerm: 2, LeaderCommitIndex: 5}
 		for i, size := range rapid.SliceOfN(rapid.IntRange(0, MessageBytes*3/2), 0, 12).Draw(t, "sizes") {
 			req.Entries = append(req.Entries, &raft.Log{Index: 5 + uint64(i), Term: 3 + uint64(i/4), Data: make([]byte, size)})

@@ -9,6 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // startIdleCluster starts a cluster whose leader has an idle pipeline to each follower. The leader
@@ -145,7 +146,7 @@ func TestOnlyTheNextCommandsOfTheTermAreSentEarly(t *testing.T) {
 // TestDropEntries checks that dropEntries leaves a message's last index unchanged. Afterwards,
 // PrevLogEntry and PrevLogTerm must refer to the last entry that was dropped, if any.
 func TestDropEntries(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		termOf := func(index uint64) uint64 { return index / 2 }
 		req := &raft.AppendEntriesRequest{PrevLogEntry: 10, PrevLogTerm: termOf(10)}
 		for i := range rapid.Uint64Range(0, 5).Draw(t, "entries") {

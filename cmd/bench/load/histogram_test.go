@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestBuckets checks the histogram's precision. Rounding a duration down to the start of its bucket
 // must lose at most 1/64 of the duration.
 func TestBuckets(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		ns := rapid.Uint64Range(0, 1<<40).Draw(t, "ns")
 		b := bucket(ns)
 		if l := bucketStart(b); l > ns || ns-l > ns/64 || bucket(l) != b || (b > 0 && bucketStart(b-1) >= l) {
@@ -20,7 +22,7 @@ func TestBuckets(t *testing.T) {
 }
 
 func TestQuantile(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		values := rapid.SliceOfN(rapid.Uint64Range(0, 1<<30), 1, 200).Draw(t, "ns")
 		split := rapid.IntRange(0, len(values)).Draw(t, "split")
 		var a, b histogram

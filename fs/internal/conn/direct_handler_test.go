@@ -8,6 +8,8 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // echoFS records every request and echoes its bytes in the reply, so that any misplaced byte shows
@@ -90,7 +92,7 @@ func TestDirectHandlersMatchGoFuse(t *testing.T) {
 		}
 	}
 
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		fsys := &echoFS{RawFileSystem: fuse.NewDefaultRawFileSystem()}
 		fsys.status = fuse.Status(rapid.SampledFrom([]int{0, 0, 2, 11, 38}).Draw(t, "status"))
 		fsys.apart = rapid.Bool().Draw(t, "apart")

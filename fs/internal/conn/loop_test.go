@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 func TestStatAndRead(t *testing.T) {
@@ -232,7 +234,7 @@ func init() {
 // descriptor's lock still held.
 func TestTryLockAfterCloseSucceeds(t *testing.T) {
 	rounds := 20000
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 2000
 	}
 	m := serveTest(t, nil)

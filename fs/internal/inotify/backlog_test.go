@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // tree is a test model of a file tree. It maps each name to the node that it refers to.
@@ -18,7 +20,7 @@ type tree map[Name]Entry
 // see. Every step must be valid there, and the two trees must match in the end.
 //
 // The test also simulates lookups. Once a lookup has found a name, watchers must see its removal.
-func TestStepsLeadToTheActualTree(t *testing.T) { rapid.Check(t, checkSteps) }
+func TestStepsLeadToTheActualTree(t *testing.T) { property.Check(t, checkSteps) }
 
 func checkSteps(t *rapid.T) {
 	mergeFrom := rapid.SampledFrom([]int{1, 3, maxUnmergedSteps}).Draw(t, "merge from")

@@ -13,6 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/tests/support/faketime"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // recorder records the invalidations that a Queue writes. If it has a gate, each write first waits
@@ -193,7 +194,7 @@ func TestWaitEndsWithTheWrite(t *testing.T) {
 // for the same name does not count.
 func TestWaitCoversAllQueuedBefore(t *testing.T) {
 	defer goleak.VerifyNone(t, goleak.IgnoreCurrent())
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		var mu sync.Mutex
 		written := map[string]int{} // number of writes
 		q := New(func(v *Invalidation) {

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 var testLimit = Limit{Size: 16, Errno: syscall.EFBIG}
@@ -63,7 +65,7 @@ func TestBufferTracksWriters(t *testing.T) {
 
 // TestBufferMatchesFileModel compares Write and Resize with a model of a POSIX file.
 func TestBufferMatchesFileModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		old := rapid.SliceOfN(rapid.Byte(), 0, testLimit.Size).Draw(t, "old")
 		kept := bytes.Clone(old)
 		var file [16]byte

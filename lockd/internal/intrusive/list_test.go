@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 type element struct {
@@ -15,7 +17,7 @@ type element struct {
 func linksOf(e *element) *Links[element] { return &e.links }
 
 func TestListKeepsTheOrderOfASlice(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		var list List[element]
 		var elements [5]element
 		var want []int

@@ -6,9 +6,11 @@ import (
 	"reflect"
 	"strconv"
 	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
-// seeds is the number of seeds that a plain `go test` runs.
+// seeds is the number of seeds in a long run. A plain `go test` runs a third of them.
 const seeds = 150
 
 func TestSim(t *testing.T) {
@@ -21,7 +23,7 @@ func TestSim(t *testing.T) {
 		return
 	}
 	n := uint64(seeds)
-	if testing.Short() {
+	if effort.IsShort() {
 		n /= 3
 	}
 	if many := os.Getenv("LOCKFS_SIM_SEEDS"); many != "" {

@@ -10,13 +10,14 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestTableAgainstModel checks a table's grants against a naive model, which only compares pairs of
 // locks in the tree and has no queues, intent counts or host locks. A fake state grants each host
 // lock that the table requests, after a random delay.
 func TestTableAgainstModel(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		m := &tableModel{t: t, tree: fakeTree{1: 0, 2: 1, 3: 1, 4: 2, 5: 2, 6: 4}}
 		m.tab = New(Config{Tree: m.tree, CohortSize: -1, MaxLocks: 12, WriteCounts: new(WriteCounts)})
 		m.tab.StartSession(7, 0)

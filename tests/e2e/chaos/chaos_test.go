@@ -11,16 +11,16 @@
 //   - No holder writes after the next holder's first write, even outside the mount.
 //   - Once all processes have exited, no lock is held and no request is waiting.
 //
-// make test runs a short version. LOCKFS_CHAOS=N (make chaos) adds the slow faults and repeats all
+// make test-all runs a short version. LOCKFS_CHAOS=N (make chaos) adds the slow faults and repeats all
 // faults more often; for example, it performs 100*N reloads in a row.
 package chaos
 
 import (
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
@@ -61,7 +61,7 @@ func runRound(t *testing.T, kind faultKind) {
 	r := startRound(t, startCluster(t, founder), kind)
 	r.awaitProgress()
 
-	host := rand.IntN(len(r.cluster.Hosts))
+	host := int(effort.Seed(t) % uint64(len(r.cluster.Hosts)))
 	for _, f := range faults {
 		if f.kind != kind || f.count() == 0 {
 			continue

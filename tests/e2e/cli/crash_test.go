@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -41,7 +42,7 @@ func TestCrash(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
 	rounds := 8
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 3
 	}
 
@@ -56,8 +57,7 @@ func TestCrash(t *testing.T) {
 		return sh
 	}
 
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := effort.Seed(t)
 	random := rand.New(rand.NewPCG(seed, 0))
 	for round := range rounds {
 		if err := d.start(nil); err != nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -41,7 +42,7 @@ func TestTreeRandomChanges(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{})
 	for round := range harness.Rounds(1) {
-		t.Run(fmt.Sprint("round ", round), func(t *testing.T) { testRandomNameChanges(t, c, uint64(round), manyNames()) })
+		t.Run(fmt.Sprint("round ", round), func(t *testing.T) { testRandomNameChanges(t, c, effort.Seed(t)+uint64(round), manyNames()) })
 	}
 }
 

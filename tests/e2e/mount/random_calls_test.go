@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -85,8 +86,7 @@ func TestRandomCalls(t *testing.T) {
 	s := d.Shell(t)
 	s.MustRun("mkdir -p $M/d/e; touch $M/{a,b} $M/d/{a,b} $M/d/e/a")
 
-	seed := rand.Uint64()
-	t.Logf("seed %d", seed)
+	seed := effort.Seed(t)
 	// Without --foreground, timeout(1) kills itself too, and does not wait for the client.
 	r := d.RunScript(t, fmt.Sprintf(`end=$((SECONDS+8)); n=0
 while test $SECONDS -lt $end; do

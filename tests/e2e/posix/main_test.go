@@ -4,7 +4,6 @@ package posix
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/actor"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -59,8 +59,8 @@ func TestPlays(t *testing.T) {
 func TestRandomCallsAgree(t *testing.T) {
 	t.Parallel()
 	d := harness.Start(t, "posix")
-	seeds := []uint64{1, 2, 3, 4, rand.Uint64(), rand.Uint64()}
-	for _, seed := range seeds {
+	first := effort.Seed(t)
+	for seed := first; seed < first+6; seed++ {
 		t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
 			r := d.RunScript(t, fmt.Sprintf("mkdir $P/%[1]d && $C compare-calls %[1]d 4000 %[2]s $P/%[1]d", seed, t.TempDir()), 0)
 			if r.Code != 0 {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/tests/support/actor"
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -18,12 +19,11 @@ import (
 func TestKilledUnderLoad(t *testing.T) {
 	t.Parallel()
 	rounds := 8
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 3
 	}
-	seed := rand.Uint64()
+	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	t.Logf("seed %d", seed)
 
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()}})
 	history := newChangeHistory()

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -81,9 +82,8 @@ func TestBindMountOnTheMountPoint(t *testing.T) {
 // is; never both. No client hangs, and all acknowledged changes survive.
 func TestTakenOverUnderLoad(t *testing.T) {
 	t.Parallel()
-	seed := rand.Uint64()
+	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	t.Logf("seed %d", seed)
 
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Args: []string{"--session-ttl", ttl.String()}})
 	history := newChangeHistory()

@@ -2,7 +2,6 @@ package run
 
 import (
 	"encoding/json"
-	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -12,10 +11,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
-
-var jobSeed = flag.Uint64("job-seed", 0, "seed of TestJobsAgreeWithWhatHappened; 0: a random one")
 
 // jobPrelude defines shell functions for the job tests. `attempt NAME …` runs the job NAME once and
 // injects a fault. It records what happened in the files NAME.started, NAME.finished, NAME.err and
@@ -92,12 +90,7 @@ func listRuns(t *testing.T, sh *harness.Shell, flags string) map[string][]listed
 // for every interleaving.
 func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	t.Parallel()
-	seed := *jobSeed
-	if seed == 0 {
-		seed = rand.Uint64()
-	}
-	t.Logf("-job-seed %d", seed)
-	r := rand.New(rand.NewPCG(seed, 0))
+	r := rand.New(rand.NewPCG(effort.Seed(t), 0))
 
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--drain", "0s", "--session-ttl", "3s"}})
 	d.Start()
@@ -107,7 +100,7 @@ func TestJobsAgreeWithWhatHappened(t *testing.T) {
 	histories := map[string][]listedRun{}
 
 	rounds := 12
-	if testing.Short() {
+	if effort.IsShort() {
 		rounds = 3 // one for each kind of outage
 	}
 	for round := range rounds {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // binaryEnv is the environment variable that holds the path of the lockfs binary under test.
@@ -23,7 +25,7 @@ func Binary() string { return os.Getenv(binaryEnv) }
 type Program func(args []string) int
 
 // Main implements a package's TestMain. It builds the lockfs binary, unless LOCKFS_TEST_BINARY is
-// set, and runs the tests.
+// set, and runs the tests. Without -run, it runs none; see [effort.IncludesSlowTests].
 //
 // If the test binary was re-executed as a child process, Main instead acts as a daemon (see
 // [StartHosts]) or runs a client from the programs map. In the harness's shells, the variable $C
@@ -41,6 +43,11 @@ func Main(m *testing.M, programs map[string]Program) {
 			os.Exit(127)
 		}
 		os.Exit(program(os.Args[3:]))
+	}
+
+	flag.Parse()
+	if !effort.IncludesSlowTests() && flag.Lookup("test.bench").Value.String() == "" {
+		os.Exit(runNoTests(m))
 	}
 
 	// SIGINT is ignored if a script started the tests with &. Installing a handler restores the
@@ -63,6 +70,15 @@ func Main(m *testing.M, programs map[string]Program) {
 	code := buildAndRunTests(m, dir)
 	_ = os.RemoveAll(dir)
 	os.Exit(code)
+}
+
+// runNoTests makes go test report "no tests to run", so that nobody takes the result for a pass.
+func runNoTests(m *testing.M) int {
+	fmt.Println("to run these end-to-end tests, use make test-all, or pass -run . or a narrower pattern")
+	if err := flag.Set("test.run", "^$"); err != nil {
+		exitWith(err)
+	}
+	return m.Run()
 }
 
 // buildAndRunTests builds the lockfs binary in dir, runs the tests and returns their exit code.
@@ -93,7 +109,6 @@ const parallelTests = "4"
 // runTests runs the tests and returns their exit code. On an emulated machine (see timeScale),
 // tests run one at a time by default.
 func runTests(m *testing.M) int {
-	flag.Parse()
 	given := false
 	flag.Visit(func(f *flag.Flag) { given = given || f.Name == "test.parallel" })
 	if !given {

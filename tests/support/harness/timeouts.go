@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"testing"
 	"time"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // These timeouts exist only to detect hangs. They are far longer than even a busy machine with a
@@ -39,12 +41,12 @@ var timeScale = func() time.Duration {
 }()
 
 // Rounds scales n, the default number of iterations of a randomized test. The number is multiplied
-// by LOCKFS_CHAOS, which `make chaos` sets. It is halved by -short and reduced further on emulated
-// machines, but the result is never less than min(n, 10).
+// by LOCKFS_CHAOS, which `make chaos` sets. It is halved in a short run and reduced further on
+// emulated machines, but the result is never less than min(n, 10).
 func Rounds(n int) int {
 	factor, _ := strconv.Atoi(os.Getenv("LOCKFS_CHAOS")) // 0 if it is not set
 	divisor := int(timeScale)
-	if testing.Short() {
+	if effort.IsShort() {
 		divisor *= 2
 	}
 	return max(n*max(factor, 1)/divisor, min(n, 10))

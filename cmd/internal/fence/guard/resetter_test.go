@@ -8,6 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/lockfs/lockfs/lockd/boottime"
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // A modelDevice behaves like a kernel watchdog: every operation feeds it, including close.
@@ -45,7 +46,7 @@ func (d *modelDevice) Stop() error {
 //     open would delay the reset if the guard died.
 //   - Once the holder is dead, the guard stops the watchdog.
 func TestResetIsNeitherLateNorEarly(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		const timeout, margin, lease = 2 * time.Second, 250 * time.Millisecond, 9750 * time.Millisecond
 		d := &modelDevice{timeout: timeout, resetAt: boottime.Never}
 		var recorded *Reset

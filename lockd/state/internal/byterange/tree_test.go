@@ -5,12 +5,14 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/lockfs/lockfs/tests/support/property"
 )
 
 // TestTreeAgreesWithList inserts and deletes waiting requests, and checks that every query gives
 // the same result on the tree as on a sorted list.
 func TestTreeAgreesWithList(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
+	property.Check(t, func(t *rapid.T) {
 		var tree *Tree[WaitsByStart]
 		var list []*Entry
 		draw := func(place uint64) *Entry {

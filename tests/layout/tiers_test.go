@@ -1,0 +1,56 @@
+package layout
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// longerRunOf lists the tests that ./... leaves out, with the make target that runs them.
+var longerRunOf = map[string]string{
+	"tests/e2e/upgrade/old_crash_test.go": "test-releases",
+	"tests/system/kubernetes":             "test-manifests",
+	"tests/benchmarks/services":           "bench-peers",
+}
+
+// make test and make test-all divide ./... between them. A build tag or a nested module would hide
+// a test from both.
+func TestEveryTestFileIsInATier(t *testing.T) {
+	const eachTestFile = `{{range .TestGoFiles}}{{$.ImportPath}}/{{println .}}{{end}}` +
+		`{{range .XTestGoFiles}}{{$.ImportPath}}/{{println .}}{{end}}`
+	compiled := list(t, "-f", eachTestFile, "./...")
+	for _, path := range sourceFiles(t, ".go") {
+		if !strings.HasSuffix(path, "_test.go") || strings.HasPrefix(read(t, path), "//go:build !linux\n") {
+			continue // the latter are what go test ./fs/client runs on macOS and Windows
+		}
+		hasLongerRun := longerRunOf[path] != "" || longerRunOf[filepath.Dir(path)] != ""
+		if !hasLongerRun && !slices.Contains(compiled, module+path) {
+			t.Errorf("go test ./... does not compile %s; give it a make target, and add that to longerRunOf", path)
+		}
+	}
+	for path, target := range longerRunOf {
+		if !strings.Contains(read(t, "Makefile"), "\n"+target+":") {
+			t.Errorf("%s relies on make %s, which does not exist", path, target)
+		}
+	}
+}
+
+func TestTestsUseTheConfiguredSeedAndLength(t *testing.T) {
+	replacements := map[*regexp.Regexp]string{
+		regexp.MustCompile(`rapid\.(Make)?Check\(`):                   "property.Check",
+		regexp.MustCompile(`testing\.Short\(`):                        "effort.IsShort",
+		regexp.MustCompile(`([sS]eed :?= |NewPCG\()(rand|time)\.\w+`): "effort.Seed",
+	}
+	for _, path := range sourceFiles(t, ".go") {
+		if !strings.HasSuffix(path, "_test.go") {
+			continue
+		}
+		for pattern, replacement := range replacements {
+			if found := pattern.FindString(read(t, path)); found != "" {
+				t.Errorf("%s has %q; use %s from tests/support instead", path, found, replacement)
+			}
+		}
+	}
+}
