@@ -82,7 +82,7 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	begin := d.cfg.Now()
+	times := cycleTimes{firstSeen: d.cfg.Now()}
 	var denied, confirmed uint64 // the last round that we denied, and the last that we confirmed
 	for {
 		d.mu.Lock()
@@ -100,7 +100,7 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 		if confirmed < x.Round && (!stands || !part.isSearching) {
 			answer := &statepb.Confirm{Wrong: true}
 			if stands {
-				answer = d.evaluateCycle(x, part, begin, denied < x.Round)
+				answer = d.evaluateCycle(x, part, &times, denied < x.Round)
 			}
 			d.mu.Lock()
 			if answer.GetStuck() {
@@ -115,6 +115,8 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 			case denied < x.Round:
 				denied = x.Round
 				d.replyToSuspicion(x, answer)
+			case stands && answer.Wrong:
+				d.retractReleasable(x)
 			}
 			d.unlock()
 		}
@@ -128,21 +130,44 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 	}
 }
 
+// cycleTimes is what the host remembers between the checks of one suspected cycle.
+type cycleTimes struct {
+	firstSeen  int64
+	stuckSince int64 // 0 if the last check found that a process can make progress
+}
+
+// noteCheck records the result of a check, and returns how long the cycle has been stuck.
+func (c *cycleTimes) noteCheck(now int64, isStuck bool) time.Duration {
+	if !isStuck {
+		c.stuckSince = 0
+		return 0
+	}
+	if c.stuckSince == 0 {
+		c.stuckSince = now
+	}
+	return time.Duration(now - c.stuckSince)
+}
+
 // evaluateCycle checks whether the local processes in a suspected cycle are stuck. It returns a
 // command that confirms or denies the deadlock, or nil if the host should not reply yet. If mayDeny
-// is false, it returns nil as long as a process can still make progress.
-//
-// The begin parameter is the time at which this host first saw the cycle.
-func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, begin int64, mayDeny bool) *statepb.Confirm {
+// is false, it returns nil instead of working out which locks can be released.
+func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart, times *cycleTimes, mayDeny bool) *statepb.Confirm {
 	d.mu.AssertNotHeld()
-	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
-	isOld := hasTimeLimit && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
-	switch {
-	case !d.processesUnchanged(part):
+	if !d.processesUnchanged(part) {
 		return &statepb.Confirm{}
-	case part.isSelfDeadlock,
-		isOld && d.isStuck(part.uid, process.Likely, part.ancestorDescriptors, x.Links),
-		!isOld && !part.hasTimeLimit && d.isStuck(part.uid, process.Certain, part.descriptors, x.Links):
+	}
+
+	hasTimeLimit := !part.ignoresDeadlockWait && d.cfg.DeadlockWait >= 0
+	isOld := hasTimeLimit && d.cfg.Now()-times.firstSeen >= int64(d.cfg.DeadlockWait)
+	isStuck, outside := d.checkLocalPart(x, part, isOld)
+	stuckFor := times.noteCheck(d.cfg.Now(), isStuck)
+	// Searching for the whole cycle behind each of a crowd's shortcuts would cost too much.
+	isShortcut := outside.exist && len(part.ancestorDescriptors) > 0 && len(d.View().Suspicions()) < fewSuspicions
+
+	switch {
+	case isShortcut && stuckFor < d.shortcutDelay(part, outside):
+		return &statepb.Confirm{Wrong: true} // see deadlock_shortcut.go
+	case isStuck:
 		return &statepb.Confirm{Stuck: true}
 	case !mayDeny || d.View().Suspicion(x.ID) == nil:
 		return nil
@@ -154,6 +179,20 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 		return &statepb.Confirm{}
 	}
 	return &statepb.Confirm{FreeLinks: d.findReleasableLinks(x, part)}
+}
+
+// checkLocalPart reports whether the local processes in a cycle are stuck. isOld means that the
+// cycle has outlasted Config.DeadlockWait, so that less evidence is needed.
+func (d *deadlockDetector) checkLocalPart(x *state.Suspicion, part localCyclePart, isOld bool) (isStuck bool, outside outsideWaits) {
+	switch {
+	case part.isSelfDeadlock:
+		return true, outsideWaits{}
+	case isOld:
+		return d.isStuck(part.uid, process.Likely, part.ancestorDescriptors, x.Links)
+	case part.hasTimeLimit:
+		return false, outsideWaits{}
+	}
+	return d.isStuck(part.uid, process.Certain, part.descriptors, x.Links)
 }
 
 // breakCycleByOvertaking reports whether this host will break a cycle without a victim, by letting
@@ -230,6 +269,7 @@ type localCyclePart struct {
 	links       []int           // index of each descriptor's link in the cycle
 	reports     []*state.Report // reports of the local locks in the cycle
 	uid         uint32          // user of one of the local waits
+	newestSince int64           // when the newest local wait started
 	// ancestorDescriptors is the subset of descriptors that belong to ancestors of the waiting
 	// processes. Once a cycle is older than Config.DeadlockWait, the host assumes that the waiting
 	// processes are stuck, but it still checks whether their ancestors could release a lock.
@@ -255,7 +295,9 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 				return p, false
 			}
 			p.uid = v.Report(l.Wait).UID
-			if _, waits := d.reporter.find(l.Wait); waits.lock != nil && waits.lock.wait != nil {
+			_, waits := d.reporter.find(l.Wait)
+			p.newestSince = max(p.newestSince, waits.since)
+			if waits.lock != nil && waits.lock.wait != nil {
 				w := waits.lock.wait
 				p.ignoresDeadlockWait, p.hasTimeLimit = p.ignoresDeadlockWait || w.ignoresDeadlockWait, p.hasTimeLimit || w.hasTimeout
 				p.isSearching, p.isSelfDeadlock = p.isSearching || w.stopSearch != nil, w.selfDeadlockSince != 0 && len(x.Links) == 1

@@ -18,27 +18,25 @@ import (
 const maxScanAge = suspicionTick / 2
 
 // isStuck reports whether no process can release the locks on the given descriptors. It assumes
-// that the requests in the given cycle never finish.
+// that the requests in the given cycle never finish. It also returns the other waits that it found
+// among those processes.
 //
 // It inspects the threads of the holders twice, because /proc offers no atomic snapshot. If any of
 // those threads ran in between, the result is false.
-func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) bool {
+func (d *deadlockDetector) isStuck(uid uint32, rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) (bool, outsideWaits) {
 	d.mu.AssertNotHeld()
 	if len(descriptors) == 0 {
-		return true
+		return true, outsideWaits{}
 	}
-	q := d.newStuckQuery(rule, descriptors, cycle)
+	waits := d.newCycleWaits(rule, cycle)
+	q := waits.newQuery(descriptors)
 	isStuck, first := d.runStuckQuery(uid, q)
 	q.Since = time.Now()
 	if !isStuck {
-		return false
+		return false, waits.outside
 	}
 	isStuck, second := d.runStuckQuery(uid, q)
-	return isStuck && first == second
-}
-
-func (d *deadlockDetector) newStuckQuery(rule process.StuckRule, descriptors []process.Descriptor, cycle []state.CycleLink) process.StuckQuery {
-	return process.StuckQuery{Descriptors: descriptors, Waits: cycleWaits{d.threads, d, rule, cycle}, Rule: rule, Since: time.Now().Add(-maxScanAge)}
+	return isStuck && first == second, waits.outside
 }
 
 // runStuckQuery inspects threads in /proc to check whether the locks in q can never be released. It
@@ -71,7 +69,7 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
 		for i := 0; i < len(part.links) && len(part.links) > 1; i++ {
-			if isStuck, _ := d.runStuckQuery(part.uid, d.newStuckQuery(rule, part.descriptors[i:i+1], x.Links)); !isStuck {
+			if isStuck, _ := d.runStuckQuery(part.uid, d.newCycleWaits(rule, x.Links).newQuery(part.descriptors[i:i+1])); !isStuck {
 				free |= 1 << part.links[i]
 			}
 		}
@@ -89,6 +87,15 @@ type cycleWaits struct {
 	deadlocks *deadlockDetector
 	rule      process.StuckRule
 	cycle     []state.CycleLink
+	outside   outsideWaits // filled in by WaitOf
+}
+
+func (d *deadlockDetector) newCycleWaits(rule process.StuckRule, cycle []state.CycleLink) *cycleWaits {
+	return &cycleWaits{threadRegistry: d.threads, deadlocks: d, rule: rule, cycle: cycle}
+}
+
+func (c *cycleWaits) newQuery(descriptors []process.Descriptor) process.StuckQuery {
+	return process.StuckQuery{Descriptors: descriptors, Waits: c, Rule: c.rule, Since: time.Now().Add(-maxScanAge)}
 }
 
 // maxWaitBlockers is the maximum number of blocking locks that WaitOf returns for one wait.
@@ -102,7 +109,7 @@ const maxWaitBlockers = 4
 //
 // For any other request, WaitOf lists the local locks that block it, so that the caller can inspect
 // their holders. Locks on other hosts are not listed.
-func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
+func (c *cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t := c.waits[tid].last
@@ -112,7 +119,14 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 		return w
 	}
 
-	w.IsStuck = c.isAssumedStuck(v, session, t)
+	if isWaitInCycle(c.cycle, session, t) || c.isBlockedByCycle(v, session, t) {
+		return process.Wait{IsStuck: true}
+	}
+	c.outside.add(t)
+
+	// Unless the rule is process.Certain, being part of any other suspected cycle is enough.
+	isSuspected := func(x *state.Suspicion) bool { return isWaitInCycle(x.Links, session, t) }
+	w.IsStuck = c.rule != process.Certain && slices.ContainsFunc(v.Suspicions(), isSuspected)
 	if !w.IsStuck && t.lock != nil {
 		w.Blockers = c.findLocalBlockers(t.lock)
 	}
@@ -120,7 +134,7 @@ func (c cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 }
 
 // endsByItself reports whether t's request has finished, or has a timeout that the rule respects.
-func (c cycleWaits) endsByItself(t *waitReport) bool {
+func (c *cycleWaits) endsByItself(t *waitReport) bool {
 	if t.lock == nil {
 		return false
 	}
@@ -130,11 +144,13 @@ func (c cycleWaits) endsByItself(t *waitReport) bool {
 	return t.lock.wait.hasTimeout && c.rule != process.OpenerOnly
 }
 
-// isAssumedStuck reports whether the wait t is part of the cycle or is blocked by one of its locks.
-// Unless the rule is process.Certain, being part of any other suspected cycle is enough.
-func (c cycleWaits) isAssumedStuck(v *state.View, session uint64, t *waitReport) bool {
+func isWaitInCycle(cycle []state.CycleLink, session uint64, t *waitReport) bool {
+	return slices.ContainsFunc(cycle, func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id })
+}
+
+// isBlockedByCycle reports whether one of the cycle's locks blocks the wait t.
+func (c *cycleWaits) isBlockedByCycle(v *state.View, session uint64, t *waitReport) bool {
 	l := t.lock
-	isOwn := func(link state.CycleLink) bool { return link.Wait.Session == session && link.Wait.ID == t.id }
 	isInWay := func(link state.CycleLink) bool {
 		r := v.Report(link.Blocker)
 		if l == nil || link.Cause != state.CauseLock || r == nil {
@@ -144,15 +160,11 @@ func (c cycleWaits) isAssumedStuck(v *state.View, session uint64, t *waitReport)
 		isSameLock := r.Session == session && r.ID == l.reportID
 		return isConflicting && !isSameLock
 	}
-	if slices.ContainsFunc(c.cycle, isOwn) || slices.ContainsFunc(c.cycle, isInWay) {
-		return true
-	}
-	isSuspected := func(x *state.Suspicion) bool { return slices.ContainsFunc(x.Links, isOwn) }
-	return c.rule != process.Certain && slices.ContainsFunc(v.Suspicions(), isSuspected)
+	return slices.ContainsFunc(c.cycle, isInWay)
 }
 
 // findLocalBlockers returns the descriptors of up to maxWaitBlockers local locks that block l.
-func (c cycleWaits) findLocalBlockers(l *Lock) (blockers []process.Descriptor) {
+func (c *cycleWaits) findLocalBlockers(l *Lock) (blockers []process.Descriptor) {
 	if own := c.deadlocks.table.SelfDeadlock(&l.entry); own != nil {
 		blockers = append(blockers, descriptorOf(own))
 	}

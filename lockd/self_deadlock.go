@@ -167,7 +167,11 @@ func (d *deadlockDetector) isSelfDeadlocked(check selfDeadlockCheck) bool {
 	if check.isOverdueCycle {
 		return true
 	}
-	return check.shouldInspect && d.isStuck(check.uid, check.rule, check.descriptors, nil)
+	if !check.shouldInspect {
+		return false
+	}
+	isStuck, _ := d.isStuck(check.uid, check.rule, check.descriptors, nil)
+	return isStuck
 }
 
 // waitsPerTick is roughly how many of one process's waiting requests are checked for a

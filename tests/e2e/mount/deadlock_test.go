@@ -65,6 +65,44 @@ func TestCrossedLocksOfTwoHosts(t *testing.T) {
 	mustListDeadlock(t, one)
 }
 
+// A shell's background job waits for the shell's own lock, which looks like a cycle by itself. The
+// real deadlock arises when the shell waits for the job's lock.
+func TestDeadlockWithBackgroundJobHasOneVictim(t *testing.T) {
+	t.Parallel()
+	// The pause decides how far the host has come with the job's apparent cycle.
+	for name, pause := range map[string]string{"not reported": "0", "denied": "0.5", "overdue": "3.5"} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--deadlock-wait", "3s"}})
+			d.Start()
+			s := d.Shell(t)
+			s.MustRun("exec 9<>$M/b 8<$M/b@events; flock $M/a cat $M/b@pr 9<&- &")
+			s.MustExit(65, "grep -q -m 1 ^blocking <&8; sleep "+pause+"; flock $M/a true")
+			s.MustRun("exec 9<&-; wait $!")
+			mustListDeadlock(t, s)
+		})
+	}
+}
+
+// The host knows that a shell can release the lock that its background job waits for. That must not
+// hide a deadlock which the shell gets into later.
+func TestBackgroundJobHidesNoDeadlock(t *testing.T) {
+	t.Parallel()
+	hosts := harness.StartHosts(t, 2, neverExpires, "lock")
+	one, two := hosts[0].Shell(t), hosts[1].Shell(t)
+	one.MustRun("touch $M/a; exec 9<>$M/b; cat $M/b@pr 9<&- &")
+	waitUntilQueued(two, "b")
+	two.MustRun("exec 9<$M/a@ex")
+	older := two.Start("flock $M/b true")
+	one.WaitUntil("test $(ls $M/.lockfs/waiting/b | wc -l) = 2")
+
+	one.MustExit(65, "flock $M/a true")
+	one.MustRun("exec 9<&-; wait $!")
+	if r := older.Wait(); r.Code != 0 {
+		t.Errorf("the older request exits with %d, want 0: %s", r.Code, r.Out)
+	}
+}
+
 // TestNestedFlocksDeadlock runs `flock a flock b` against `flock b flock a`. Each inner flock has
 // inherited the lock that the other is waiting for, so one of them fails with EDEADLK.
 func TestNestedFlocksDeadlock(t *testing.T) {

@@ -1,0 +1,63 @@
+// The state assumes that a process is waiting for all of its children. That can make a cycle look
+// shorter than it is:
+//
+//	exec 9<>a                    the shell holds a
+//	flock b cat a@pr 9<&- &      its background job holds b, and waits for a
+//	cat b@pr                     its foreground command waits for b
+//
+// The job and the shell alone seem to form a cycle, which this file calls a shortcut. The shell is
+// indeed stuck, but only because of the foreground command, whose wait is outside of that cycle.
+// Confirming the shortcut would refuse the older request, and record half of the deadlock. The
+// state's search is frozen, so the host steers it toward the whole cycle instead.
+
+package lockd
+
+import (
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// wholeCycleTime is how long the hosts get to find and confirm the whole cycle behind a shortcut.
+const wholeCycleTime = time.Second
+
+// outsideWaits describes the waits that a check of a cycle's processes came across, although they
+// are neither part of that cycle nor blocked by its locks.
+type outsideWaits struct {
+	exist       bool
+	newestSince int64 // when the newest of them started
+}
+
+func (o *outsideWaits) add(t *waitReport) {
+	o.exist = true
+	o.newestSince = max(o.newestSince, t.since)
+}
+
+// shortcutDelay returns how long a shortcut must stay stuck before the host confirms it after all.
+// That is the last resort for a whole cycle that the state cannot see, such as one through a pipe.
+//
+// If the rightful victim is outside of the shortcut, the delay also covers the time for which the
+// hosts may hold back an uncertain cycle. Two shortcuts cannot both be delayed that long for each
+// other, because only one of them has the newer wait.
+func (d *deadlockDetector) shortcutDelay(part localCyclePart, outside outsideWaits) time.Duration {
+	if outside.newestSince > part.newestSince {
+		return wholeCycleTime + max(d.cfg.DeadlockWait, 0)
+	}
+	return wholeCycleTime
+}
+
+// retractReleasable withdraws this host's earlier reply that the only lock of a shortcut can be
+// released. While that reply stands, the state ignores every cycle through the lock. A denial cannot
+// be amended, so the host reports the wait again, which replaces the suspicion with a new one.
+func (d *deadlockDetector) retractReleasable(x *state.Suspicion) {
+	d.mu.AssertHeld()
+	saysReleasable := func(r state.SuspicionReply) bool { return !r.Stuck && !r.Wrong }
+	if len(x.Links) != 1 || !slices.ContainsFunc(x.Replies, saysReleasable) {
+		return
+	}
+	if _, wait := d.reporter.find(x.Links[0].Wait); wait != nil {
+		wait.isOutdated = true
+		d.reporter.reportNow()
+	}
+}
