@@ -231,7 +231,7 @@ func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() 
 func (f *FS) removeName(h *fuse.InHeader, name string, dir bool) fuse.Status {
 	parent := h.NodeId
 	hidden := f.isLockName(name) && f.host.View().Lookup(parent, name) != nil
-	if errno := f.checkName(parent, name); errno != 0 && !hidden {
+	if errno := f.checkName(parent, name); errno != 0 && !hidden && !f.isShadowedDir(f.host.View(), parent, name) {
 		return fuse.Status(errno)
 	}
 	return f.retryStale(func() error { return f.removeNode(h, name, dir) })
@@ -250,7 +250,11 @@ func (f *FS) retryStale(operation func() error) fuse.Status {
 
 func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	parent := h.NodeId
-	n := f.host.View().Lookup(parent, name)
+	realName := name
+	if f.isShadowedDir(f.host.View(), parent, name) {
+		realName = lockName
+	}
+	n := f.host.View().Lookup(parent, realName)
 	if n == nil {
 		f.expireName(parent, name)
 		return state.NotFound
@@ -269,7 +273,7 @@ func (f *FS) removeNode(h *fuse.InHeader, name string, dir bool) error {
 	}
 
 	f.announcePendingClose(h, n.Ino)
-	op := &statepb.Remove{Parent: parent, Name: []byte(name), Dir: dir, Ino: n.Ino}
+	op := &statepb.Remove{Parent: parent, Name: []byte(realName), Dir: dir, Ino: n.Ino}
 	removal, done, errno := f.planRemoval(n)
 	if errno != 0 {
 		return errno
@@ -357,7 +361,7 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 // files and .lockfs, EINVAL for aliases (even malformed ones), and ENAMETOOLONG for names that are
 // too long.
 func (f *FS) checkName(parent uint64, name string) syscall.Errno {
-	if isControlEntry(parent, name) || f.isLockName(name) {
+	if isControlEntry(parent, name) || f.isLockName(name) || f.isShadowedDir(f.host.View(), parent, name) {
 		return syscall.EPERM
 	}
 	if _, a, _ := f.parseAliasIn(parent, name); a.Kind != 0 {

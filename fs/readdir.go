@@ -187,10 +187,13 @@ func (d *dirHandle) list(f *FS, offset uint64, add addEntry) {
 			continue
 		}
 		ino, mode := n.Ino, fileType(n)
-		if f.isLockName(name) {
+		shownName := name
+		if name == lockName && f.isShadowedDir(d.view, d.ino, shadowedDirName) {
+			shownName = shadowedDirName
+		} else if f.isLockName(name) {
 			ino, mode = d.ino|nodeid.LockFileBit, syscall.S_IFREG
 		}
-		if !add(fuse.DirEntry{Name: name, Ino: ino, Mode: mode, Off: d.nextOffset + 1}) {
+		if !add(fuse.DirEntry{Name: shownName, Ino: ino, Mode: mode, Off: d.nextOffset + 1}) {
 			return
 		}
 		d.nextOffset++

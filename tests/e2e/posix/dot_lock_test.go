@@ -81,3 +81,20 @@ func TestLocksBelowDirectoryNamedDotLock(t *testing.T) {
 		s.MustRun(`$BIN why ` + path + ` | grep -F '` + file + ` is held EX' && $BIN revoke ` + path + ` | grep 'took EX' && flock -n $P` + file + ` true`)
 	}
 }
+
+func TestLockViewRemovesDirectoryNamedDotLock(t *testing.T) {
+	t.Parallel()
+	d := startHosts(t)[0]
+	s := d.Shell(t)
+	s.MustRun(`mkdir -p $P/app/.lock/.lock && echo 1 >$P/app/.lock/pid && touch $P/app/.lock/.lock/x && chmod 777 $P/app`)
+	s.MustRun(`test "$(ls -A $M/app)" = .lock@dir && test "$(cat $M/app/.lock@dir/pid)" = 1`)
+
+	// The name .lock still locks the parent, and the contents keep their permissions.
+	s.MustRun(`exec 9<$M/app/.lock && flock 9`)
+	d.Shell(t).MustExit(1, `flock -n $P/app/.lock/pid true`)
+	s.MustRun(`exec 9<&-`)
+	d.ShellAs(t, "nobody").MustExit(1, `rm -rf $M/app`)
+	s.MustRun(`test -e $P/app/.lock/pid`)
+
+	s.MustRun(`rm -r $M/app && test ! -e $P/app`)
+}
