@@ -14,13 +14,13 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [fuzz, histories, sim-long, deadlocks, race, vulncheck]
+        target: [test-long, test-releases, race, fuzz, histories, sim-long, sim-corrections, deadlocks, vulncheck]
     runs-on: ubuntu-24.04
     timeout-minutes: 300
-    # The same container as in ci.yml, because some tests of make race need root and FUSE.
+    # The same container as in ci.yml, because some of the runs need root and FUSE.
     container:
       image: golang:1.26-bookworm
-      options: --privileged --init --cgroupns=host
+      options: --privileged --init --cgroupns=host --shm-size=4g
     env:
       GOTOOLCHAIN: auto
     steps:
@@ -31,8 +31,10 @@ jobs:
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - name: Install the programs that the tests need
-        if: matrix.target == 'race'
-        run: NO_SKIPS=1 tests/scripts/all.sh install
+        if: matrix.target == 'race' || startsWith(matrix.target, 'test-')
+        run: |
+          NO_SKIPS=1 tests/scripts/all.sh install
+          echo "$PWD/build/tools" >>"$GITHUB_PATH"
       - run: make ${{ matrix.target }}
       - name: Keep the inputs and logs that reproduce a failure
         if: failure()

@@ -54,3 +54,16 @@ func TestTestsUseTheConfiguredSeedAndLength(t *testing.T) {
 		}
 	}
 }
+
+func TestWorkflowRunsEveryStep(t *testing.T) {
+	var steps []string
+	for _, job := range regexp.MustCompile(`steps: (.+)`).FindAllStringSubmatch(read(t, ".github/workflows/ci.yml"), -1) {
+		steps = append(steps, strings.Fields(job[1])...)
+	}
+	rest := regexp.MustCompile(`rest_steps=\((.+)\)`).FindStringSubmatch(read(t, "tests/scripts/all.sh"))[1]
+	for step := range strings.FieldsSeq("basic " + rest) {
+		if !slices.Contains(steps, step) {
+			t.Errorf("no job in ci.yml runs the step %s", step)
+		}
+	}
+}
