@@ -33,11 +33,21 @@ func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 		return first, err
 	}
 	defer timer.Close()
+	return w.await(ctx, first, clock{now: boottime.Now, wakeAt: timer.Set, fired: timer.C})
+}
 
+// A clock is package boottime's clock with one timer, or a test's replacement for them.
+type clock struct {
+	now    func() time.Duration
+	wakeAt func(time.Duration)
+	fired  <-chan struct{}
+}
+
+func (w Watch) await(ctx context.Context, first Reading, clock clock) (Reading, error) {
 	c := newCountdown(first, w.Lead)
 	answers, isAsking := make(chan func(), 1), false
 	for {
-		wakeAt, isDue, isOver := c.advance(boottime.Now())
+		wakeAt, isDue, isOver := c.advance(clock.now())
 		if isOver && len(answers) == 0 {
 			return c.last, ErrNotRenewed
 		}
@@ -53,12 +63,12 @@ func (w Watch) Await(ctx context.Context, first Reading) (Reading, error) {
 			}()
 		}
 
-		timer.Set(wakeAt)
+		clock.wakeAt(wakeAt)
 		select {
 		case apply := <-answers:
 			apply()
 			isAsking = false
-		case <-timer.C:
+		case <-clock.fired:
 		case <-ctx.Done():
 			return c.last, context.Cause(ctx)
 		}

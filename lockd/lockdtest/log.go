@@ -51,8 +51,11 @@ type entry struct {
 }
 
 // New returns an empty log that runs until Close.
-func New() *Log {
-	l := &Log{state: state.New(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
+func New() *Log { return NewFrom(state.New()) }
+
+// NewFrom is like New, but continues from the given state.
+func NewFrom(s *state.State) *Log {
+	l := &Log{state: s, index: s.View().Index(), wake: make(chan struct{}, 1), stopped: make(chan struct{})}
 	l.work.Add(1)
 	go l.run()
 	return l

@@ -95,6 +95,16 @@ func TestScanProcesses(t *testing.T) {
 	}
 }
 
+func TestUnknownBootIDProvesNoReboot(t *testing.T) {
+	findUsers := func([]Mount) (Users, error) { return Users{PIDs: []int{1}}, nil }
+	for _, boots := range [][2]string{{"old", ""}, {"", "new"}, {"", ""}} {
+		record := Record{BootID: boots[0], Mounts: []Mount{{Path: "/a", ID: 1}}}
+		if canClose, why, _ := CanCloseSessions(record, boots[1], findUsers); canClose {
+			t.Errorf("with the boot IDs %q, the session of a mount in use is closed because %s", boots, why)
+		}
+	}
+}
+
 func TestCanCloseSessions(t *testing.T) {
 	use := func(u Users, err error) func([]Mount) (Users, error) {
 		return func([]Mount) (Users, error) { return u, err }

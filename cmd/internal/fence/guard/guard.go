@@ -19,6 +19,10 @@ type guard struct {
 	timer   *boottime.Timer
 	idle    chan struct{} // closed when the process should exit
 
+	// These are boottime.Now and timer.Set, except in tests.
+	now    func() time.Duration
+	wakeAt func(time.Duration)
+
 	passWanted chan struct{} // signaled when a kill is waiting for a pass of track
 
 	mu              sync.Mutex
@@ -99,6 +103,7 @@ func newGuard(dir directory, log *slog.Logger) (*guard, error) {
 	}
 	g := &guard{
 		dir: dir, log: log, disk: newWorker(), killer: newWorker(), timer: timer, idle: make(chan struct{}), awaitsFirstPeer: true,
+		now: boottime.Now, wakeAt: timer.Set,
 		passWanted: make(chan struct{}, 1), nextPass: make(chan struct{}),
 		peers: map[*peer]bool{}, leases: map[uint64]*Lease{}, holders: map[uint64]*holder{},
 		groups: map[groupKey]map[*holder]bool{}, overdue: map[*holder]bool{}, targets: map[targetKey]*target{},
@@ -134,7 +139,7 @@ func (g *guard) update(change func()) bool {
 
 	change()
 	next := g.terminateDueHolders()
-	g.timer.Set(min(next, g.resetter.update(boottime.Now(), g.findResetDue())))
+	g.wakeAt(min(next, g.resetter.update(g.now(), g.findResetDue())))
 	if !g.isTracking && g.hasHoldersWithoutDaemon() {
 		g.isTracking = true
 		go g.track()
@@ -155,7 +160,7 @@ func (g *guard) update(change func()) bool {
 func (g *guard) terminateDueHolders() (next time.Duration) {
 	next = boottime.Never
 	for key, group := range g.groups {
-		if at := g.killTime(key); boottime.Now() < at {
+		if at := g.killTime(key); g.now() < at {
 			next = min(next, at)
 			continue
 		}
@@ -212,7 +217,7 @@ func (g *guard) register(spec *Holder) error {
 		return nil
 	}
 	h := &holder{Holder: *spec, lease: g.leases[spec.Session]}
-	if h.lease == nil || boottime.Now() >= g.killTime(h.groupKey()) {
+	if h.lease == nil || g.now() >= g.killTime(h.groupKey()) {
 		return errors.New("this host's lease is about to expire")
 	}
 

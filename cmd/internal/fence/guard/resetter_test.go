@@ -16,16 +16,25 @@ type modelDevice struct {
 	now, timeout time.Duration
 	resetAt      time.Duration
 	isOpen       bool
+	hasReset     bool
+
+	openErr, feedErr, stopErr error
 }
 
 func (d *modelDevice) open(string) (device, error) {
-	d.isOpen = true
-	return d, d.Feed()
+	if d.openErr != nil {
+		return nil, d.openErr
+	}
+	d.isOpen, d.resetAt = true, d.now+d.timeout
+	return d, nil
 }
 
 func (d *modelDevice) SetTimeout(time.Duration) (time.Duration, error) { return d.timeout, d.Feed() }
 
 func (d *modelDevice) Feed() error {
+	if d.feedErr != nil {
+		return d.feedErr
+	}
 	d.resetAt = d.now + d.timeout
 	return nil
 }
@@ -33,6 +42,10 @@ func (d *modelDevice) Feed() error {
 func (d *modelDevice) Abandon() { d.isOpen, d.resetAt = false, d.now+d.timeout }
 
 func (d *modelDevice) Stop() error {
+	if d.stopErr != nil {
+		d.Abandon()
+		return d.stopErr
+	}
 	d.isOpen, d.resetAt = false, boottime.Never
 	return nil
 }

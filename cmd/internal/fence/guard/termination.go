@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/lockd/boottime"
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -48,7 +47,7 @@ func (g *guard) terminate(h *holder, reason string, deadline time.Duration) {
 // someone else (see holder.deadBy). It never gives up if the watchdog is about to reset the
 // machine.
 func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
-	began, commands := boottime.Now(), h.Commands
+	began, commands := g.now(), h.Commands
 	e := Termination{ID: h.ID, HasKilled: len(commands) > 0}
 	for isOver := false; ; {
 		survivors, hasKilled := g.awaitAttempts(h, attempts)
@@ -62,7 +61,7 @@ func (g *guard) awaitDeath(h *holder, attempts []*killAttempt) {
 		g.update(func() {
 			slices.Sort(survivors)
 			h.survivors = append(slices.Compact(survivors), failures...)
-			now := boottime.Now()
+			now := g.now()
 			if len(h.survivors) > 0 && now >= h.deadBy() && !e.HasSurvivors {
 				e.HasSurvivors = true
 				g.logSurvivors(h)
