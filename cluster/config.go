@@ -110,7 +110,6 @@ type Config struct {
 	isDiskFull      func() bool    // simulates a full disk; may be nil
 	goneAfter       time.Duration  // 0: goneAfter
 	levelRaiseDelay time.Duration  // 0: defaultLevelRaiseDelay
-	comparePeriod   time.Duration  // 0: comparePeriod
 	leaderTimeout   time.Duration  // 0: defaultLeaderTimeout
 	raftTimeout     time.Duration  // 0: defaultRaftTimeout
 	fastGossip      bool           // gossip detects failures within a second or two
@@ -144,9 +143,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.levelRaiseDelay == 0 {
 		c.levelRaiseDelay = defaultLevelRaiseDelay
-	}
-	if c.comparePeriod == 0 {
-		c.comparePeriod = comparePeriod
 	}
 	if c.leaderTimeout == 0 {
 		c.leaderTimeout, c.raftTimeout = defaultLeaderTimeout, defaultRaftTimeout

@@ -13,19 +13,18 @@ import (
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
 	"github.com/lockfs/lockfs/cluster/storage"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// A host stops if it has applied entries that the cluster has since lost
-// (raftadapter.ErrContradiction). It may have the only copy of those entries, so it saves its state
-// as a snapshot file for the operator. That file also prevents the host from starting again. If it
-// did start, either its log would be overwritten, or it would win an election and cause the other
-// hosts to stop.
+// A host stops if a majority of the voters have another state (state_arbitration.go), or if it has
+// applied entries that the cluster has since lost (raftadapter.ErrContradiction). It may have the
+// only copy of those entries, so it saves its state as a snapshot file for the operator. That file
+// also prevents the host from starting again. If it did start, either its log would be overwritten,
+// or it would win an election and cause the other hosts to stop.
 //
-// The transport detects divergence by comparing the entries that both logs contain. If the logs do
-// not overlap, there are two cases. If the leader's log ends before this host's log starts,
-// checkLeaderHasApplied detects that. If the leader's log starts after this host's log ends, the
-// leader sends a snapshot, which state.View.CanDescendFrom checks.
+// Three checks detect lost entries before the leader overwrites them, which would leave no
+// difference between the states. Where the logs overlap, the transport compares their terms. If the
+// leader's log ends before this host's, checkLeaderHasApplied detects that. If it starts after this
+// host's log ends, the leader sends a snapshot, which state.View.CanDescendFrom checks.
 
 // stopAsDiverged stops a host whose history differs from the cluster's, and saves its state to a
 // snapshot file in the data directory.
@@ -88,40 +87,15 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markSnapshot saves the index, term and checksum of one log entry as a storage.AppliedMark. It
-// picks the first nonempty entry at or after the newest snapshot's index.
-//
-// A host that keeps its log in memory loses the log when it restarts. It uses the mark to check
-// that the cluster's log still matches its own history.
-func (r *replica) markSnapshot() {
-	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
-		// An empty entry is useless for detecting divergence, because two diverged logs can easily
-		// have identical empty entries at the same index.
-		var l raft.Log
-		if r.data.Log.GetLog(index, &l) == nil && l.Type == raft.LogCommand && len(l.Data) > len(state.EncodeEntry(nil)) {
-			r.saveMark(&l)
-			return
-		}
-	}
-}
-
-// markStop saves the index, term and checksum of an applied entry at shutdown. After a restart, the
-// host checks that the cluster's log has the same entry. markStop uses the last applied entry if
-// the log is on disk, and calls markSnapshot otherwise. Raft must already have stopped.
+// markStop records the last applied entry at shutdown, so that no leader can overwrite it after a
+// restart. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
-	switch {
-	case r.Err() != nil:
-	case !r.data.IsLogOnDisk():
-		r.markSnapshot()
-	case r.data.Log.GetLog(r.committed.Load(), &l) == nil:
-		r.saveMark(&l)
+	if r.Err() != nil || !r.data.IsLogOnDisk() || r.data.Log.GetLog(r.committed.Load(), &l) != nil {
+		return
 	}
-}
-
-func (r *replica) saveMark(l *raft.Log) {
-	if err := r.data.SaveAppliedMark(l); err != nil {
-		r.rateLog.Warn("mark", "cannot record which entries this host has applied", "err", err)
+	if err := r.data.SaveAppliedMark(&l); err != nil {
+		r.log.Warn("cannot record which entries this host has applied", "err", err)
 	}
 }
 
@@ -136,7 +110,7 @@ func checkNotDiverged(dir string) error {
 }
 
 func divergedError(snapshot string) error {
-	return &kindError{ErrDiverged, "this host has changes that the cluster has lost, probably because a voter was restored from an " +
-		"older disk; the snapshot " + snapshot + " has this host's version of the tree; remove this host with lockfs leave on " +
-		"another one, and rejoin it with lockfs join --reset"}
+	return &kindError{ErrDiverged, "this host's state differs from the cluster's, either because a voter was restored from an older disk, " +
+		"or because of faulty hardware or a bug; the snapshot " + snapshot + " has this host's version of the tree; " +
+		"remove this host with lockfs leave on another one, and rejoin it with lockfs join --reset"}
 }

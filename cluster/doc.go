@@ -30,6 +30,8 @@
 //	leadershipManager  starts, ends and transfers leadership   leadership.go, witness.go,
 //	                                                           leadership_transfer.go,
 //	                                                           full_leader.go, unreached_leader.go
+//	stateArbiter       stops this host if its state is wrong   state_arbitration.go
+//	stateComparer      detects that two hosts' states differ   state_comparison.go, checkpoints.go
 //	uplink             connects to the leader or a relay       leader_link.go, relay_link.go
 //	leaderService      serves followers, as the leader         leader_service.go
 //	relayService       serves followers, as a relay            relay_service.go, relay_refusal.go
@@ -43,13 +45,12 @@
 //	announcer          asks the leader to admit this host      join_announcer.go
 //	leaver             asks the leader to remove a host        leave.go
 //	upgrader           raises the format level                 format_upgrade.go, format_level.go
-//	stateComparer      detects hosts whose state differs       state_comparison.go
 //	hostCaller         queries other hosts about their locks   host_calls.go, lock_*.go
 //
 // The Node itself does the rest:
 //
 //	open, start and stop             open.go, config.go, listener.go, raft_start.go, shutdown.go
-//	stop if the log has diverged     divergence.go
+//	stop if this host has diverged   divergence.go
 //	stop if the cluster is replaced  retirement.go
 //	keep a clone out of Raft         moved_voter.go
 //	serve RPCs from other hosts      rpc_service.go

@@ -20,7 +20,8 @@ var (
 	ErrCopied  = errors.New("copied")  // another host has the same ID
 	ErrDamaged = storage.ErrDamaged
 
-	// ErrDiverged means that the host has applied entries that the cluster has lost.
+	// ErrDiverged means that the host's state differs from the cluster's, for example because it has
+	// applied entries that the cluster has lost.
 	ErrDiverged = errors.New("diverged")
 	// ErrReplaced means that a cluster restored from a snapshot has replaced the host's cluster. It
 	// also matches ErrRemoved.

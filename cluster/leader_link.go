@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -43,6 +44,7 @@ type uplink struct {
 	relayState *relayState
 	placement  *placement
 	elector    *elector
+	comparer   *stateComparer
 
 	relayChanges atomic.Uint64 // number of relay links that have failed
 }
@@ -179,42 +181,51 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	u.log.Debug("sending entries to the leader", "leader", accepted.Name, "address", to.Address, "term", accepted.Term)
 	u.relayState.reportLeader(accepted.Name)
 	defer u.relayState.reportLeader("")
-	return true, u.forwardEntries(stream, first, accepted.Index)
+	return true, u.forwardEntries(c, stream, first, accepted.Index)
 }
 
 // forwardEntries sends entries and renewals to the leader or a relay until the stream breaks. In
-// the background, it waits for this host to apply the log up to the given index, and then marks the
-// host as caught up.
-func (u *uplink) forwardEntries(stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
+// the background, it waits for this host to apply the log up to the given index, checks that it has
+// not diverged, and marks it as caught up.
+func (u *uplink) forwardEntries(upstream *wire.Client, stream clusterpb.Cluster_ForwardClient, first *clusterpb.ForwardOut, index uint64) error {
 	ctx, cancel := context.WithCancel(stream.Context())
-	caughtUp := make(chan struct{})
-	go func() {
-		defer close(caughtUp)
-		u.catchUp(ctx, index)
-		if first.Accepted.GetAnswersReads() && u.replica.stateIndex() > index {
-			u.replica.checkLeaderHasApplied(ctx)
+	var checks sync.WaitGroup
+	checks.Go(func() {
+		if !u.catchUp(ctx, index) {
+			return
 		}
-	}()
+		if first.Accepted.GetAnswersReads() && u.replica.stateIndex() > index {
+			checks.Go(func() { u.replica.checkLeaderHasApplied(ctx) })
+		}
+		canCompare := first.Accepted.GetAnswersDigests()
+		if u.isReloaded || !canCompare { // programs are waiting for a reload, so it waits for no digest
+			u.noteCaughtUp()
+		}
+		if canCompare {
+			u.comparer.compareWithUpstream(ctx, upstream)
+		}
+	})
 
 	u.space.leaderFull.Store(first.Full)
 	u.replica.expirer.ResendBatches()
 	s := replication.NewLeaderStream(u.replica.router, u.replica.expirer, &u.space.leaderFull)
+	s.OnCheckpoint = u.replica.checkpoints.chosen.set
 	if first.Accepted.GetAnswersReads() {
 		s.Term = u.replica.raft.CurrentTerm
 	}
 
 	err := s.Run(stream)
 	cancel()
-	<-caughtUp
+	checks.Wait()
 	return err
 }
 
 // catchUp waits until this host has applied the entry at the given index. Meanwhile, it proposes
-// empty entries to prompt the leader to reconnect.
+// empty entries to prompt the leader to reconnect. It returns false if ctx is done first.
 //
 // If this host was down, the leader's connection to it may be broken. Raft reconnects as soon as it
 // has an entry to send, but an idle leader takes several times raftadapter.CommitTimeout.
-func (u *uplink) catchUp(ctx context.Context, index uint64) {
+func (u *uplink) catchUp(ctx context.Context, index uint64) bool {
 	for pause := firstCatchUpPause; ; pause *= 2 {
 		wait, cancel := ctx, func() {}
 		if pause < raftadapter.CommitTimeout {
@@ -224,10 +235,9 @@ func (u *uplink) catchUp(ctx context.Context, index uint64) {
 		cancel()
 		switch {
 		case err == nil:
-			u.noteCaughtUp()
-			return
+			return true
 		case ctx.Err() != nil:
-			return
+			return false
 		}
 		u.replica.router.Propose(state.EncodeEntry(nil), nil)
 	}

@@ -72,6 +72,7 @@ func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_Fo
 	c replication.FollowerStreamConfig) error {
 	full := c.IsFull()
 	accepted.AnswersReads = true
+	accepted.AnswersDigests = true
 	if err := stream.Send(&clusterpb.ForwardOut{Accepted: accepted, Full: full}); err != nil {
 		return err
 	}
@@ -80,6 +81,7 @@ func (r *replica) serveFollower(ctx context.Context, stream clusterpb.Cluster_Fo
 	c.Index = r.leaderIndex
 	c.Level = func() uint32 { return r.view().Level() }
 	f := replication.NewFollowerStream(stream, full, c)
+	f.Checkpoint = r.checkpoints.chosen.get
 	ended := make(chan error, 2)
 	r.goroutines.Go(func() { ended <- f.Receive(over) })
 	r.goroutines.Go(func() { ended <- f.Send() })

@@ -8,7 +8,13 @@ import (
 // ReadIndex implements lockd.Log. It finds the read index and passes it to the callback. A read is
 // linearizable once this host has applied the log up to that index. ReadIndex writes nothing to the
 // log.
-func (n *Node) ReadIndex(done func(index uint64, err error)) { n.replica.findReadIndex(done) }
+func (n *Node) ReadIndex(done func(index uint64, err error)) {
+	if n.IsQuarantined() {
+		done(0, ErrQuarantined)
+		return
+	}
+	n.replica.findReadIndex(done)
+}
 
 // findReadIndex determines the index for a linearizable read: locally on the leader, and otherwise
 // by asking the leader or this host's relay.

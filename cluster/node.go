@@ -39,6 +39,8 @@ type Node struct {
 	// These components do the active work, such as running elections and admitting hosts.
 	elector           *elector
 	leadershipManager *leadershipManager
+	arbiter           *stateArbiter
+	comparer          *stateComparer
 	uplink            *uplink
 	leaderService     *leaderService
 	relayService      *relayService
@@ -48,7 +50,6 @@ type Node struct {
 	announcer         *announcer
 	leaver            *leaver
 	upgrader          *upgrader
-	comparer          *stateComparer
 	hostCaller        *hostCaller
 
 	storedContents *storage.Contents // read from the data directory; nil after Start
@@ -78,9 +79,15 @@ func newNode(c Config, was *storage.Contents) *Node {
 		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
 		forwardStreams: streams, leaderCh: make(chan bool, 8),
 	}
+	n.arbiter = &stateArbiter{
+		localHost: h, replica: replica, roster: roster, leadershipManager: n.leadershipManager,
+		pollTurn: make(chan struct{}, 1), polled: make(chan struct{}, 1), disputes: make(chan *checkpointDigest, 1),
+		mismatches: map[raft.ServerID]time.Time{},
+	}
+	n.comparer = &stateComparer{localHost: h, replica: replica, arbiter: n.arbiter}
 	n.uplink = &uplink{
 		localHost: h, replica: replica, roster: roster, space: room, relayState: relaying,
-		placement: placement, elector: n.elector,
+		placement: placement, elector: n.elector, comparer: n.comparer,
 	}
 	n.leaderService = &leaderService{
 		localHost: h, replica: replica, roster: roster, space: room, forwardStreams: streams,
@@ -104,7 +111,6 @@ func newNode(c Config, was *storage.Contents) *Node {
 	}
 	n.leaver = &leaver{localHost: h, replica: replica, roster: roster, membership: n.membership}
 	n.upgrader = &upgrader{localHost: h, replica: replica, roster: roster, membership: n.membership}
-	n.comparer = &stateComparer{localHost: h, replica: replica, roster: roster, divergentIDs: map[string]bool{}}
 	n.hostCaller = &hostCaller{replica: replica, roster: roster}
 	return n
 }
@@ -126,7 +132,7 @@ func (n *Node) Start(host Host) error {
 	r.machine = replication.NewStateMachine(replication.StateEvents{
 		Host: host, OnCommitted: n.noteCommit, OnApplied: n.handleApplied, OnRestored: n.handleRestored,
 		OnPublished: r.expirer.HandlePublishedView, OnLevelRaised: n.data.RaiseFormat,
-		OnInstalled: n.data.SnapshotInstalled, OnViewCaptured: n.comparer.hash, Fail: n.failToApply,
+		OnInstalled: n.data.SnapshotInstalled, OnCheckpoint: n.comparer.addCheckpoint, Fail: n.failToApply,
 	})
 
 	first := state.New()
@@ -175,7 +181,7 @@ func (n *Node) Start(host Host) error {
 	for _, f := range []func(){
 		n.leadershipManager.watchLeadership, r.takeSnapshots, n.uplink.linkToLeaders,
 		n.memberWatcher.watchMembers, n.announcer.announce, n.elector.watchLeader,
-		n.upgrader.watchFormatLevel, n.comparer.compareStates,
+		n.upgrader.watchFormatLevel, n.arbiter.settleDisputes,
 	} {
 		n.goroutines.Go(f)
 	}
@@ -189,9 +195,6 @@ func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.NoteCommit(index, term)
 	n.replica.committed.Store(index)
 	n.relayState.noteCommit()
-	if n.data.IsMarkOutdated() {
-		signal(n.wakeups.markSnapshot)
-	}
 }
 
 // handleApplied processes a batch of applied entries before the Host sees them. It runs on the
@@ -228,6 +231,7 @@ func (n *Node) failToApply(err error) {
 // handleRestored is called when the whole state has been replaced, before the Host sees the new
 // state.
 func (n *Node) handleRestored(view *state.View) {
+	n.replica.checkpoints.clear()
 	n.replica.expirer.HandleSnapshot(view)
 	signal(n.wakeups.reviewMembers)
 	n.replica.appliedWaiters.Wake(view.Index())
@@ -241,6 +245,12 @@ func (n *Node) handleRestored(view *state.View) {
 // failed. That is safe because the state accepts a session's commands only in sequence. While there
 // is no leader, entries wait for up to Config.OpTimeout.
 func (n *Node) Propose(entry []byte, done func(error)) {
+	if n.IsQuarantined() {
+		if done != nil {
+			go done(ErrQuarantined)
+		}
+		return
+	}
 	n.space.deduct(len(entry))
 	n.replica.router.Propose(entry, done)
 }
@@ -252,6 +262,9 @@ func (n *Node) Propose(entry []byte, done func(error)) {
 // A renewal can be lost without an error, so the Host must call Renew again if it gets no such
 // confirmation.
 func (n *Node) Renew(session uint64, stamp int64) {
+	if n.IsQuarantined() {
+		return
+	}
 	n.replica.renewals.Add(1)
 	n.replica.expirer.RenewOwn(expiry.Renewal{Session: session, Stamp: stamp}, n.replica.view())
 }

@@ -229,7 +229,7 @@ func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
 		return err
 	}
 	index := max(first.Accepted.GetIndex(), l.uplink.placement.admission.Load().GetIndex())
-	return l.uplink.forwardEntries(stream, first, index)
+	return l.uplink.forwardEntries(c, stream, first, index)
 }
 
 // progress returns the counters that relay.Watch uses to decide whether this host's relay is

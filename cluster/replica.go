@@ -28,6 +28,7 @@ type replica struct {
 	hints      *raftadapter.CommitHinter
 	relayedLog raftadapter.RelayedLog
 
+	checkpoints      checkpointList
 	leadership       leadershipState
 	appliedWaiters   replication.AppliedWaiters
 	hostsAtLogEnd    atomic.Pointer[state.View] // see viewWithHosts

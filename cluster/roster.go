@@ -146,10 +146,6 @@ const statusTimeout = 3 * time.Second
 
 // fetchStatus asks another member for its status.
 func (r *roster) fetchStatus(ctx context.Context, id string) (*clusterpb.StatusAnswer, error) {
-	return r.requestStatus(ctx, id, &clusterpb.StatusRequest{})
-}
-
-func (r *roster) requestStatus(ctx context.Context, id string, request *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 	defer cancel()
 	c, err := r.connect(ctx, id)
@@ -157,7 +153,7 @@ func (r *roster) requestStatus(ctx context.Context, id string, request *clusterp
 		return nil, err
 	}
 	defer c.Close()
-	return clusterpb.NewClusterClient(c).Status(ctx, request)
+	return clusterpb.NewClusterClient(c).Status(ctx, &clusterpb.StatusRequest{})
 }
 
 // probeHosts sends a Status RPC to each of the given hosts concurrently, skipping this host. The

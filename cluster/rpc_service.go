@@ -46,13 +46,8 @@ func (s *service) Vacant(ctx context.Context, req *clusterpb.VacantRequest) (*cl
 	return s.node.elector.handlePoll(ctx, req)
 }
 
-// Status returns this host's role, version and log position. It also exchanges state digests with
-// the leader (state_comparison.go).
-func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
-	var digest *clusterpb.StateDigest
-	if from, _ := wire.PeerOf(ctx); s.node.checkMember(ctx) == nil {
-		digest = s.node.comparer.handleDigestRequest(from.Host, req)
-	}
+// Status returns this host's role, version and log position.
+func (s *service) Status(context.Context, *clusterpb.StatusRequest) (*clusterpb.StatusAnswer, error) {
 	st := s.node.Status()
 	id := s.node.replica.leader().ID
 	return &clusterpb.StatusAnswer{
@@ -60,7 +55,7 @@ func (s *service) Status(ctx context.Context, req *clusterpb.StatusRequest) (*cl
 		Term: st.Term, Leader: st.Leader, LeaderHost: string(id), Version: s.node.config.Version,
 		Commands: state.FirstLevel, Reads: state.NewestLevel,
 		Running: int64(time.Since(s.node.startTime)), First: st.First, Last: st.Last,
-		Committed: st.Committed, Applied: st.Applied, Durable: st.Durable, StateDigest: digest,
+		Committed: st.Committed, Applied: st.Applied, Durable: st.Durable,
 	}, nil
 }
 

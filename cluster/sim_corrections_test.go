@@ -40,7 +40,8 @@ var removals = []removal{
 	{"applied in another term", adapter + "contradiction.go", []string{
 		"own.Term != entry.term", "false",
 		// checkLeaderHasApplied would detect the same thing a moment later.
-		"if !t.isContradicted.Swap(true) {", `if !bytes.Contains([]byte(err.Error()), []byte("lacks entry")) && !t.isContradicted.Swap(true) {`}},
+		"if !t.isContradicted.Swap(true) {", `if !strings.Contains(err.Error(), "lacks entry") && !t.isContradicted.Swap(true) {`,
+		`"fmt"`, `"fmt"; "strings"`}},
 	{"pause after errors", adapter + "append_entries.go", []string{"if err == nil || len(req.Entries) == 0", "if true || len(req.Entries) == 0"}},
 	{"later term", adapter + "append_entries.go", []string{"if term > t.raft().CurrentTerm() {", "if false {"}},
 	{"vote taken early", adapter + "append_entries.go", []string{"t.takesVoteEarly(to, req);", "false;"}},

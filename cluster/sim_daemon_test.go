@@ -43,6 +43,8 @@ type simDaemon struct {
 	ended     chan struct{}
 	nextIP    string // new address after the reload, if any; set before takeOver
 
+	wasQuarantined atomic.Bool
+
 	seen raftProgress // as of the last checkRaft
 
 	mu          sync.Mutex
@@ -105,10 +107,6 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 		d.sim.fail("%s would acknowledge entries of %s that a power failure can take", d.name, name)
 	}
 	d.checkVote(node)
-	if d.sim.history.hasLostEntries.Load() && !node.data.IsLogOnDisk() && node.data.IsMarkOutdated() {
-		d.sim.logf("%s starts with nothing to compare", d.name)
-		d.sim.history.hasUnmarkedHost.Store(true)
-	}
 	if err := node.Start(d); err != nil {
 		return nil, err
 	}
@@ -292,6 +290,8 @@ func (d *simDaemon) RenewLease(session uint64, stamp int64) {
 		d.setLease(time.Unix(0, stamp))
 	}
 }
+
+func (d *simDaemon) SetQuarantined(bool) { d.wasQuarantined.Store(true) }
 
 // setLease extends the lease, measuring it from start. The caller must hold d.mu.
 func (d *simDaemon) setLease(start time.Time) {

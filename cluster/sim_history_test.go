@@ -16,9 +16,8 @@ import (
 // simHistory records what all hosts in a simulation have done, across restarts, and checks safety
 // as each event is recorded.
 type simHistory struct {
-	failTest        func(format string, args ...any)
-	hasLostEntries  atomic.Bool // disables the checks; see rollBackDisk
-	hasUnmarkedHost atomic.Bool // see rollBackDisk
+	failTest       func(format string, args ...any)
+	hasLostEntries atomic.Bool // disables the checks; see rollBackDisk
 
 	mu       sync.Mutex
 	leaders  map[uint64]string        // by term

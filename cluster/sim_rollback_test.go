@@ -72,12 +72,7 @@ func (s *simulation) rollBackDisk() (suits bool) {
 	s.pause(commitLimit)
 	s.writePause.Store(0)
 
-	// A host that keeps its log in memory may have crashed after taking a snapshot but before
-	// saving its storage.AppliedMark. It may then silently continue from that snapshot, which only
-	// the periodic comparison of states reports.
-	if !s.history.hasUnmarkedHost.Load() {
-		s.within(commitLimit, "the end of the split", s.haveOneHistory)
-	}
+	s.within(commitLimit, "the end of the split", s.haveOneHistory)
 	for _, h := range keepers {
 		s.checkKeepsLostFile(h, lostIndex)
 	}
@@ -181,13 +176,17 @@ func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 	}
 }
 
-// haveOneHistory reports whether the running hosts all have the same state. While there is no
-// leader, it ignores hosts that have no lease, because they cannot serve requests. While there is a
-// leader, those hosts count too, because they still take part in replicating the log.
+// haveOneHistory reports whether the running hosts all have the same state. It ignores a host that
+// has no lease and cannot get one, because it is in quarantine or there is no leader.
 func (s *simulation) haveOneHistory() bool {
 	digests := map[[32]byte]bool{}
 	for _, h := range s.hosts {
-		if n := h.node(); n != nil && (s.leader() != nil || h.daemon.currentSession() != 0) {
+		n := h.node()
+		if n == nil {
+			continue
+		}
+		canGetLease := s.leader() != nil && !n.IsQuarantined()
+		if canGetLease || h.daemon.currentSession() != 0 {
 			digests[n.replica.view().Digest()] = true
 		}
 	}
@@ -215,14 +214,13 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 				}
 			}
 			simulateFault(t, 4, options, func(s *simulation, hosts []*simHost) {
-				// The original history can win, and reach the rolled-back hosts as a snapshot. They
-				// may then have nothing to compare it with (see state.View.CanDescendFrom).
-				maySkipStop := func() bool {
-					return seed%2 == 1 && !slices.ContainsFunc(hosts, func(h *simHost) bool {
-						return h.node().replica.view().Lookup(state.Root, lostFile) == nil
-					})
+				if !s.rollBackDisk() {
+					t.Fatalf("the voters do not suit a rollback:\n%s", s.describe())
 				}
-				if !s.rollBackDisk() || (!slices.ContainsFunc(hosts, (*simHost).isDown) && !maySkipStop()) {
+				hasStopped := func(h *simHost) bool { return h.node() == nil || h.node().IsQuarantined() }
+				// If the original history wins, the other one may leave no trace in any state.
+				lacksFile := func(h *simHost) bool { return h.node().replica.view().Lookup(state.Root, lostFile) == nil }
+				if !slices.ContainsFunc(hosts, hasStopped) && slices.ContainsFunc(hosts, lacksFile) {
 					t.Errorf("no host has stopped:\n%s", s.describe())
 				}
 			})
@@ -230,45 +228,10 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
-// If a follower's log ends at the leader's first entry, the leader cannot send that entry for
-// comparison. It must send a snapshot, or a diverged follower would keep its own state.
-func TestFollowerWithNothingToCompareGetsASnapshot(t *testing.T) {
-	simulateFault(t, 3, func(o *simOptions) { o.ttl = 10 * time.Minute }, func(s *simulation, hosts []*simHost) {
-		leader, followers := s.settle()
-		s.pause(5 * time.Second) // until the short session of the last write has expired
-		behind := followers[0]
-		end := behind.node().replica.raft.LastIndex()
-		behind.kill()
-		for leader.node().replica.raft.LastIndex() < end+s.options.limits.TrailingEntries-1 {
-			proposeEmpty(leader.node(), 1)
-			s.pause(100 * time.Millisecond)
-		}
-
-		others := []*simHost{leader, followers[1]}
-		for _, h := range others {
-			must(t, h.node().Snapshot())
-			if first, err := h.node().data.Log.FirstIndex(); err != nil || first != end {
-				s.fail("the log of %s starts at %d (%v), want %d", h, first, err, end)
-			}
-		}
-		for _, h := range others {
-			h.kill() // drops the compacted entries from its cache
-		}
-		for _, h := range hosts {
-			h.start()
-		}
-		s.awaitCommit(commitLimit)
-		s.awaitCatchUp(commitLimit, hosts...)
-		if behind.node().Status().Snapshot == 0 {
-			s.fail("%s has caught up without a snapshot", behind)
-		}
-	})
-}
-
 // A host that keeps its log in memory must notice if the cluster has lost entries that the host had
 // applied. In this test, the host restarts from a snapshot that includes the lost entries. The
-// cluster's new log is longer, and has the same term at the snapshot's index. The only detectable
-// difference is the checksum in the host's storage.AppliedMark.
+// cluster's new log is longer, and has the same term at the snapshot's index. Only the states
+// differ.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()

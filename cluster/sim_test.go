@@ -386,6 +386,9 @@ type daemonLog struct {
 
 func (l daemonLog) Handle(ctx context.Context, r slog.Record) error {
 	isNoise := l.daemon.isKilled.Load()
+	if !isNoise && r.Message == mismatchMessage {
+		l.daemon.sim.history.fail("false alarm: %s reports that its state differs", l.daemon.name)
+	}
 	r.Attrs(func(a slog.Attr) bool {
 		isNoise = isNoise || (a.Key == "host" && strings.HasPrefix(a.Value.String(), "write"))
 		return !isNoise

@@ -52,7 +52,7 @@ func (n *Node) Status() Status {
 		Committed: r.raft.CommitIndex(), Applied: r.machine.AppliedIndex(), First: disk.FirstIndex,
 		Last: disk.LastIndex, LogBytes: disk.LogBytes, Snapshot: disk.SnapshotIndex,
 		SnapBytes: disk.SnapshotBytes, Snapshots: disk.Snapshots, Durable: n.data.IsLogOnDisk(),
-		Free: max(0, n.space.freeBytes.Load()), DiffersFrom: n.comparer.differingHosts(),
+		Free: max(0, n.space.freeBytes.Load()), DiffersFrom: n.arbiter.differingHosts(),
 	}
 
 	s.Appended, s.Forwarded = r.router.Counts()

@@ -111,6 +111,17 @@ func (h *Host) DenyKeyedLocks() {
 	h.proposer.failAll(ErrClosed)
 }
 
+// SetQuarantined tells the host whether package cluster has stopped its proposals and renewals,
+// because its state differs from the leader's. Ordinary locks then end with the lease. Keyed locks
+// would outlast it, although the leader may not know them, so CheckKey fails during the quarantine.
+func (h *Host) SetQuarantined(isQuarantined bool) {
+	h.mu.Lock()
+	defer h.unlock()
+	if isQuarantined || !h.session.isClosing { // DenyKeyedLocks is final
+		h.deniesKeyedLocks.Store(isQuarantined)
+	}
+}
+
 // KeyCheckTime is long enough for every holder of a keyed lock to notice a revocation. Holders find
 // out by polling CheckKey.
 const KeyCheckTime = 2 * time.Second

@@ -131,6 +131,20 @@ func TestDenyingKeyedLocksInterruptsBlockedCalls(t *testing.T) {
 	})
 }
 
+func TestKeyedLocksAreDeniedDuringAQuarantine(t *testing.T) {
+	bubble(t, func(r *rig) {
+		ino := r.make("/a")
+		r.lockWithKey(ino)
+		r.h.SetQuarantined(true)
+		_, _, err := r.h.CheckKey(call(1), ino, testKey)
+		r.mustFail(err, lockd.ErrNoKey)
+
+		r.h.SetQuarantined(false)
+		_, _, err = r.h.CheckKey(call(1), ino, testKey)
+		r.must(err)
+	})
+}
+
 func TestDenyingKeyedLocksKeepsTheGracePeriodOfFencedHolders(t *testing.T) {
 	fenceBubble(t, func(r *fenceRig) {
 		l := r.lock(r.file, queue.EX, 1)

@@ -82,8 +82,9 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 // The recipient needs the entries that follow the snapshot, so they are normally kept. They are
 // compacted anyway if there are enough of them to trigger a new snapshot.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
-	if sent >= last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
+	if sent > last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last
 	}
-	return sent
+	// To send the entry after the snapshot, raft reads the term of the snapshot's last entry.
+	return max(sent, 1) - 1
 }

@@ -569,6 +569,7 @@ type ForwardOut struct {
 	// An index that the leader has applied, and that covers all answered entries; 0 if unknown.
 	Index         uint64      `protobuf:"varint,6,opt,name=index,proto3" json:"index,omitempty"`
 	Read          *ReadAnswer `protobuf:"bytes,7,opt,name=read,proto3" json:"read,omitempty"`
+	Checkpoint    uint64      `protobuf:"varint,8,opt,name=checkpoint,proto3" json:"checkpoint,omitempty"` // if not 0, the receiver should compare its digest at this index
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -650,6 +651,13 @@ func (x *ForwardOut) GetRead() *ReadAnswer {
 		return x.Read
 	}
 	return nil
+}
+
+func (x *ForwardOut) GetCheckpoint() uint64 {
+	if x != nil {
+		return x.Checkpoint
+	}
+	return 0
 }
 
 type FollowRequest struct {
@@ -1100,13 +1108,14 @@ func (x *FeedSnapshot) GetSize() int64 {
 }
 
 type Accepted struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Term          uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
-	Index         uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // the leader's applied index; a host that reaches it is up to date
-	Name          string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`    // the leader's name
-	AnswersReads  bool                   `protobuf:"varint,4,opt,name=answers_reads,json=answersReads,proto3" json:"answers_reads,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Term           uint64                 `protobuf:"varint,1,opt,name=term,proto3" json:"term,omitempty"`
+	Index          uint64                 `protobuf:"varint,2,opt,name=index,proto3" json:"index,omitempty"` // the leader's applied index; a host that reaches it is up to date
+	Name           string                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`    // the leader's name
+	AnswersReads   bool                   `protobuf:"varint,4,opt,name=answers_reads,json=answersReads,proto3" json:"answers_reads,omitempty"`
+	AnswersDigests bool                   `protobuf:"varint,5,opt,name=answers_digests,json=answersDigests,proto3" json:"answers_digests,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Accepted) Reset() {
@@ -1163,6 +1172,13 @@ func (x *Accepted) GetName() string {
 func (x *Accepted) GetAnswersReads() bool {
 	if x != nil {
 		return x.AnswersReads
+	}
+	return false
+}
+
+func (x *Accepted) GetAnswersDigests() bool {
+	if x != nil {
+		return x.AnswersDigests
 	}
 	return false
 }
@@ -2306,20 +2322,119 @@ func (x *HistoryAnswer) GetCut() bool {
 	return false
 }
 
-// StatusRequest is empty, except when the leader is comparing the hosts' states.
+type DigestRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	IsDisputed    bool                   `protobuf:"varint,2,opt,name=is_disputed,json=isDisputed,proto3" json:"is_disputed,omitempty"` // the called host is the leader, and its last digest was not the caller's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DigestRequest) Reset() {
+	*x = DigestRequest{}
+	mi := &file_cluster_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DigestRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DigestRequest) ProtoMessage() {}
+
+func (x *DigestRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DigestRequest.ProtoReflect.Descriptor instead.
+func (*DigestRequest) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *DigestRequest) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *DigestRequest) GetIsDisputed() bool {
+	if x != nil {
+		return x.IsDisputed
+	}
+	return false
+}
+
+type DigestAnswer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Sum           []byte                 `protobuf:"bytes,1,opt,name=sum,proto3" json:"sum,omitempty"`                                           // empty if the called host does not have the checkpoint
+	IsQuarantined bool                   `protobuf:"varint,2,opt,name=is_quarantined,json=isQuarantined,proto3" json:"is_quarantined,omitempty"` // the called host's state differs from the leader's
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DigestAnswer) Reset() {
+	*x = DigestAnswer{}
+	mi := &file_cluster_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DigestAnswer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DigestAnswer) ProtoMessage() {}
+
+func (x *DigestAnswer) ProtoReflect() protoreflect.Message {
+	mi := &file_cluster_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DigestAnswer.ProtoReflect.Descriptor instead.
+func (*DigestAnswer) Descriptor() ([]byte, []int) {
+	return file_cluster_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *DigestAnswer) GetSum() []byte {
+	if x != nil {
+		return x.Sum
+	}
+	return nil
+}
+
+func (x *DigestAnswer) GetIsQuarantined() bool {
+	if x != nil {
+		return x.IsQuarantined
+	}
+	return false
+}
+
 type StatusRequest struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// If not 0, the called host hashes its state after the first command entry at or after this
-	// index.
-	HashAt        uint64       `protobuf:"varint,1,opt,name=hash_at,json=hashAt,proto3" json:"hash_at,omitempty"`
-	Digest        *StateDigest `protobuf:"bytes,2,opt,name=digest,proto3" json:"digest,omitempty"` // the leader's latest digest
+	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2331,7 +2446,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[33]
+	mi := &file_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2344,73 +2459,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{33}
-}
-
-func (x *StatusRequest) GetHashAt() uint64 {
-	if x != nil {
-		return x.HashAt
-	}
-	return 0
-}
-
-func (x *StatusRequest) GetDigest() *StateDigest {
-	if x != nil {
-		return x.Digest
-	}
-	return nil
-}
-
-type StateDigest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Index         uint64                 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"` // index of the last entry applied to the hashed state
-	Sum           []byte                 `protobuf:"bytes,2,opt,name=sum,proto3" json:"sum,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *StateDigest) Reset() {
-	*x = StateDigest{}
-	mi := &file_cluster_proto_msgTypes[34]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *StateDigest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*StateDigest) ProtoMessage() {}
-
-func (x *StateDigest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[34]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use StateDigest.ProtoReflect.Descriptor instead.
-func (*StateDigest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{34}
-}
-
-func (x *StateDigest) GetIndex() uint64 {
-	if x != nil {
-		return x.Index
-	}
-	return 0
-}
-
-func (x *StateDigest) GetSum() []byte {
-	if x != nil {
-		return x.Sum
-	}
-	return nil
+	return file_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 type StatusAnswer struct {
@@ -2430,16 +2479,15 @@ type StatusAnswer struct {
 	Committed     uint64                 `protobuf:"varint,13,opt,name=committed,proto3" json:"committed,omitempty"`
 	Applied       uint64                 `protobuf:"varint,14,opt,name=applied,proto3" json:"applied,omitempty"`
 	Durable       bool                   `protobuf:"varint,15,opt,name=durable,proto3" json:"durable,omitempty"`
-	Reads         uint32                 `protobuf:"varint,17,opt,name=reads,proto3" json:"reads,omitempty"`                               // newest format level that the host supports; 1 if absent
-	Running       int64                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"`                           // uptime of the daemon process, in ns
-	StateDigest   *StateDigest           `protobuf:"bytes,19,opt,name=state_digest,json=stateDigest,proto3" json:"state_digest,omitempty"` // the host's latest digest; see StatusRequest
+	Reads         uint32                 `protobuf:"varint,17,opt,name=reads,proto3" json:"reads,omitempty"`     // newest format level that the host supports; 1 if absent
+	Running       int64                  `protobuf:"varint,18,opt,name=running,proto3" json:"running,omitempty"` // uptime of the daemon process, in ns
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusAnswer) Reset() {
 	*x = StatusAnswer{}
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2499,7 @@ func (x *StatusAnswer) String() string {
 func (*StatusAnswer) ProtoMessage() {}
 
 func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[35]
+	mi := &file_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2464,7 +2512,7 @@ func (x *StatusAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusAnswer.ProtoReflect.Descriptor instead.
 func (*StatusAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{35}
+	return file_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *StatusAnswer) GetCluster() string {
@@ -2586,13 +2634,6 @@ func (x *StatusAnswer) GetRunning() int64 {
 	return 0
 }
 
-func (x *StatusAnswer) GetStateDigest() *StateDigest {
-	if x != nil {
-		return x.StateDigest
-	}
-	return nil
-}
-
 type UpgradeRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2601,7 +2642,7 @@ type UpgradeRequest struct {
 
 func (x *UpgradeRequest) Reset() {
 	*x = UpgradeRequest{}
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2613,7 +2654,7 @@ func (x *UpgradeRequest) String() string {
 func (*UpgradeRequest) ProtoMessage() {}
 
 func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[36]
+	mi := &file_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2626,7 +2667,7 @@ func (x *UpgradeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeRequest.ProtoReflect.Descriptor instead.
 func (*UpgradeRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{36}
+	return file_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 type UpgradeAnswer struct {
@@ -2639,7 +2680,7 @@ type UpgradeAnswer struct {
 
 func (x *UpgradeAnswer) Reset() {
 	*x = UpgradeAnswer{}
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2651,7 +2692,7 @@ func (x *UpgradeAnswer) String() string {
 func (*UpgradeAnswer) ProtoMessage() {}
 
 func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[37]
+	mi := &file_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2664,7 +2705,7 @@ func (x *UpgradeAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpgradeAnswer.ProtoReflect.Descriptor instead.
 func (*UpgradeAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{37}
+	return file_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpgradeAnswer) GetError() *Error {
@@ -2689,7 +2730,7 @@ type HostsRequest struct {
 
 func (x *HostsRequest) Reset() {
 	*x = HostsRequest{}
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2701,7 +2742,7 @@ func (x *HostsRequest) String() string {
 func (*HostsRequest) ProtoMessage() {}
 
 func (x *HostsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[38]
+	mi := &file_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2714,7 +2755,7 @@ func (x *HostsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsRequest.ProtoReflect.Descriptor instead.
 func (*HostsRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{38}
+	return file_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 type HostsAnswer struct {
@@ -2729,7 +2770,7 @@ type HostsAnswer struct {
 
 func (x *HostsAnswer) Reset() {
 	*x = HostsAnswer{}
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2741,7 +2782,7 @@ func (x *HostsAnswer) String() string {
 func (*HostsAnswer) ProtoMessage() {}
 
 func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[39]
+	mi := &file_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2754,7 +2795,7 @@ func (x *HostsAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostsAnswer.ProtoReflect.Descriptor instead.
 func (*HostsAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{39}
+	return file_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *HostsAnswer) GetError() *Error {
@@ -2803,7 +2844,7 @@ type HostStatus struct {
 
 func (x *HostStatus) Reset() {
 	*x = HostStatus{}
-	mi := &file_cluster_proto_msgTypes[40]
+	mi := &file_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +2856,7 @@ func (x *HostStatus) String() string {
 func (*HostStatus) ProtoMessage() {}
 
 func (x *HostStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[40]
+	mi := &file_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +2869,7 @@ func (x *HostStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HostStatus.ProtoReflect.Descriptor instead.
 func (*HostStatus) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{40}
+	return file_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *HostStatus) GetHost() string {
@@ -2910,7 +2951,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_cluster_proto_msgTypes[41]
+	mi := &file_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2922,7 +2963,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[41]
+	mi := &file_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2935,7 +2976,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{41}
+	return file_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *ReachRequest) GetAddress() string {
@@ -2954,7 +2995,7 @@ type ReachAnswer struct {
 
 func (x *ReachAnswer) Reset() {
 	*x = ReachAnswer{}
-	mi := &file_cluster_proto_msgTypes[42]
+	mi := &file_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2966,7 +3007,7 @@ func (x *ReachAnswer) String() string {
 func (*ReachAnswer) ProtoMessage() {}
 
 func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_cluster_proto_msgTypes[42]
+	mi := &file_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2979,7 +3020,7 @@ func (x *ReachAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachAnswer.ProtoReflect.Descriptor instead.
 func (*ReachAnswer) Descriptor() ([]byte, []int) {
-	return file_cluster_proto_rawDescGZIP(), []int{42}
+	return file_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ReachAnswer) GetError() string {
@@ -3018,7 +3059,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\x05entry\x18\x02 \x01(\fR\x05entry\"@\n" +
 	"\x0eForwardRenewal\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
-	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\xb8\x02\n" +
+	"\x05stamp\x18\x02 \x01(\x03R\x05stamp\"\xd8\x02\n" +
 	"\n" +
 	"ForwardOut\x127\n" +
 	"\baccepted\x18\x01 \x01(\v2\x1b.lockfs.cluster.v1.AcceptedR\baccepted\x12\x1a\n" +
@@ -3027,7 +3068,10 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04full\x18\x04 \x01(\bR\x04full\x12=\n" +
 	"\breceipts\x18\x05 \x03(\v2!.lockfs.cluster.v1.RenewalReceiptR\breceipts\x12\x14\n" +
 	"\x05index\x18\x06 \x01(\x04R\x05index\x121\n" +
-	"\x04read\x18\a \x01(\v2\x1d.lockfs.cluster.v1.ReadAnswerR\x04read\"%\n" +
+	"\x04read\x18\a \x01(\v2\x1d.lockfs.cluster.v1.ReadAnswerR\x04read\x12\x1e\n" +
+	"\n" +
+	"checkpoint\x18\b \x01(\x04R\n" +
+	"checkpoint\"%\n" +
 	"\rFollowRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\x04R\x05after\"\x8c\x02\n" +
 	"\x04Feed\x127\n" +
@@ -3060,12 +3104,13 @@ const file_cluster_proto_rawDesc = "" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12$\n" +
 	"\rconfiguration\x18\x03 \x01(\fR\rconfiguration\x12/\n" +
 	"\x13configuration_index\x18\x04 \x01(\x04R\x12configurationIndex\x12\x12\n" +
-	"\x04size\x18\x05 \x01(\x03R\x04size\"m\n" +
+	"\x04size\x18\x05 \x01(\x03R\x04size\"\x96\x01\n" +
 	"\bAccepted\x12\x12\n" +
 	"\x04term\x18\x01 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04name\x18\x03 \x01(\tR\x04name\x12#\n" +
-	"\ranswers_reads\x18\x04 \x01(\bR\fanswersReads\"P\n" +
+	"\ranswers_reads\x18\x04 \x01(\bR\fanswersReads\x12'\n" +
+	"\x0fanswers_digests\x18\x05 \x01(\bR\x0eanswersDigests\"P\n" +
 	"\x0eForwardFailure\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12.\n" +
 	"\x05error\x18\x02 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\"\x8a\x01\n" +
@@ -3153,13 +3198,15 @@ const file_cluster_proto_rawDesc = "" +
 	"\rHistoryAnswer\x12\x14\n" +
 	"\x05lines\x18\x01 \x01(\fR\x05lines\x12\"\n" +
 	"\rfirst_unix_ns\x18\x02 \x01(\x03R\vfirstUnixNs\x12\x10\n" +
-	"\x03cut\x18\x03 \x01(\bR\x03cut\"`\n" +
-	"\rStatusRequest\x12\x17\n" +
-	"\ahash_at\x18\x01 \x01(\x04R\x06hashAt\x126\n" +
-	"\x06digest\x18\x02 \x01(\v2\x1e.lockfs.cluster.v1.StateDigestR\x06digest\"5\n" +
-	"\vStateDigest\x12\x14\n" +
-	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x10\n" +
-	"\x03sum\x18\x02 \x01(\fR\x03sum\"\xf6\x03\n" +
+	"\x03cut\x18\x03 \x01(\bR\x03cut\"F\n" +
+	"\rDigestRequest\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1f\n" +
+	"\vis_disputed\x18\x02 \x01(\bR\n" +
+	"isDisputed\"G\n" +
+	"\fDigestAnswer\x12\x10\n" +
+	"\x03sum\x18\x01 \x01(\fR\x03sum\x12%\n" +
+	"\x0eis_quarantined\x18\x02 \x01(\bR\risQuarantined\"\x1b\n" +
+	"\rStatusRequestJ\x04\b\x01\x10\x02J\x04\b\x02\x10\x03\"\xb9\x03\n" +
 	"\fStatusAnswer\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x12\n" +
 	"\x04host\x18\x02 \x01(\tR\x04host\x12\x12\n" +
@@ -3179,8 +3226,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\aapplied\x18\x0e \x01(\x04R\aapplied\x12\x18\n" +
 	"\adurable\x18\x0f \x01(\bR\adurable\x12\x14\n" +
 	"\x05reads\x18\x11 \x01(\rR\x05reads\x12\x18\n" +
-	"\arunning\x18\x12 \x01(\x03R\arunning\x12A\n" +
-	"\fstate_digest\x18\x13 \x01(\v2\x1e.lockfs.cluster.v1.StateDigestR\vstateDigestJ\x04\b\x10\x10\x11\"\x10\n" +
+	"\arunning\x18\x12 \x01(\x03R\arunningJ\x04\b\x10\x10\x11J\x04\b\x13\x10\x14\"\x10\n" +
 	"\x0eUpgradeRequest\"U\n" +
 	"\rUpgradeAnswer\x12.\n" +
 	"\x05error\x18\x01 \x01(\v2\x18.lockfs.cluster.v1.ErrorR\x05error\x12\x14\n" +
@@ -3232,7 +3278,7 @@ const file_cluster_proto_rawDesc = "" +
 	"\bSuffrage\x12\b\n" +
 	"\x04NONE\x10\x00\x12\f\n" +
 	"\bNONVOTER\x10\x01\x12\t\n" +
-	"\x05VOTER\x10\x022\xcd\b\n" +
+	"\x05VOTER\x10\x022\x9a\t\n" +
 	"\aCluster\x12J\n" +
 	"\aForward\x12\x1c.lockfs.cluster.v1.ForwardIn\x1a\x1d.lockfs.cluster.v1.ForwardOut(\x010\x01\x12E\n" +
 	"\x06Follow\x12 .lockfs.cluster.v1.FollowRequest\x1a\x17.lockfs.cluster.v1.Feed0\x01\x12H\n" +
@@ -3246,7 +3292,8 @@ const file_cluster_proto_rawDesc = "" +
 	"RevokeLock\x12$.lockfs.cluster.v1.RevokeLockRequest\x1a#.lockfs.cluster.v1.RevokeLockAnswer\x12N\n" +
 	"\aHistory\x12!.lockfs.cluster.v1.HistoryRequest\x1a .lockfs.cluster.v1.HistoryAnswer\x12N\n" +
 	"\aUpgrade\x12!.lockfs.cluster.v1.UpgradeRequest\x1a .lockfs.cluster.v1.UpgradeAnswer\x12K\n" +
-	"\x06Status\x12 .lockfs.cluster.v1.StatusRequest\x1a\x1f.lockfs.cluster.v1.StatusAnswer\x12H\n" +
+	"\x06Status\x12 .lockfs.cluster.v1.StatusRequest\x1a\x1f.lockfs.cluster.v1.StatusAnswer\x12K\n" +
+	"\x06Digest\x12 .lockfs.cluster.v1.DigestRequest\x1a\x1f.lockfs.cluster.v1.DigestAnswer\x12H\n" +
 	"\x05Hosts\x12\x1f.lockfs.cluster.v1.HostsRequest\x1a\x1e.lockfs.cluster.v1.HostsAnswer\x12H\n" +
 	"\x05Reach\x12\x1f.lockfs.cluster.v1.ReachRequest\x1a\x1e.lockfs.cluster.v1.ReachAnswerB5Z3github.com/lockfs/lockfs/cluster/internal/clusterpbb\x06proto3"
 
@@ -3263,7 +3310,7 @@ func file_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_cluster_proto_goTypes = []any{
 	(ErrorKind)(0),             // 0: lockfs.cluster.v1.ErrorKind
 	(Suffrage)(0),              // 1: lockfs.cluster.v1.Suffrage
@@ -3300,16 +3347,17 @@ var file_cluster_proto_goTypes = []any{
 	(*RevokeLockAnswer)(nil),   // 32: lockfs.cluster.v1.RevokeLockAnswer
 	(*HistoryRequest)(nil),     // 33: lockfs.cluster.v1.HistoryRequest
 	(*HistoryAnswer)(nil),      // 34: lockfs.cluster.v1.HistoryAnswer
-	(*StatusRequest)(nil),      // 35: lockfs.cluster.v1.StatusRequest
-	(*StateDigest)(nil),        // 36: lockfs.cluster.v1.StateDigest
-	(*StatusAnswer)(nil),       // 37: lockfs.cluster.v1.StatusAnswer
-	(*UpgradeRequest)(nil),     // 38: lockfs.cluster.v1.UpgradeRequest
-	(*UpgradeAnswer)(nil),      // 39: lockfs.cluster.v1.UpgradeAnswer
-	(*HostsRequest)(nil),       // 40: lockfs.cluster.v1.HostsRequest
-	(*HostsAnswer)(nil),        // 41: lockfs.cluster.v1.HostsAnswer
-	(*HostStatus)(nil),         // 42: lockfs.cluster.v1.HostStatus
-	(*ReachRequest)(nil),       // 43: lockfs.cluster.v1.ReachRequest
-	(*ReachAnswer)(nil),        // 44: lockfs.cluster.v1.ReachAnswer
+	(*DigestRequest)(nil),      // 35: lockfs.cluster.v1.DigestRequest
+	(*DigestAnswer)(nil),       // 36: lockfs.cluster.v1.DigestAnswer
+	(*StatusRequest)(nil),      // 37: lockfs.cluster.v1.StatusRequest
+	(*StatusAnswer)(nil),       // 38: lockfs.cluster.v1.StatusAnswer
+	(*UpgradeRequest)(nil),     // 39: lockfs.cluster.v1.UpgradeRequest
+	(*UpgradeAnswer)(nil),      // 40: lockfs.cluster.v1.UpgradeAnswer
+	(*HostsRequest)(nil),       // 41: lockfs.cluster.v1.HostsRequest
+	(*HostsAnswer)(nil),        // 42: lockfs.cluster.v1.HostsAnswer
+	(*HostStatus)(nil),         // 43: lockfs.cluster.v1.HostStatus
+	(*ReachRequest)(nil),       // 44: lockfs.cluster.v1.ReachRequest
+	(*ReachAnswer)(nil),        // 45: lockfs.cluster.v1.ReachAnswer
 }
 var file_cluster_proto_depIdxs = []int32{
 	7,  // 0: lockfs.cluster.v1.ForwardIn.entries:type_name -> lockfs.cluster.v1.ForwardEntry
@@ -3335,45 +3383,45 @@ var file_cluster_proto_depIdxs = []int32{
 	13, // 20: lockfs.cluster.v1.AdmitAnswer.roots:type_name -> lockfs.cluster.v1.Peer
 	19, // 21: lockfs.cluster.v1.LeaveAnswer.error:type_name -> lockfs.cluster.v1.Error
 	19, // 22: lockfs.cluster.v1.PrepareAnswer.error:type_name -> lockfs.cluster.v1.Error
-	36, // 23: lockfs.cluster.v1.StatusRequest.digest:type_name -> lockfs.cluster.v1.StateDigest
-	36, // 24: lockfs.cluster.v1.StatusAnswer.state_digest:type_name -> lockfs.cluster.v1.StateDigest
-	19, // 25: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
-	19, // 26: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
-	42, // 27: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
-	1,  // 28: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
-	2,  // 29: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
-	10, // 30: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
-	2,  // 31: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
-	21, // 32: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
-	23, // 33: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
-	25, // 34: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
-	27, // 35: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
-	29, // 36: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
-	31, // 37: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
-	33, // 38: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
-	38, // 39: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
-	35, // 40: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
-	40, // 41: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
-	43, // 42: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
-	9,  // 43: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
-	11, // 44: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
-	9,  // 45: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
-	22, // 46: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
-	24, // 47: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
-	26, // 48: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
-	28, // 49: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
-	30, // 50: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
-	32, // 51: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
-	34, // 52: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
-	39, // 53: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
-	37, // 54: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
-	41, // 55: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
-	44, // 56: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
-	43, // [43:57] is the sub-list for method output_type
-	29, // [29:43] is the sub-list for method input_type
-	29, // [29:29] is the sub-list for extension type_name
-	29, // [29:29] is the sub-list for extension extendee
-	0,  // [0:29] is the sub-list for field type_name
+	19, // 23: lockfs.cluster.v1.UpgradeAnswer.error:type_name -> lockfs.cluster.v1.Error
+	19, // 24: lockfs.cluster.v1.HostsAnswer.error:type_name -> lockfs.cluster.v1.Error
+	43, // 25: lockfs.cluster.v1.HostsAnswer.hosts:type_name -> lockfs.cluster.v1.HostStatus
+	1,  // 26: lockfs.cluster.v1.HostStatus.suffrage:type_name -> lockfs.cluster.v1.Suffrage
+	2,  // 27: lockfs.cluster.v1.Cluster.Forward:input_type -> lockfs.cluster.v1.ForwardIn
+	10, // 28: lockfs.cluster.v1.Cluster.Follow:input_type -> lockfs.cluster.v1.FollowRequest
+	2,  // 29: lockfs.cluster.v1.Cluster.Relay:input_type -> lockfs.cluster.v1.ForwardIn
+	21, // 30: lockfs.cluster.v1.Cluster.Admit:input_type -> lockfs.cluster.v1.AdmitRequest
+	23, // 31: lockfs.cluster.v1.Cluster.Leave:input_type -> lockfs.cluster.v1.LeaveRequest
+	25, // 32: lockfs.cluster.v1.Cluster.Prepare:input_type -> lockfs.cluster.v1.PrepareRequest
+	27, // 33: lockfs.cluster.v1.Cluster.Vacant:input_type -> lockfs.cluster.v1.VacantRequest
+	29, // 34: lockfs.cluster.v1.Cluster.ConfirmLock:input_type -> lockfs.cluster.v1.ConfirmLockRequest
+	31, // 35: lockfs.cluster.v1.Cluster.RevokeLock:input_type -> lockfs.cluster.v1.RevokeLockRequest
+	33, // 36: lockfs.cluster.v1.Cluster.History:input_type -> lockfs.cluster.v1.HistoryRequest
+	39, // 37: lockfs.cluster.v1.Cluster.Upgrade:input_type -> lockfs.cluster.v1.UpgradeRequest
+	37, // 38: lockfs.cluster.v1.Cluster.Status:input_type -> lockfs.cluster.v1.StatusRequest
+	35, // 39: lockfs.cluster.v1.Cluster.Digest:input_type -> lockfs.cluster.v1.DigestRequest
+	41, // 40: lockfs.cluster.v1.Cluster.Hosts:input_type -> lockfs.cluster.v1.HostsRequest
+	44, // 41: lockfs.cluster.v1.Cluster.Reach:input_type -> lockfs.cluster.v1.ReachRequest
+	9,  // 42: lockfs.cluster.v1.Cluster.Forward:output_type -> lockfs.cluster.v1.ForwardOut
+	11, // 43: lockfs.cluster.v1.Cluster.Follow:output_type -> lockfs.cluster.v1.Feed
+	9,  // 44: lockfs.cluster.v1.Cluster.Relay:output_type -> lockfs.cluster.v1.ForwardOut
+	22, // 45: lockfs.cluster.v1.Cluster.Admit:output_type -> lockfs.cluster.v1.AdmitAnswer
+	24, // 46: lockfs.cluster.v1.Cluster.Leave:output_type -> lockfs.cluster.v1.LeaveAnswer
+	26, // 47: lockfs.cluster.v1.Cluster.Prepare:output_type -> lockfs.cluster.v1.PrepareAnswer
+	28, // 48: lockfs.cluster.v1.Cluster.Vacant:output_type -> lockfs.cluster.v1.VacantAnswer
+	30, // 49: lockfs.cluster.v1.Cluster.ConfirmLock:output_type -> lockfs.cluster.v1.ConfirmLockAnswer
+	32, // 50: lockfs.cluster.v1.Cluster.RevokeLock:output_type -> lockfs.cluster.v1.RevokeLockAnswer
+	34, // 51: lockfs.cluster.v1.Cluster.History:output_type -> lockfs.cluster.v1.HistoryAnswer
+	40, // 52: lockfs.cluster.v1.Cluster.Upgrade:output_type -> lockfs.cluster.v1.UpgradeAnswer
+	38, // 53: lockfs.cluster.v1.Cluster.Status:output_type -> lockfs.cluster.v1.StatusAnswer
+	36, // 54: lockfs.cluster.v1.Cluster.Digest:output_type -> lockfs.cluster.v1.DigestAnswer
+	42, // 55: lockfs.cluster.v1.Cluster.Hosts:output_type -> lockfs.cluster.v1.HostsAnswer
+	45, // 56: lockfs.cluster.v1.Cluster.Reach:output_type -> lockfs.cluster.v1.ReachAnswer
+	42, // [42:57] is the sub-list for method output_type
+	27, // [27:42] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_cluster_proto_init() }
@@ -3387,7 +3435,7 @@ func file_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cluster_proto_rawDesc), len(file_cluster_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   43,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

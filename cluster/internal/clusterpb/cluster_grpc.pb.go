@@ -35,6 +35,7 @@ const (
 	Cluster_History_FullMethodName     = "/lockfs.cluster.v1.Cluster/History"
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
 	Cluster_Status_FullMethodName      = "/lockfs.cluster.v1.Cluster/Status"
+	Cluster_Digest_FullMethodName      = "/lockfs.cluster.v1.Cluster/Digest"
 	Cluster_Hosts_FullMethodName       = "/lockfs.cluster.v1.Cluster/Hosts"
 	Cluster_Reach_FullMethodName       = "/lockfs.cluster.v1.Cluster/Reach"
 )
@@ -81,6 +82,9 @@ type ClusterClient interface {
 	Upgrade(ctx context.Context, in *UpgradeRequest, opts ...grpc.CallOption) (*UpgradeAnswer, error)
 	// Status returns the called host's role, version and log position.
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*StatusAnswer, error)
+	// Digest returns the hash of the called host's state at a checkpoint, which is an entry that
+	// renews sessions.
+	Digest(ctx context.Context, in *DigestRequest, opts ...grpc.CallOption) (*DigestAnswer, error)
 	// Hosts lists the members that the called host knows about. The leader's list is the most up to
 	// date.
 	Hosts(ctx context.Context, in *HostsRequest, opts ...grpc.CallOption) (*HostsAnswer, error)
@@ -232,6 +236,16 @@ func (c *clusterClient) Status(ctx context.Context, in *StatusRequest, opts ...g
 	return out, nil
 }
 
+func (c *clusterClient) Digest(ctx context.Context, in *DigestRequest, opts ...grpc.CallOption) (*DigestAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DigestAnswer)
+	err := c.cc.Invoke(ctx, Cluster_Digest_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) Hosts(ctx context.Context, in *HostsRequest, opts ...grpc.CallOption) (*HostsAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(HostsAnswer)
@@ -294,6 +308,9 @@ type ClusterServer interface {
 	Upgrade(context.Context, *UpgradeRequest) (*UpgradeAnswer, error)
 	// Status returns the called host's role, version and log position.
 	Status(context.Context, *StatusRequest) (*StatusAnswer, error)
+	// Digest returns the hash of the called host's state at a checkpoint, which is an entry that
+	// renews sessions.
+	Digest(context.Context, *DigestRequest) (*DigestAnswer, error)
 	// Hosts lists the members that the called host knows about. The leader's list is the most up to
 	// date.
 	Hosts(context.Context, *HostsRequest) (*HostsAnswer, error)
@@ -345,6 +362,9 @@ func (UnimplementedClusterServer) Upgrade(context.Context, *UpgradeRequest) (*Up
 }
 func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*StatusAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method Status not implemented")
+}
+func (UnimplementedClusterServer) Digest(context.Context, *DigestRequest) (*DigestAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method Digest not implemented")
 }
 func (UnimplementedClusterServer) Hosts(context.Context, *HostsRequest) (*HostsAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method Hosts not implemented")
@@ -560,6 +580,24 @@ func _Cluster_Status_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Digest_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DigestRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Digest(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Digest_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Digest(ctx, req.(*DigestRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_Hosts_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(HostsRequest)
 	if err := dec(in); err != nil {
@@ -638,6 +676,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Status",
 			Handler:    _Cluster_Status_Handler,
+		},
+		{
+			MethodName: "Digest",
+			Handler:    _Cluster_Digest_Handler,
 		},
 		{
 			MethodName: "Hosts",

@@ -89,10 +89,6 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 // sendParts makes one attempt to send req, split into messages of at most MessageBytes.
 func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	if t.isOverlapCompacted(req) {
-		return t.stepBackToSnapshot(id, at, req, resp)
-	}
-
 	start := time.Now()
 	part, rest := splitMessage(req)
 	err := t.sendPart(id, at, part, resp)
@@ -120,7 +116,7 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	if err := t.awaitSendable(id, req); err != nil {
 		return err
 	}
-	if err := t.sendWithOverlap(id, at, t.withCommit(id, req), resp); err != nil {
+	if err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, req), resp); err != nil {
 		return err
 	}
 	switch {

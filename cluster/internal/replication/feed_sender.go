@@ -44,17 +44,12 @@ type FeedSender struct {
 
 // Run streams the committed log to a follower until the stream ends. The argument is the follower's
 // commit index.
-//
-// Run starts with the last entry that both hosts have, so that the follower can check that the logs
-// have not diverged. If this relay has compacted that entry, Run starts with a snapshot instead.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
 
-	s.next, s.ticks = max(after, 1), heartbeat.C
-	if common := min(after, s.Committed()); s.Log.GetLog(common, new(raft.Log)) == nil {
-		s.next = common
-	}
+	s.next = after + 1
+	s.ticks = heartbeat.C
 
 	ready := make(chan struct{})
 	close(ready)
@@ -133,12 +128,7 @@ func (s *FeedSender) sendSnapshot() error {
 		return err
 	}
 
-	// A follower that skips the snapshot has compared only the term of the snapshot's last entry,
-	// so resend that entry if we still have it.
 	s.next = meta.Index + 1
-	if s.Log.GetLog(meta.Index, new(raft.Log)) == nil {
-		s.next = meta.Index
-	}
 	return s.sendData(data, meta.Size)
 }
 

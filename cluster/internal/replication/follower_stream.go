@@ -18,6 +18,10 @@ import (
 // On the leader, forwarded entries fail if leadership is lost. On a relay, they are passed on
 // toward the leader, and wait if there is currently none.
 type FollowerStream struct {
+	// Checkpoint, if not nil, returns the index at which the follower should compare its state, and
+	// a channel that is closed when there is a new one. Set this field before calling Send.
+	Checkpoint func() (index uint64, changed <-chan struct{})
+
 	stream  clusterpb.Cluster_ForwardServer
 	propose func(entry []byte, done func(error)) error
 	read    func(term uint64, done ReadDone)
@@ -154,7 +158,12 @@ const fullUpdatePeriod = time.Second
 // Send tells the follower the result of each entry that it forwarded, until the stream ends. It
 // sends the results in order, batching all that are ready.
 func (f *FollowerStream) Send() error {
+	var newCheckpoint <-chan struct{}
+	if f.Checkpoint != nil {
+		_, newCheckpoint = f.Checkpoint()
+	}
 	for {
+		var checkpoint uint64
 		var update <-chan time.Time
 		if f.hasReportedFull {
 			update = time.After(fullUpdatePeriod)
@@ -162,11 +171,14 @@ func (f *FollowerStream) Send() error {
 		select {
 		case <-f.wake:
 		case <-update:
+		case <-newCheckpoint:
+			checkpoint, newCheckpoint = f.Checkpoint()
 		case <-f.stream.Context().Done():
 			return f.stream.Context().Err()
 		}
 
 		out := f.takeResults()
+		out.Checkpoint = checkpoint
 		f.hasReportedFull = f.isFull()
 		out.Full, out.Index = f.hasReportedFull, f.index()
 		if err := f.stream.Send(out); err != nil {

@@ -28,6 +28,9 @@ type LeaderStream struct {
 	// Term returns this host's Raft term, for use in linearizable read requests. Set this field
 	// before calling Run, and only if the leader or relay supports such requests.
 	Term func() uint64
+	// OnCheckpoint, if not nil, receives each index at which this host should compare its state
+	// with the leader's or relay's. It must not block.
+	OnCheckpoint func(index uint64)
 
 	router  *EntryRouter
 	expirer *SessionExpirer
@@ -143,6 +146,9 @@ func (s *LeaderStream) handleResponse(out *clusterpb.ForwardOut) error {
 	s.full.Store(out.Full)
 	s.router.leaderIndex.Store(max(out.Index, s.router.LeaderIndex()))
 	s.expirer.addReceipts(out.Receipts)
+	if out.Checkpoint != 0 && s.OnCheckpoint != nil {
+		s.OnCheckpoint(out.Checkpoint)
+	}
 	if out.Read != nil {
 		s.finishReads(out.Read)
 	}

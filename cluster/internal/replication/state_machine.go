@@ -32,11 +32,11 @@ type StateMachine struct {
 	state  *state.State
 	// failure is the first error from applying an entry or a snapshot; nothing is applied after it.
 	// Only the applying goroutine uses it.
-	failure      error
-	changes      []state.Change // changes of the current batch
-	applied      atomic.Uint64
-	view         atomic.Pointer[state.View]
-	captureIndex atomic.Uint64 // see CaptureViewAt; 0 if no capture is pending
+	failure    error
+	changes    []state.Change // changes of the current batch
+	applied    atomic.Uint64
+	view       atomic.Pointer[state.View]
+	entryBytes int // size of the entries applied since the last checkpoint
 
 	// skipUntil is the index up to which entries are skipped, because the state already includes
 	// them. Raft redelivers such entries after a reload, and after offering a snapshot that is
@@ -48,13 +48,15 @@ type StateMachine struct {
 // StateEvents holds the callbacks of a StateMachine. They run on the goroutine that applies
 // entries, so they must return quickly and never block.
 type StateEvents struct {
-	Host           Host
-	OnCommitted    func(index, term uint64) // before a batch is applied, with its last entry
-	OnApplied      func(AppliedEntries)     // after a batch, before Host.HandleEntry
-	OnRestored     func(*state.View)        // before Host.HandleSnapshot
-	OnPublished    func(*state.View)        // after the Host has received the view; may be nil
-	OnViewCaptured func(*state.View)        // see CaptureViewAt
-	OnInstalled    func()                   // after a snapshot from the leader is installed
+	Host        Host
+	OnCommitted func(index, term uint64) // before a batch is applied, with its last entry
+	OnApplied   func(AppliedEntries)     // after a batch, before Host.HandleEntry
+	OnRestored  func(*state.View)        // before Host.HandleSnapshot
+	OnPublished func(*state.View)        // after the Host has received the view; may be nil
+	OnInstalled func()                   // after a snapshot from the leader is installed
+	// OnCheckpoint, if not nil, receives the state just after each entry that renews sessions, and
+	// the size of the entries since the previous call.
+	OnCheckpoint func(view *state.View, entryBytes int)
 	// OnLevelRaised is called when an entry raises the format level, before the resulting view is
 	// published.
 	OnLevelRaised func(level uint32) error
@@ -79,11 +81,6 @@ func (m *StateMachine) View() *state.View { return m.view.Load() }
 // AppliedIndex returns the index of the last entry that raft has applied, whether or not it changed
 // the state.
 func (m *StateMachine) AppliedIndex() uint64 { return m.applied.Load() }
-
-// CaptureViewAt requests one call to StateEvents.OnViewCaptured. The call gets the state just after
-// the first raft.LogCommand entry at or beyond the given index. The request replaces any earlier
-// one.
-func (m *StateMachine) CaptureViewAt(index uint64) { m.captureIndex.Store(index) }
 
 // Apply applies a single entry. See ApplyBatch.
 func (m *StateMachine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
@@ -147,18 +144,30 @@ func (m *StateMachine) notePublished(view *state.View) {
 // applyEntry applies an entry and adds its changes to those of the batch.
 func (m *StateMachine) applyEntry(l *raft.Log) (err error) {
 	level := m.state.Level()
+	earlierChanges := len(m.changes)
 	m.changes, err = m.state.AppendApplied(m.changes, l.Index, l.Data)
 	if err != nil {
 		return fmt.Errorf("%w (this host stops here, so as not to diverge from the others)", err)
 	}
 
-	if at := m.captureIndex.Load(); at != 0 && l.Index >= at && m.captureIndex.CompareAndSwap(at, 0) {
-		m.events.OnViewCaptured(m.state.View())
+	m.entryBytes += len(l.Data)
+	if m.events.OnCheckpoint != nil && renewsSessions(m.changes[earlierChanges:]) {
+		m.events.OnCheckpoint(m.state.View(), m.entryBytes)
+		m.entryBytes = 0
 	}
 	if raised := m.state.Level(); raised > level {
 		return m.events.OnLevelRaised(raised)
 	}
 	return nil
+}
+
+func renewsSessions(changes []state.Change) bool {
+	for i := range changes {
+		if kind := changes[i].Kind; kind == state.BatchRenewed || kind == state.SessionRenewed {
+			return true
+		}
+	}
+	return false
 }
 
 func (m *StateMachine) fail(err error) {

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/lockfs/lockfs/cluster"
 )
 
 // This file implements the health and readiness checks for --http. Anyone who can connect can read
@@ -41,6 +43,9 @@ func (d *daemon) Ready() error {
 	}
 	if text := a.Node.WrongCluster(); text != "" {
 		return errors.New(wrongClusterPrefix + text)
+	}
+	if a.Node.IsQuarantined() {
+		return cluster.ErrQuarantined
 	}
 
 	missing := ""

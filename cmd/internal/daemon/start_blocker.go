@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/lockfs/lockfs/cluster"
 	"github.com/lockfs/lockfs/cmd/internal/settings"
 )
 
@@ -52,6 +53,9 @@ func (d *daemon) findStartBlocker() startBlocker {
 	}
 	if text := d.addressProblem(); text != "" {
 		return startBlocker{slog.LevelWarn, "for an address", text, nil}
+	}
+	if d.node.IsQuarantined() {
+		return startBlocker{slog.LevelError, "because its state differs from the leader's", cluster.ErrQuarantined.Error(), nil}
 	}
 	if d.node.IsReady() {
 		return startBlocker{slog.LevelInfo, "for its session", "waiting for the cluster to open the session of this host", nil}

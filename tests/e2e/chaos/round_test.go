@@ -77,6 +77,7 @@ func buildPrograms(t *testing.T) (dir string) {
 func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 	r := &round{t: t, cluster: c, kind: kind, programs: buildPrograms(t), lossHost: -1, isLevelLow: kind == needsOldLevel}
 	r.journals = r.makeJournals()
+	t.Cleanup(r.checkNoStateDiffered)
 
 	script := "set -e; umask 0; cd $M"
 	for _, w := range works {
@@ -99,6 +100,15 @@ func startRound(t *testing.T, c *harness.Cluster, kind faultKind) *round {
 		}
 	}
 	return r
+}
+
+// checkNoStateDiffered fails the test if the hosts' comparison of their states has raised an alarm.
+func (r *round) checkNoStateDiffered() {
+	for i, d := range r.cluster.Hosts {
+		if strings.Contains(d.Log(), "the state of this host differs") {
+			r.t.Errorf("host %s has reported that its state differs from another host's", harness.HostName(i))
+		}
+	}
 }
 
 // start starts the process of a worker.

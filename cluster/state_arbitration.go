@@ -1,0 +1,274 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+)
+
+// A host whose digest differs from another host's polls the voters for theirs:
+//
+//   - If a majority of all voters agree on another digest, it stops for good (divergence.go).
+//   - If a majority agree with it, it continues.
+//   - Otherwise, it goes into quarantine if it differs from the leader. It proposes and renews
+//     nothing, so its lease ends, but it keeps voting and polls again.
+//
+// A healthy cluster cannot stop, because only two different digests of one checkpoint have any
+// effect. A host that is silent, lacks the checkpoint or runs an older version abstains. And a host
+// exits only if a majority that agrees keeps running.
+
+const (
+	// A host that differs from the leader polls again after minPollPause, or after pollPauseFactor
+	// times the cost of a digest if that is longer.
+	minPollPause    = time.Second
+	pollPauseFactor = 10
+
+	// mismatchLifetime is how long a mismatch is reported if no later comparison confirms it.
+	mismatchLifetime = 2 * time.Minute
+)
+
+// ErrQuarantined explains why a host in quarantine grants no locks.
+var ErrQuarantined = errors.New("this host grants no locks, because its state differs from the leader's and no majority of the voters " +
+	"agrees with either; start the voters that are down, or remove this host with lockfs leave and rejoin it with lockfs join --reset")
+
+// quarantineObserver is implemented by a Host whose locks can outlast its lease.
+type quarantineObserver interface {
+	// SetQuarantined is called when the quarantine starts or ends. It must return quickly.
+	SetQuarantined(isQuarantined bool)
+}
+
+// stateArbiter decides what this host does when its state differs from another host's.
+type stateArbiter struct {
+	*localHost
+	replica           *replica
+	roster            *roster
+	leadershipManager *leadershipManager
+
+	// Each of these channels has capacity 1.
+	pollTurn chan struct{}          // a semaphore, held during a poll
+	polled   chan struct{}          // a poll has ended
+	disputes chan *checkpointDigest // digests of this host that a follower disagrees with
+
+	isQuarantined atomic.Bool
+	pollPause     atomic.Int64 // in ns
+
+	mu         sync.Mutex
+	mismatches map[raft.ServerID]time.Time // when each host was last found to differ from this one
+}
+
+// IsQuarantined reports whether this host has stopped proposing and renewing, because its state
+// differs from the leader's.
+func (n *Node) IsQuarantined() bool { return n.arbiter.isQuarantined.Load() }
+
+// settleDisputes is the goroutine that polls the voters when a follower disputes this leader's
+// state, and for as long as this host differs from the leader.
+func (a *stateArbiter) settleDisputes() {
+	ctx, cancel := context.WithCancel(context.Background())
+	a.goroutines.Go(func() { <-a.stop; cancel() })
+	for {
+		var again <-chan time.Time
+		if a.isQuarantined.Load() || a.differsFrom(a.replica.leader().ID) {
+			again = time.After(max(minPollPause, time.Duration(a.pollPause.Load())))
+		}
+		select {
+		case own := <-a.disputes:
+			a.pollVoters(ctx, own)
+		case <-again:
+			index, _ := a.replica.checkpoints.newest.get()
+			if own := a.replica.checkpoints.startDigest(index); own != nil {
+				a.pollVoters(ctx, own)
+			}
+		case <-a.polled:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// handleDispute makes this host poll the voters, because a follower differs from it. A leader has no
+// upstream to compare with, so this is how it finds out that it is wrong.
+func (a *stateArbiter) handleDispute(follower raft.ServerID, own *checkpointDigest) {
+	a.noteComparison(follower, own.index, true)
+	select {
+	case a.disputes <- own:
+	default:
+	}
+}
+
+// A digestVote is one voter's response to a poll. The sum is empty if the voter abstains.
+type digestVote struct {
+	voter raft.ServerID
+	sum   string
+}
+
+// pollVoters asks all voters for their digests of one checkpoint, and acts on the result. It decides
+// nothing if ctx is done first.
+func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest) {
+	select {
+	case a.pollTurn <- struct{}{}:
+		defer func() { <-a.pollTurn }()
+	case <-ctx.Done():
+		return
+	}
+	if a.Err() != nil {
+		return
+	}
+	defer signal(a.polled)
+
+	voters, leader := a.roster.voters(), a.replica.leader().ID
+	votes := make(chan digestVote, len(voters))
+	for _, id := range voters {
+		// The request outlives the poll, so that the leader hears of a dispute even if the other
+		// voters decide it first.
+		request := &clusterpb.DigestRequest{Index: own.index, IsDisputed: id == leader && a.differsFrom(leader)}
+		go func() { votes <- digestVote{id, a.fetchDigest(context.WithoutCancel(ctx), id, request, own)} }()
+	}
+	if !own.await(ctx) {
+		return
+	}
+	a.pollPause.Store(int64(pollPauseFactor * own.cost))
+
+	majority, sums := countVotes(ctx, votes, len(voters))
+	for id, sum := range sums {
+		a.noteComparison(id, own.index, sum != own.sum)
+	}
+	switch {
+	case majority == own.sum:
+		a.endQuarantine()
+	case majority != "":
+		a.stopAsOutvoted(own.index)
+	case ctx.Err() != nil:
+	case a.differsFrom(leader):
+		a.startQuarantine(own.index)
+	case sums[leader] == own.sum && !a.isNewLeader():
+		a.endQuarantine()
+	}
+}
+
+// countVotes receives votes until a majority of the voters agree, all have responded or ctx is done.
+// It returns the majority's digest, or "" if there is none, and the digests that it has received.
+func countVotes(ctx context.Context, votes <-chan digestVote, voters int) (majority string, sums map[raft.ServerID]string) {
+	sums = map[raft.ServerID]string{}
+	counts := map[string]int{}
+	for range voters {
+		select {
+		case vote := <-votes:
+			if vote.sum == "" {
+				continue
+			}
+			sums[vote.voter] = vote.sum
+			counts[vote.sum]++
+			if counts[vote.sum] > voters/2 {
+				return vote.sum, sums
+			}
+		case <-ctx.Done():
+			return "", sums
+		}
+	}
+	return "", sums
+}
+
+// fetchDigest returns a voter's counterpart of this host's own digest, or "" if the voter abstains.
+func (a *stateArbiter) fetchDigest(ctx context.Context, voter raft.ServerID, request *clusterpb.DigestRequest, own *checkpointDigest) string {
+	if string(voter) == a.id() {
+		<-own.done
+		return own.sum
+	}
+	ctx, cancel := withDigestTimeout(ctx, own)
+	defer cancel()
+	c, err := a.roster.connect(ctx, string(voter))
+	if err != nil {
+		return ""
+	}
+	defer c.Close()
+	answer, err := clusterpb.NewClusterClient(c).Digest(ctx, request)
+	if err != nil {
+		return ""
+	}
+	return string(answer.Sum)
+}
+
+// isNewLeader reports whether this host was elected so recently that the hosts that agreed with the
+// previous leader may still have leases. They need time to notice the mismatch, and then up to a TTL.
+func (a *stateArbiter) isNewLeader() bool {
+	if l, _ := a.replica.leadership.get(); l != nil {
+		return time.Since(l.startedAt) < 2*longestTTL(a.replica.view())
+	}
+	return a.replica.raft.State() == raft.Leader
+}
+
+func (a *stateArbiter) stopAsOutvoted(index uint64) {
+	a.setQuarantined(true)
+	a.leadershipManager.transferLeadership()
+	a.replica.trans.Contradict(fmt.Errorf("a majority of the voters have another state at entry %d", index))
+}
+
+func (a *stateArbiter) startQuarantine(index uint64) {
+	if !a.isQuarantined.Load() {
+		a.setQuarantined(true)
+		a.log.Error(ErrQuarantined.Error(), "entry", index)
+		a.replica.checkpoints.chosen.set(index) // this relay's followers may share its state
+	}
+}
+
+func (a *stateArbiter) endQuarantine() {
+	if a.isQuarantined.Load() {
+		a.setQuarantined(false)
+		a.log.Info("this host grants locks again, because the leader or a majority of the voters share its state")
+		a.noteCaughtUp()
+	}
+}
+
+func (a *stateArbiter) setQuarantined(isQuarantined bool) {
+	a.isQuarantined.Store(isQuarantined)
+	if h, is := a.host.(quarantineObserver); is {
+		h.SetQuarantined(isQuarantined)
+	}
+}
+
+const mismatchMessage = "the state of this host differs from that of another one"
+
+// noteComparison records whether another host's digest differs from ours, and logs a new mismatch.
+func (a *stateArbiter) noteComparison(id raft.ServerID, index uint64, differs bool) {
+	if differs && !a.differsFrom(id) {
+		a.log.Error(mismatchMessage, "host", a.roster.nameOf(id), "entry", index)
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if differs {
+		a.mismatches[id] = time.Now()
+	} else {
+		delete(a.mismatches, id)
+	}
+}
+
+func (a *stateArbiter) differsFrom(id raft.ServerID) bool {
+	return slices.Contains(a.differingIDs(), id)
+}
+
+func (a *stateArbiter) differingIDs() []raft.ServerID {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	maps.DeleteFunc(a.mismatches, func(_ raft.ServerID, at time.Time) bool { return time.Since(at) > mismatchLifetime })
+	return slices.Collect(maps.Keys(a.mismatches))
+}
+
+// differingHosts returns the names of the members whose state was found to differ from this host's.
+func (a *stateArbiter) differingHosts() (names []string) {
+	for _, id := range a.differingIDs() {
+		if a.roster.isMember(string(id)) {
+			names = append(names, printable(a.roster.nameOf(id)))
+		}
+	}
+	slices.Sort(names)
+	return names
+}

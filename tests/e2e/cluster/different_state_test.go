@@ -1,0 +1,90 @@
+package cluster
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"hash/crc64"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+// restartWithAnotherState flips a bit in a host's snapshot and corrects the checksums, as if the bit
+// had flipped in memory.
+func restartWithAnotherState(t *testing.T, d *harness.Daemon) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	d.MustRunScript(t, "touch $M/job; while grep -qx snapshot=0 $M/.lockfs/status; do head -c 250000 /dev/zero >$M/filler; done")
+	d.Terminate()
+	d.WaitExit(limit)
+
+	snapshots, err := filepath.Glob(d.Dir + "/data/snapshots/*")
+	must(err)
+	for _, dir := range snapshots {
+		original, err := os.ReadFile(dir + "/state.bin")
+		must(err)
+		s, err := state.ReadSnapshot(bytes.NewReader(original))
+		must(err)
+		s.View().Lookup(state.Root, "job").Perm ^= 1
+		var changed bytes.Buffer
+		_, err = s.View().WriteTo(&changed)
+		must(err)
+		must(os.WriteFile(dir+"/state.bin", changed.Bytes(), 0o600))
+
+		text, err := os.ReadFile(dir + "/meta.json")
+		must(err)
+		var meta map[string]any
+		must(json.Unmarshal(text, &meta))
+		meta["CRC"] = binary.BigEndian.AppendUint64(nil, crc64.Checksum(changed.Bytes(), crc64.MakeTable(crc64.ECMA)))
+		text, err = json.Marshal(meta)
+		must(err)
+		must(os.WriteFile(dir+"/meta.json", text, 0o600))
+	}
+	d.Launch()
+}
+
+func TestHostWithAnotherStateExits(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl})
+	wrong := c.Hosts[2]
+	restartWithAnotherState(t, wrong)
+	if code := wrong.WaitExit(limit); code != 74 || !strings.Contains(wrong.Log(), "a majority of the voters have another state") {
+		t.Errorf("the host exits with %d, want 74:\n%s", code, wrong.Log())
+	}
+	c.Hosts[0].MustRunScript(t, "$BIN run -w 60 $M/job true")
+}
+
+// TestTwoHostsRecoverFromAQuarantine follows the manual.
+func TestTwoHostsRecoverFromAQuarantine(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, TTL: ttl})
+	restartWithAnotherState(t, c.Hosts[1])
+
+	var follower int // either host may win the election
+	harness.WaitUntil(t, limit, "a quarantine", func() (string, bool) {
+		for follower = range c.Hosts {
+			r := c.Hosts[follower].RunScript(t, "$BIN ready --data-dir $T/data", limit)
+			if r.Code == 1 && strings.Contains(r.Out, "its state differs from the leader's") {
+				return "", true
+			}
+		}
+		return "", false
+	})
+	quarantined, leader := c.Hosts[follower], c.Hosts[1-follower]
+	leader.MustRunScript(t, "until $BIN ready --data-dir $T/data; do sleep 0.1; done")
+	leader.MustRunScript(t, "$BIN leave --force --mount $M "+harness.HostName(follower))
+	quarantined.WaitExit(limit)
+
+	address, _, _ := strings.Cut(leader.Status()["address"], ":")
+	quarantined.Start("--reset", "--join", address)
+	quarantined.MustRunScript(t, "test -e $M/job && $BIN run -w 60 $M/job true")
+}
