@@ -126,6 +126,16 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 	}
 }
 
+// A host's own name often resolves even while DNS is down.
+func TestInitRefusesIfTheOtherHostsDoNotResolve(t *testing.T) {
+	a := newGossipers(t).host("a")
+	a.config.Join = []string{a.config.Gossip, "malformed..name:7421"} // fails without a DNS query
+	a.start()
+	if err := storage.RequestInit(a.config.Dir); err == nil || !strings.Contains(err.Error(), "cannot be resolved") {
+		t.Errorf("RequestInit = %v, want an error that a name cannot be resolved", err)
+	}
+}
+
 func TestInitWithoutWaitingDaemon(t *testing.T) {
 	dir := t.TempDir()
 	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {

@@ -49,8 +49,9 @@ func (g *Gossip) CallerWithOtherKey() string {
 }
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
-// It returns an error if ctx is done first, or if a host accepts the connection but does not
-// respond. After an error, JoinError and Members may be missing a reachable host.
+// It returns an error if ctx is done first, if a host accepts the connection but does not respond,
+// or if a name does not resolve and no other host has responded. After an error, JoinError and
+// Members may be missing a reachable host.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -67,6 +68,9 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 }
 
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
+
+var errUnresolved = errors.New("a name in --join cannot be resolved (the daemon's log says which), and no other host of --join responds; " +
+	"try again when it resolves, or remove it from --join")
 
 // JoinCandidates returns the live hosts that could admit this host to a cluster. A host normally
 // qualifies only if it is in the same cluster as some host in Config.Join.
@@ -106,6 +110,9 @@ func (g *Gossip) keepJoined() {
 		strangers, joined, err := g.joinEach(missing)
 		g.noteJoinResponses(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
+		if err == nil && len(named) < len(g.config.Join) && !g.hasJoinResponse.Load() {
+			err = errUnresolved
+		}
 		ended <- err
 
 		if pause = min(2*pause, maxJoinPause); len(missing) == 0 {
@@ -257,7 +264,7 @@ func explainJoinError(address string, err error) (unjoinableHost, bool) {
 func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
 	for _, a := range addresses {
 		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
-		resolved, err := resolve(ctx, a)
+		resolved, err := Resolve(ctx, a)
 		cancel()
 		if err != nil {
 			g.ratelog.Warn("resolve "+a, "cannot resolve a join address", "address", a, "err", err)
@@ -296,8 +303,8 @@ func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	return missing
 }
 
-// resolve returns all IP addresses of HOST:PORT, each with the port.
-func resolve(ctx context.Context, address string) (all []string, err error) {
+// Resolve returns all IP addresses of HOST:PORT, each with the port.
+func Resolve(ctx context.Context, address string) (all []string, err error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
