@@ -57,7 +57,7 @@
 //	describe the cluster             status.go, host_list.go, majority_contact.go
 //	save a snapshot for a backup     operator_snapshot.go
 //	hand over during a reload        handover.go
-//	validate settings in advance     reload_check.go, join_check.go
+//	validate settings in advance     reload_check.go, join_check.go, reset_check.go
 //	error kinds                      errors.go
 //
 // Package storage keeps the log and snapshots on disk. Package replication carries entries to the

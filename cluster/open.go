@@ -51,6 +51,11 @@ func open(c Config) (_ *Node, err error) {
 			return nil, err
 		}
 	}
+	if !dir.IsNew() && c.Reset {
+		if err := c.checkReset(); err != nil {
+			return nil, err
+		}
+	}
 
 	listener, err := c.listen()
 	if err != nil {

@@ -1,0 +1,65 @@
+package cluster
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/cluster/storage"
+)
+
+func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
+	overwrite := func(name string) func(a, b *gossiper) {
+		return func(_, b *gossiper) {
+			must(b.all.t, os.WriteFile(filepath.Join(b.config.Dir, name), []byte("x"), 0o600))
+		}
+	}
+	for _, test := range []struct {
+		name      string
+		prepare   func(a, b *gossiper) // b is stopped
+		isRefused bool
+	}{
+		{"the other voter runs", func(_, _ *gossiper) {}, true},
+		{"the other voter is down", func(a, _ *gossiper) { a.stop() }, true},
+		{"the other voter has restarted", func(a, _ *gossiper) { a.stop(); a.start() }, true},
+		{"damaged", overwrite("lockfs.db"), false},
+		{"diverged", overwrite(storage.DivergedName), false},
+		{"for a cluster of its own", func(_, b *gossiper) { b.config.Join = nil }, false},
+		{"the other voter has a new cluster", func(a, _ *gossiper) {
+			a.stop()
+			a.config.Reset = true
+			a.start().ready()
+		}, false},
+		{"two other voters run", func(a, b *gossiper) {
+			b.start().ready()
+			a.all.host("c", a).start().ready()
+			a.are("a:voter b:voter c:voter")
+			b.stop()
+		}, false},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			simulateGossipers(t, func(t *testing.T, g *gossipers) {
+				a := g.host("a").start().ready()
+				b := g.host("b", a).start().ready()
+				b.are("a:voter b:voter")
+				time.Sleep(time.Second)
+				id := b.id()
+				b.stop()
+				test.prepare(a, b)
+
+				b.config.Reset = true
+				err := b.tryStart()
+				if errors.Is(err, ErrRefused) {
+					b.config.Reset = false
+					err = b.tryStart()
+				}
+				must(t, err)
+				if isRefused := b.id() == id; isRefused != test.isRefused {
+					t.Errorf("the host has kept its identity: %v, want %v", isRefused, test.isRefused)
+				}
+			})
+		})
+	}
+}
