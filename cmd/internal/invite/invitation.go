@@ -59,7 +59,7 @@ const pipeExample = "ssh HOST sudo lockfs invite | sudo lockfs join"
 // as a login banner, and may have been wrapped by a mail client. Errors never quote the text, which
 // contains the secret.
 func parseInvitation(text []byte) (v invitation, err error) {
-	compact := strings.Join(strings.Fields(string(input.FileText(text))), "")
+	compact := removeSpaces(text)
 	starts := invitationStart.FindAllStringSubmatch(compact, 2)
 	switch {
 	case len(starts) == 0:
@@ -87,6 +87,10 @@ func parseInvitation(text []byte) (v invitation, err error) {
 			v.Level, daemon.Version, v.Version)
 	}
 	return v, nil
+}
+
+func removeSpaces(text []byte) string {
+	return strings.Join(strings.Fields(string(input.FileText(text))), "")
 }
 
 func (v invitation) isComplete() bool {

@@ -1,7 +1,6 @@
 package invite
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -114,8 +113,7 @@ func readInvitation(cmd *cobra.Command, args []string) (v invitation, err error)
 
 	var text []byte
 	if file, isFile := in.(*os.File); isFile && term.IsTerminal(int(file.Fd())) {
-		fmt.Fprint(cmd.ErrOrStderr(), "Paste the invitation from lockfs invite: ")
-		text, err = bufio.NewReader(in).ReadBytes('\n')
+		text, err = readPasted(file, cmd.ErrOrStderr())
 	} else {
 		text, err = io.ReadAll(io.LimitReader(in, maxInput))
 	}
