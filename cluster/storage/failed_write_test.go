@@ -39,9 +39,15 @@ func newFailingDisk(t *testing.T) *failingDisk {
 
 func (d *failingDisk) open(t *testing.T, locked *LockedDirectory) {
 	d.operationsLeft.Store(healthy)
+	opened, err := Open(locked, d.options())
+	must(t, err)
+	d.Directory = opened
+}
+
+func (d *failingDisk) options() Options {
 	limits := DefaultLimits
 	limits.SegmentBytes = 64 << 10
-	opened, err := Open(locked, Options{
+	return Options{
 		Limits: limits, Logger: slog.New(slog.DiscardHandler), LibraryLogger: func(string) hclog.Logger { return hclog.NewNullLogger() },
 		Fault: func(op Operation) error {
 			if op.Kind != OpRead && d.operationsLeft.Add(-1) < 0 {
@@ -49,9 +55,7 @@ func (d *failingDisk) open(t *testing.T, locked *LockedDirectory) {
 			}
 			return nil
 		},
-	})
-	must(t, err)
-	d.Directory = opened
+	}
 }
 
 // restart opens the directory again on a healthy disk, without a clean shutdown.
@@ -184,4 +188,38 @@ func TestVoteThatCannotBeStoredIsNotCastAtAShutdown(t *testing.T) {
 		t.Errorf("the vote returned %v, want its goroutine to exit", err)
 	}()
 	<-exited
+}
+
+// The record of a clean shutdown makes the next start skip the repair of the log, and insist on the
+// recorded end. It must therefore never exist next to entries that it does not describe.
+func TestCleanStopIsRecordedOnlyForAnIntactLog(t *testing.T) {
+	d := newFailingDisk(t)
+	must(t, d.Log.StoreLogs(entries(1, 3, 10, 'a')))
+	d.Log.list.files.fault = func(op Operation) error {
+		if op.Kind == OpSync {
+			return syscall.EIO
+		}
+		return nil
+	}
+	if d.Log.StoreLogs(entries(4, 1, 10, 'b')) == nil {
+		t.Fatal("an append succeeded without a sync")
+	}
+	must(t, d.MarkStopped())
+	d.restart(t)
+
+	must(t, d.MarkStopped())
+	must(t, d.Close())
+	locked, err := Lock(d.Path, LockOptions{})
+	must(t, err)
+	options := d.options()
+	options.Fault = func(op Operation) error {
+		if op.Name == keyStopped {
+			return syscall.EIO
+		}
+		return nil
+	}
+	if _, err := Open(locked, options); err == nil {
+		t.Fatal("the log was opened although the record of the clean shutdown could not be removed")
+	}
+	d.open(t, locked)
 }

@@ -104,3 +104,18 @@ func TestDefaultGraceShrinksWithTheSession(t *testing.T) {
 		}
 	}
 }
+
+// A process on an overloaded machine wakes up late every time. If each delay earned it more time, it
+// would never notice that its daemon is not answering.
+func TestHolderThatIsAlwaysLateGivesUp(t *testing.T) {
+	for delay, wantWakeups := range map[time.Duration]int{200 * ms: 2, 5000 * ms: 4} {
+		c := newCountdown(Reading{PolledAt: 7000 * ms, Deadline: 9500 * ms, SessionTTL: sessionTTL}, Reading.DefaultGrace)
+		wakeups := 0
+		for wakeAt, isOver := c.nextPollAt, false; !isOver && wakeups < 100; wakeups++ {
+			wakeAt, _, isOver = c.advance(wakeAt + delay)
+		}
+		if wakeups != wantWakeups {
+			t.Errorf("a holder that is always %v late gives up at wakeup %d, want %d", delay, wakeups, wantWakeups)
+		}
+	}
+}

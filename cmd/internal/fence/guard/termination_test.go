@@ -207,3 +207,38 @@ func TestNewGuardStopsAnInheritedWatchdog(t *testing.T) {
 		t.Errorf("without a holder, the machine is reset at %v", at)
 	}
 }
+
+func TestHeirThatAppearsDuringAFenceCommandIsKilled(t *testing.T) {
+	r := newRig(t)
+	pipe := filepath.Join(t.TempDir(), "pipe")
+	fixture.Must(t, syscall.Mkfifo(pipe, 0o600))
+	heir := r.startProcess()
+	r.hold(Holder{Commands: []string{"cat " + pipe}})
+	r.call(Request{Kill: &Kill{ID: 1, Deadline: leaseEnd}})
+
+	command, err := os.OpenFile(pipe, os.O_WRONLY, 0) // blocks until the command runs
+	fixture.Must(t, err)
+	r.call(Request{Heirs: &Heirs{ID: 1, PIDs: []int{heir.Process.Pid}}})
+	fixture.Must(t, command.Close())
+	r.mustEnd(Termination{ID: 1, HasKilled: true})
+	if !wasKilled(heir) {
+		t.Error("the holder was reported as dead while its heir was alive")
+	}
+}
+
+// No device of either name exists, so every real check fails.
+func TestOnlyTheArmedWatchdogPassesUnchecked(t *testing.T) {
+	r := newRig(t)
+	passes := func(device string) bool { return r.call(Request{Check: &WatchdogCheck{Device: device}}).Refused == "" }
+	r.hold(Holder{Watchdog: &testWatchdog})
+	if !passes("model") || passes("other") {
+		t.Error("want the armed device to pass, and no other")
+	}
+	r.await("the armed watchdog is recorded", func() bool { return r.guard.dir.readReset(armedName) != nil })
+
+	r.call(Request{Forget: 1})
+	if passes("model") {
+		t.Error("the stopped device passed without a check")
+	}
+	r.await("the record is removed", func() bool { return r.guard.dir.readReset(armedName) == nil })
+}

@@ -1,0 +1,63 @@
+package permission
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/fixture"
+)
+
+func deadlockOf(waitsFor, blockedAt uint64) *state.DeadlockRecord {
+	report := func(ino uint64) *state.Report { return &state.Report{ReportKey: state.ReportKey{Ino: ino}} }
+	return &state.DeadlockRecord{Members: []state.DeadlockMember{{Wait: report(waitsFor), Blocker: report(blockedAt)}}}
+}
+
+// Each mode is given to a file and to its grandparent directory.
+func TestVisibilityAgreesWithTheModel(t *testing.T) {
+	host, _, stop, err := lockdtest.Start(lockd.Config{})
+	fixture.Must(t, err)
+	defer stop()
+	create := func(parent uint64, name string, isDir bool, perm uint32) uint64 {
+		op := &statepb.Make{Parent: parent, Name: []byte(name), Dir: isDir, Perm: perm, Uid: fileOwner, Gid: fileGroup}
+		result, err := host.Execute(nil, &statepb.Command{Op: &statepb.Command_Make{Make: op}})
+		fixture.Must(t, err)
+		return result.Ino
+	}
+
+	const removed = 1 << 30
+	for perm := range uint32(0o1000) {
+		top := create(state.Root, fmt.Sprint(perm), true, perm)
+		ino := create(create(top, "open", true, 0o777), "file", false, perm)
+		file := host.View().Node(ino)
+		isPublic := true
+		for _, user := range modelUsers {
+			expect := func(what string, got, want bool) {
+				if got != want {
+					t.Fatalf("%s for %+v with the mode %03o = %v, want %v", what, user, perm, got, want)
+				}
+			}
+			v := Visibility{Host: host, User: NewUser(user.uid, user.gid, user.groups)}
+			isVisible := strings.Contains(lettersOf(perm, user.class), "x")
+			isReadable := hasLetters(lettersOf(perm, user.class), "rx")
+			isPublic = isPublic && isReadable
+
+			expect("CanStat", v.CanStat(ino), isVisible)
+			expect("CanStat of a removed file", v.CanStat(removed), user.class == "root")
+			expect("CanRead", v.CanRead(file), isReadable)
+			expect("CanStatAll of a wait", v.CanStatAll(deadlockOf(ino, state.Root)), isVisible)
+			expect("CanStatAll of a blocker", v.CanStatAll(deadlockOf(state.Root, ino)), isVisible)
+			found, _ := v.Resolve(fmt.Sprintf("/%d/open/file", perm))
+			expect("Resolve", found != nil, isVisible)
+			_, isHidden := v.Resolve(fmt.Sprintf("/%d/missing/file", perm))
+			expect("Resolve hides a missing file", isHidden, !isVisible)
+		}
+		if got := (&Checker{Host: host}).PublicVisibility().CanRead(file); got != isPublic {
+			t.Fatalf("everybody can read with the mode %03o = %v, want %v", perm, got, isPublic)
+		}
+	}
+}
