@@ -71,7 +71,9 @@ func unknownTopicError(root *cobra.Command, word string) error {
 	for _, page := range manual.SearchHeadings(word) {
 		topics = append(topics, page.Topic)
 	}
-	if len(topics) > 0 {
+	if meansStop(word) {
+		advice = stopAdvice
+	} else if len(topics) > 0 {
 		advice = "this word appears in a heading of " + helpCalls(topics)
 	} else if similar := suggestTopic(root, word); similar != "" {
 		advice = "did you mean " + similar + "?"

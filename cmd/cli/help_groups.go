@@ -31,6 +31,20 @@ var commandsByTask = map[string][]helpGroup[string]{
 
 // flagsByTask groups a command's flags, with the common ones first.
 var flagsByTask = map[string][]helpGroup[string]{
+	"lockfs mount": {
+		{"Set up this host", []string{"config", "data-dir", "name", "mkdir"}},
+		{"Form a cluster", []string{"bind", "join", "secret-file", "advertise", "gossip", "cluster-id"}},
+		{"Choose the voters", []string{"voters", "vote", "zone", "witness", "transient", "spares", "relay-fanout"}},
+		{"Alternatives to a secret", []string{"tls-ca", "tls-cert", "tls-key", "gossip-key-file", "insecure"}},
+		{"Timeouts", []string{"session-ttl", "op-timeout", "drain", "deadlock-wait"}},
+		{"Monitor the daemon", []string{"http", "log-format", "log-level"}},
+		{"Mount options", []string{"read-only", "squash-root", "squash-all", "linearizable"}},
+		{"Fence holders", []string{"fence-cgroup", "fence-command", "watchdog"}},
+		{"Limits", []string{"max-name", "max-depth", "max-value", "max-nodes", "max-bytes", "max-locks", "max-waiters", "max-client-memory"}},
+		{"Limits per user", []string{"max-user-nodes", "max-user-bytes", "max-user-locks", "max-user-waiters", "max-user-client-memory"}},
+		{"Replace a daemon or a host", []string{"take-over", "instance", "moved", "reset"}},
+		{"Other flags", []string{"help"}},
+	},
 	"lockfs run": {
 		{"Choose the lock", []string{"shared", "exclusive", "mode", "slots", "reentrant", "unlock"}},
 		{"Wait for it", []string{"nonblock", "wait", "conflict-exit-code", "quiet", "verbose"}},

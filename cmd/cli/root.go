@@ -105,6 +105,10 @@ One host needs nothing but a running daemon. To add hosts, see lockfs help clust
 				return nil
 			}
 			e := &exit.Error{Op: args[0], What: "no such command", Do: "see lockfs --help", Code: exit.Usage}
+			if meansStop(args[0]) {
+				e.Do = stopAdvice
+				return e
+			}
 			suggestion := suggestCommand(cmd, args[0])
 			if page, ok := manual.Find(args[0]); ok && page.Topic == args[0] {
 				e.Do = "see lockfs help " + page.Topic

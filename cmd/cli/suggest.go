@@ -2,6 +2,7 @@ package cli
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,6 +19,13 @@ var synonyms = map[string]string{
 	"member": "hosts", "members": "hosts", "nodes": "hosts", "peers": "hosts",
 	"lock": "run", "exec": "run", "unlock": "revoke",
 	"daemon": "mount", "serve": "mount", "start": "mount",
+}
+
+// stopAdvice answers the words with which people try to stop a daemon. No command does that.
+const stopAdvice = "to stop the daemon, run systemctl stop lockfs, press Ctrl-C in its terminal, or run umount MOUNTPOINT"
+
+func meansStop(word string) bool {
+	return slices.Contains([]string{"stop", "shutdown", "umount", "unmount"}, strings.ToLower(word))
 }
 
 // suggestCommand returns the subcommands that the user may have meant by a mistyped word, joined by

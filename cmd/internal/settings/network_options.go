@@ -62,7 +62,7 @@ func (n *Network) registerNetwork(f *pflag.FlagSet) {
 		"let the cluster remove this host once it has been gone for 10 minutes or a new host takes its name; implies --vote never")
 	f.StringVar(&n.Zone, "zone", "", "place this host in the zone `NAME`, such as a rack or building; voters are spread across zones")
 	f.StringVar(&n.SecretFile, "secret-file", "",
-		"admit only hosts that have the secret in `FILE` (see lockfs keygen); replaces the next four flags")
+		"admit only hosts that have the secret in `FILE` (see lockfs keygen); replaces certificates and --gossip-key-file")
 	f.StringVar(&n.TLS.CA, "tls-ca", "", "read the cluster's CA certificate from `FILE`; lockfs cert creates this and the next two files")
 	f.StringVar(&n.TLS.Cert, "tls-cert", "", "read this host's certificate from `FILE`")
 	f.StringVar(&n.TLS.Key, "tls-key", "", "read the private key for --tls-cert from `FILE`")
