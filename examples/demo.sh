@@ -158,6 +158,26 @@ A 'lockfs notices 9 -w 30' && shows "blocking mode=EX wanted=PR" && shows "path=
 A 'exec 9>&-'
 goes_on B && shows "B reads"
 
+title "Hierarchy: a lock on a directory covers the files in it"
+A 'exec 9<../db@ex' && status 0
+B 'flock -n -s orders true; echo "flock exits $?"' && shows "flock exits 1"
+starts B 'flock -s orders echo "B has the lock"'
+waits B
+A 'exec 9<&-'
+goes_on B && shows "B has the lock"
+
+title "Deadlock: A and B each wait for the other's lock, so the newer request fails"
+A 'exec 9<>orders' && status 0
+B 'exec 9<>invoices' && status 0
+starts A 'flock invoices echo "A has both locks"'
+waits A
+B 'lockfs notices 9 -w 30' && shows blocking
+B 'flock orders true' && status 65
+B 'lockfs deadlocks' && shows /db/orders && shows /db/invoices
+B 'exec 9>&-'
+goes_on A && shows "A has both locks"
+A 'exec 9>&-'
+
 title "Kill a holder: its lock is released immediately, and the value is marked invalid in case a write was incomplete"
 new_shell D a
 D 'cd db; exec 9<>orders; echo "my pid is $$"'
