@@ -85,7 +85,7 @@ func open(c Config) (_ *Node, err error) {
 			return nil, err
 		}
 		if c.memberOf == "" && !c.awaitsCluster() {
-			c.Logger.Info("created a single-host cluster; it shares no locks with other hosts until lockfs invite or lockfs join")
+			c.Logger.Info("created a single-host cluster; to share locks with other hosts, see lockfs help cluster")
 		}
 	}
 	return openNode(c, dir, listener, g)
