@@ -58,7 +58,7 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 	case !wanted: // best effort: not every user can record the setting
 		f.setEphemeral(h, n, "0")
 		return fuse.OK
-	case isDecided:
+	case isDecided || f.hasFilesOfOthers(v, dir):
 		return fuse.Status(syscall.ENOTEMPTY)
 	case f.options.Restrictions.ReadOnly:
 		return readOnlyStatus
@@ -67,12 +67,33 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 }
 
 // hasFilesToKeep reports whether a directory contains anything but files that have only ever been
-// locked, as by a hold that came before the application's first start.
+// locked.
 func (f *FS) hasFilesToKeep(v *state.View, dir uint64) bool {
 	for _, n := range v.Entries(dir, "") {
 		isPlainFile := !n.Dir && !n.Symlink && len(n.Links) == 0 && !v.HasSlots(n)
 		hasData := n.Generation != 0 || len(n.Xattrs) > 0
 		if !isPlainFile || hasData || f.openNodes.HasWriter(n.Ino) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasFilesOfOthers reports whether another program may rely on a file in the directory. Even an
+// empty file can be a marker, or a lock file that a service keeps open on another host. The one
+// exception is the file of a hold, which may pause a key before the application's first start.
+func (f *FS) hasFilesOfOthers(v *state.View, dir uint64) bool {
+	for _, n := range v.Entries(dir, "") {
+		if !hasHold(v, n.Ino) || f.openNodes.IsOpen(n.Ino) {
+			return true
+		}
+	}
+	return false
+}
+
+func hasHold(v *state.View, ino uint64) bool {
+	for lock := range v.PersistentLocks(ino) {
+		if lock.IsHold() {
 			return true
 		}
 	}

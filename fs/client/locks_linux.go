@@ -41,7 +41,7 @@ type keyDirectory struct {
 // ErrDisconnected if the cluster has no quorum. The result does not need to be closed.
 //
 // By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
-// if a non-ephemeral directory contains values or is set up to keep them. With KeepValues, the
+// if a non-ephemeral directory contains files or is set up to keep values. With KeepValues, the
 // directory must not be ephemeral. With Lazy, requests report these errors instead.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
@@ -99,6 +99,9 @@ func (d *keyDirectory) explain(err error) error {
 		if info, statErr := entry.Info(); statErr == nil && (info.IsDir() || info.Size() > 0) {
 			return fmt.Errorf("%w (found %s)", err, entry.Name())
 		}
+	}
+	if len(entries) > 0 {
+		return fmt.Errorf("%w (found %s)", err, entries[0].Name())
 	}
 	return err
 }

@@ -165,10 +165,12 @@ class Directory {
 /** @param {string} directory */
 function findFileToKeep(directory) {
 	try {
-		return fs.readdirSync(directory).find((name) => {
+		const names = fs.readdirSync(directory);
+		const withContents = names.find((name) => {
 			const stats = fs.lstatSync(`${directory}/${name}`);
 			return stats.isDirectory() || stats.size > 0;
 		});
+		return withContents ?? names[0];
 	} catch {
 		return undefined; // The error is also useful without an example.
 	}

@@ -50,9 +50,8 @@ class MountedDirectory:
         explained = translate(error, self.path, DIRECTORY_ERRORS)
         if error.errno == errno.ENOTEMPTY:
             with suppress(OSError), os.scandir(self.path) as entries:
-                for entry in entries:
-                    if entry.is_dir() or entry.stat().st_size > 0:
-                        return type(explained)(f"{explained} (found {entry.name})")
+                if example := max(entries, key=_has_contents, default=None):
+                    return type(explained)(f"{explained} (found {example.name})")
         return explained
 
     def open(self, path: str, options: Options, listener: Listener) -> MountedFile:
@@ -237,6 +236,10 @@ def _make_directory(path: str) -> None:
         mode = stat.S_IMODE(os.stat(parent).st_mode)
         if mode & stat.S_ISGID and not mode & stat.S_ISVTX:
             os.chmod(path, mode)
+
+
+def _has_contents(entry: os.DirEntry[str]) -> bool:
+    return entry.is_dir() or entry.stat().st_size > 0
 
 
 def _existing_ancestor(path: str) -> str:

@@ -65,8 +65,8 @@ func TestLockFileStaysPrivateOutsideADirectoryOfKeys(t *testing.T) {
 func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
 	t.Parallel()
 	shell := harness.Start(t, "lock").Shell(t)
-	for _, fill := range []string{"echo 5 >b", "mkdir b", "setfattr -n user.note -v x a", "exec 9>b"} {
-		shell.MustRun("cd $(mktemp -d -p $M); $BIN run a true; " + fill)
+	for _, fill := range []string{"echo 5 >b", "mkdir b", "setfattr -n user.note -v x a", "exec 9>b", "touch b", "flock b true", "exec 9<a"} {
+		shell.MustRun("cd $(mktemp -d -p $M); $BIN hold -q a; " + fill)
 		mustFailWith(t, shell, "cat .lock@nl,async,ephemeral=1 2>&1", "not empty")
 	}
 	shell.MustRun("exec 9>&-; cd /")
@@ -91,9 +91,11 @@ func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 	shell := startSharedMachine(t)
 	shell.MustRun("mkdir $M/roots; install -d -o 1000 $M/kept $M/used; flock $M/used/a true")
 	shell.MustRun("echo 5 >$M/used/total; echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
+	shell.MustRun("install -d -o 1000 $M/service; touch $M/service/worker.lock")
 	for _, l := range languages(t) {
 		lock := asMember(1000) + l.client + " lock "
 		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "(found total)")
+		mustFailWith(t, shell, lock+"$M/service a 600 / /", "files to keep", "(found worker.lock)")
 		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots", "write the directory")
 		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain", "the key's file")
 		shell.MustRun(lock + "$M/kept shared 600 / /")
