@@ -79,6 +79,7 @@ func (h *handle) FeedStatus() feed.Status {
 	grant := feed.Status{Outcome: feed.Granted, Token: h.lock.Token()}
 	if n := h.currentNode(); n != nil {
 		grant.ValueSize = len(h.fs.rules.shownValue(n.Value, n.Invalid))
+		grant.IsValid = !n.Invalid
 	}
 
 	// Check for a loss last, so that the token and the size were read under the lock.

@@ -66,7 +66,7 @@ func TestFeedReportsEachOutcome(t *testing.T) {
 	nextToken := r.lock.handles.get(holder).(*handle).lock.Token() + 1
 	r.openAliasAs(0, "a@ex,async,nodlckwt,feed=1,tag=2", 0)
 	r.release(r.lock, holder)
-	r.wantFeedLines(fh, fmt.Sprintf("granted tag=2 token=%d size=5", nextToken))
+	r.wantFeedLines(fh, fmt.Sprintf("granted tag=2 token=%d size=5 valid=1", nextToken))
 
 	r.clockAhead.Add(int64(time.Hour))
 	r.wantFeedLines(fh, "lost tag=2")

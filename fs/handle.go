@@ -61,6 +61,7 @@ const (
 	openedSync     handleFlags = 1 << iota // with O_SYNC
 	openedEmpty                            // like a marker file; see empty_markers.go
 	grantIsSettled                         // see settleRead
+	writesReplace                          // a write at offset 0 starts a new value
 )
 
 // handleFlagsOf returns the flags that follow from the open(2) flags alone.

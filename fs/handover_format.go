@@ -81,6 +81,7 @@ type AliasHandover struct {
 	Grace     time.Duration
 	FeedID    uint64
 	Tag       uint64
+	Replace   bool
 }
 
 // ControlNodeHandover describes a node below .lockfs in a handover. The new daemon needs it because
@@ -126,6 +127,7 @@ type HandleHandover struct {
 	ReadTo      uint64
 
 	InvalidatesAtClose bool
+	WritesReplace      bool
 
 	// BorrowedToken identifies the lock that a handle of name@pw,held can still write under. Such a
 	// handle always has Lock.Lost set, so that version 0.7 fails its writes.

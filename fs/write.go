@@ -69,6 +69,10 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 	d := &h.ensureWork().writeBuffer
 	d.Start(n.Value, n.Generation)
 	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
+	if h.flags&writesReplace != 0 && off == 0 && !atEnd {
+		_ = d.Resize(0, limit) // Write repeats the error
+		h.refreshSize()
+	}
 	errno := d.Write(data, off, atEnd, limit)
 	if err := h.fs.host.CheckSpace(in.Uid, n, d.Len()); errno == 0 && err != nil {
 		errno = d.Fail(commitErrno(err)) // fail early, because shells ignore errors from close

@@ -22,6 +22,7 @@ type Alias struct {
 	Mode      queue.Mode    // set only if Kind is Lock
 	Create    bool          // the open creates the file if it is missing
 	Held      bool          // the open writes under the caller's existing lock instead of taking one
+	Replace   bool          // a write at offset 0 starts a new value
 	Ephemeral Setting       // opening sets or clears the directory's ephemeral attribute
 	Flags     ioc.Flags     // see flagOptions
 	Wait      time.Duration // lock timeout; 0 waits forever, negative is a try-lock
@@ -157,6 +158,8 @@ func (a *Alias) parseOption(option string) bool {
 		a.Ephemeral = On
 	case option == "create" && !a.Create:
 		a.Create = true
+	case option == "replace" && !a.Replace:
+		a.Replace = true
 	case flagOptions[option]&^a.Flags != 0:
 		a.Flags |= flagOptions[option]
 	default:

@@ -22,6 +22,7 @@ type Status struct {
 	Outcome   Outcome
 	Token     uint64        // if Granted
 	ValueSize int           // if Granted
+	IsValid   bool          // if Granted: the value is not marked invalid
 	Errno     syscall.Errno // if Failed
 }
 
@@ -85,7 +86,11 @@ func (m *Member) Export() (feedID, tag uint64) {
 func (m *Member) appendLine(text []byte) []byte {
 	switch s := m.request.FeedStatus(); s.Outcome {
 	case Granted:
-		return fmt.Appendf(text, "granted tag=%d token=%d size=%d\n", m.tag, s.Token, s.ValueSize)
+		valid := 0
+		if s.IsValid {
+			valid = 1
+		}
+		return fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d\n", m.tag, s.Token, s.ValueSize, valid)
 	case Failed:
 		return fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
 	case Lost:

@@ -123,3 +123,17 @@ func TestTryLockWithAFeedDoesNotWaitInOpen(t *testing.T) {
 	shell.MustRun(fmt.Sprintf("grep -qx 'failed tag=1 errno=%d' <&8", int(syscall.EAGAIN)))
 	c.Hosts[1].Continue()
 }
+
+// TestWriteWithReplaceStartsANewValue closes the descriptor right after a write, as happens when a
+// Worker is terminated during setValue.
+func TestWriteWithReplaceStartsANewValue(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	shell := d.Shell(t)
+	shell.MustRun("echo 1000000 >$M/a; exec 9<>$M/a@ex,replace")
+	d.TakeOver()
+	shell.MustRun("{ printf 2; printf 5; } >&9; exec 9>&-")
+	if got := shell.MustRun("cat $M/a; stat -c :%s $M/a"); got != "25:2\n" {
+		t.Errorf("value and size = %q, want 25:2", got)
+	}
+}
