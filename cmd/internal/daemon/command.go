@@ -70,6 +70,9 @@ defaults shown are for a new cluster.`,
 			if err := o.Load(cmd.Flags(), args); err != nil {
 				return err
 			}
+			if o.Instance != "" { // in a container
+				lowerOOMScore()
+			}
 			return serve(o, launcher, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}

@@ -22,6 +22,7 @@
 //	inherited_files.go       inherited descriptors that the daemon must close
 //	warnings.go              warnings about unprotected mount points and a full tree
 //	mount_propagation.go     whether programs outside a container see its mounts
+//	oom_score.go             keeping the OOM killer away from a daemon in a container
 //	fence.go                 fenced locks, and `lockfs watchdog`
 //	witness.go               a daemon without mounts
 //	systemd.go               notifications to the service manager

@@ -1,3 +1,6 @@
+# For a parent chart, as in `condition: lockfs.enabled`. This chart itself ignores it.
+enabled: true
+
 image:
   repository: lockfs
   tag: "" # default: the chart's appVersion; 0.8 or later
@@ -33,12 +36,14 @@ voters:
     className: "" # default: the cluster's; its volumes must be able to move to another node
     size: 8Gi
   separateNodes: true # turn this off only to try lockfs on fewer nodes than voters
+  updateStrategy: RollingUpdate # with OnDelete, a voter is updated only when you delete its pod
   settings: {}
   resources:
     requests:
       cpu: 100m
       memory: 128Mi
-  priorityClassName: ""
+  podAnnotations: {}
+  priorityClassName: lockfs # the chart creates this class, which never preempts other pods
   nodeSelector:
     kubernetes.io/os: linux
   nodeAffinity: {}
@@ -52,7 +57,8 @@ agents:
     requests:
       cpu: 100m
       memory: 128Mi
-  priorityClassName: system-node-critical
+  podAnnotations: {}
+  priorityClassName: lockfs # system-node-critical makes room on a full node, by evicting other pods
   nodeSelector:
     kubernetes.io/os: linux
   nodeAffinity: {}

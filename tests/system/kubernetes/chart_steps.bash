@@ -6,7 +6,8 @@ journal=$dir/shared/journal/workers
 
 run_chart() {
 	step nodes add_three_nodes
-	run_steps helm_install examples monitor failed_job journal helm_upgrade helm_rollback bad_values rotation \
+	run_steps helm_install examples monitor failed_job journal helm_upgrade helm_rollback bad_values \
+		eviction voter_down full_node new_namespace rotation \
 		replace_nodes lost_volume agent_crash dead_node restore reinstall lost_quorum uninstall new_cluster
 }
 
@@ -160,6 +161,84 @@ apply_and_undo_typo() {
 	await_healthy
 }
 
+agent_on() { in_lockfs get pods --selector app.kubernetes.io/component=agent --field-selector "spec.nodeName=$1" --output name; }
+has_one_agent() { [ "$(agent_on "$1" | wc -l)" = 1 ]; }
+
+test_eviction() { holding_on node1 evict_agent node1; }
+
+evict_agent() {
+	local pod
+	await has_one_agent "$1"
+	pod=$(agent_on "$1")
+	kubectl create --raw "/api/v1/namespaces/lockfs/pods/${pod#pod/}/eviction" -f - <<-END
+		{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "${pod#pod/}"}}
+	END
+	in_lockfs wait --for=delete --timeout=5m "$pod"
+	await_healthy
+}
+
+test_voter_down() { holding_on 'node1 node2 node3' change_while_voter_is_down; }
+
+# change_while_voter_is_down tries each way to start a rollout, and then repairs the voter with new
+# values, which tolerate its node's taint.
+change_while_voter_is_down() {
+	local node
+	node=$(node_of lockfs lockfs-voter-0)
+	kubectl taint node "$node" broken:NoSchedule
+	in_lockfs delete pod lockfs-voter-0
+	in_lockfs wait --for=jsonpath='{.status.readyReplicas}'=2 --timeout=5m statefulset/lockfs-voter
+
+	prints 'voter is down' helm_upgrade --set image.tag=next
+	prints 'voter is down' in_lockfs rollout restart statefulset
+	prints 'voter is down' helm rollback lockfs 2
+	await_progress
+
+	helm_upgrade --set voters.updateStrategy=OnDelete --set-json 'voters.tolerations=[{"key": "broken"}]'
+	in_lockfs delete pod lockfs-voter-0
+	in_lockfs wait --for=jsonpath='{.status.readyReplicas}'=3 --timeout=5m statefulset/lockfs-voter
+	kubectl taint node "$node" broken-
+	helm_upgrade
+	await_healthy
+}
+
+test_full_node() { holding_on node1 restart_agents_on_full_node node1; }
+
+# restart_agents_on_full_node leaves 50m of the node's CPU free, which is too little for a second agent.
+restart_agents_on_full_node() {
+	local cores
+	await has_one_agent "$1"
+	cores=$(kubectl get node "$1" --output jsonpath='{.status.allocatable.cpu}')
+	kubectl create -f - <<-END
+		apiVersion: v1
+		kind: Pod
+		metadata: {name: filler}
+		spec:
+		  nodeSelector: {kubernetes.io/hostname: $1}
+		  terminationGracePeriodSeconds: 1
+		  containers: [{name: filler, image: "busybox:1.37", resources: {requests: {cpu: $((cores * 1000 - 250))m}}}]
+	END
+	kubectl wait --for=condition=Ready --timeout=5m pod/filler
+	in_lockfs rollout restart daemonset
+	await prints 'preemptionPolicy=Never' in_lockfs get pods --output jsonpath='{..conditions[*].message}'
+	kubectl delete pod/filler # fails if it was preempted
+	await_healthy
+}
+
+test_new_namespace() {
+	local values=(--set namespaces.preview.user=1000)
+	kubectl create namespace preview
+	helm_upgrade "${values[@]}"
+	await prints Bound kubectl -n preview get pvc/locks
+	kubectl delete namespace preview
+	kubectl create namespace preview
+	await prints Released kubectl get pv/lockfs-preview
+	prints 'kubectl delete pv lockfs-preview' helm_upgrade "${values[@]}"
+	kubectl delete pv lockfs-preview
+	helm_upgrade "${values[@]}"
+	await prints Bound kubectl -n preview get pvc/locks
+	helm_upgrade
+}
+
 test_rotation() { holding_on 'node1 node2 node3' replaces_all_daemons follow 'Rotate the secret'; }
 
 remove_node() {
@@ -224,12 +303,14 @@ test_dead_node() {
 next_token() { in_worker lockfs run $shop/value printenv LOCKFS_TOKEN; }
 
 test_restore() {
-	local token
+	local token revision
+	revision=$(helm status lockfs | sed -n 's/^REVISION: //p')
 	follow 'Back up'
 	in_worker sh -c "echo later >$shop/value"
 	token=$(next_token)
 	follow Restore
 	await_healthy
+	prints 'do not roll back across a restore' helm rollback lockfs "$revision"
 	[ "$(in_worker cat $shop/value)" = kept ]
 	[ "$(next_token)" -gt "$token" ]
 	await_progress

@@ -35,6 +35,11 @@ renders '"--linearizable=false"' --set settings.linearizable=true,agents.setting
 renders --squash-root --set squashRoot=true
 renders 'release: prometheus' --set podMonitor.enabled=true,podMonitor.labels.release=prometheus
 renders 'name: lockfs-restore' --set restoring=true,generation=2
+renders 'replicas: 0' --set restoring=true,generation=2
+renders 'enable-ds-eviction":"false","team":"shop"' --set enabled=true,agents.podAnnotations.team=shop
+renders '{"team":"shop"}' --set voters.podAnnotations.team=shop
+renders 'kind: ResourceQuota' --set agents.priorityClassName=system-node-critical
+renders 'kind: ValidatingAdmissionPolicy' --kube-version 1.30.1-gke.1
 
 refuses squashroot --set squashroot=true
 refuses replicas --set voters.replicas=2

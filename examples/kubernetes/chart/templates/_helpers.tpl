@@ -108,17 +108,9 @@ capabilities:
   drop: [ALL]
 {{- end }}
 
-{{/*
-Refuses changes that would strand the running voters. Tools that render the chart without access to
-the cluster skip this check.
-*/}}
-{{- define "lockfs.checkUpgrade" -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace "lockfs-voter" }}
-{{- range $name, $wanted := dict "generation" .Values.generation "voters.replicas" .Values.voters.replicas }}
-  {{- $current := dig "metadata" "annotations" (print "lockfs/" $name) $wanted $running | int64 }}
-  {{- if ne $current (int64 $wanted) }}
-    {{- fail (printf "only a restore can change %s from %d to %d; set it to %d in your values"
-      $name $current (int64 $wanted) $current) }}
-  {{- end }}
-{{- end }}
+{{/* The annotations of the StatefulSet and the DaemonSet, for upgrade_checks.yaml. */}}
+{{- define "lockfs.checkedValues" -}}
+lockfs/generation: {{ int64 .Values.generation | quote }}
+lockfs/voters.replicas: {{ quote .Values.voters.replicas }}
+lockfs/restoring: {{ quote .Values.restoring }}
 {{- end }}

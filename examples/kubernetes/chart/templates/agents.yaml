@@ -1,4 +1,8 @@
-{{- if not .Values.restoring }}
+{{- $placement := .Values.agents }}
+{{- if .Values.restoring }}
+  {{- /* No node has this label. Omitting the DaemonSet would not stop it under tools that do not prune. */}}
+  {{- $placement = set (deepCopy $placement) "nodeSelector" (dict "lockfs/restoring" "true") }}
+{{- end }}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
@@ -6,6 +10,8 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels:
     {{- include "lockfs.labels" "agent" | nindent 4 }}
+  annotations:
+    {{- include "lockfs.checkedValues" . | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -19,13 +25,16 @@ spec:
     metadata:
       labels:
         {{- include "lockfs.labels" "agent" | nindent 8 }}
+      {{- /* The Cluster Autoscaler would evict the agent together with the pods that still need it. */}}
+      {{- $annotations := dict "cluster-autoscaler.kubernetes.io/enable-ds-eviction" "false" }}
+      annotations: {{ mergeOverwrite $annotations (.Values.agents.podAnnotations | default dict) | toJson }}
     spec:
       {{- include "lockfs.pod" . | nindent 6 }}
-      {{- include "lockfs.placement" .Values.agents | nindent 6 }}
+      {{- include "lockfs.placement" $placement | nindent 6 }}
       hostPID: true # lets the daemon see processes in all pods, and hand over to the next pod
       hostNetwork: true
       dnsPolicy: ClusterFirstWithHostNet
-      terminationGracePeriodSeconds: {{ add .Values.agents.drainSeconds 30 }}
+      terminationGracePeriodSeconds: {{ add .Values.agents.drainSeconds 50 }} # includes preStop
       containers:
         - name: lockfs
           {{- include "lockfs.image" . | nindent 10 }}
@@ -61,6 +70,12 @@ spec:
             exec:
               command: [lockfs, ready]
             timeoutSeconds: 5
+          {{- if semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version }}
+          lifecycle:
+            preStop: # an evicted or deleted pod is replaced at once, and hands over in this time
+              sleep:
+                seconds: 20
+          {{- end }}
           livenessProbe:
             {{- include "lockfs.livenessProbe" . | nindent 12 }}
           resources: {{ toJson .Values.agents.resources }}
@@ -96,4 +111,3 @@ spec:
           secret:
             secretName: {{ quote .Values.secretName }}
             defaultMode: 0400
-{{- end }}

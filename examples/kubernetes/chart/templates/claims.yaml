@@ -1,4 +1,9 @@
 {{- range $namespace, $_ := .Values.namespaces }}
+{{- $volume := print "lockfs-" $namespace }}
+{{- if eq (lookup "v1" "PersistentVolume" "" $volume | dig "status" "phase" "") "Released" }}
+  {{- fail (printf "the claim in the namespace %s was deleted, and a new one cannot bind to its volume; run kubectl delete pv %s, which deletes no data, and try again"
+    $namespace $volume) }}
+{{- end }}
 ---
 # Pods reach their node's mount through a claim, because the baseline and restricted Pod Security
 # levels forbid hostPath volumes.

@@ -1,5 +1,3 @@
-{{- if not .Values.restoring }}
-{{- include "lockfs.checkUpgrade" . }}
 # All daemons find the cluster through this name, which resolves to every voter.
 apiVersion: v1
 kind: Service
@@ -38,11 +36,19 @@ metadata:
   labels:
     {{- include "lockfs.labels" "voter" | nindent 4 }}
   annotations:
-    lockfs/generation: {{ int64 .Values.generation | quote }}
-    lockfs/voters.replicas: {{ quote .Values.voters.replicas }}
+    {{- include "lockfs.checkedValues" . | nindent 4 }}
 spec:
   serviceName: lockfs-voter
-  replicas: {{ .Values.voters.replicas }}
+  replicas: {{ ternary 0 .Values.voters.replicas .Values.restoring }}
+  updateStrategy:
+    {{- if eq (toString .Values.voters.updateStrategy) "OnDelete" }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    rollingUpdate:
+      partition: 0
+    {{- end }}
   podManagementPolicy: Parallel # no voter is ready until a majority is running
   selector:
     matchLabels:
@@ -51,6 +57,9 @@ spec:
     metadata:
       labels:
         {{- include "lockfs.labels" "voter" | nindent 8 }}
+      {{- with .Values.voters.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "lockfs.pod" . | nindent 6 }}
       {{- include "lockfs.placement" .Values.voters | nindent 6 }}
@@ -107,4 +116,3 @@ spec:
         resources:
           requests:
             storage: {{ .Values.voters.storage.size }}
-{{- end }}

@@ -1,0 +1,34 @@
+{{- $classes := list .Values.voters.priorityClassName .Values.agents.priorityClassName }}
+{{- if and (has "lockfs" $classes) (.Capabilities.APIVersions.Has "scheduling.k8s.io/v1") }}
+---
+# An upgrade briefly runs two agents on each node. With a class that preempts, the second one would
+# evict lock holders from a full node.
+apiVersion: scheduling.k8s.io/v1
+kind: PriorityClass
+metadata:
+  name: lockfs
+  labels:
+    {{- include "lockfs.labels" "priority" | nindent 4 }}
+description: lockfs daemons are scheduled first and evicted last, but never preempt other pods.
+value: 1000000000
+preemptionPolicy: Never
+{{- end }}
+{{- if or (has "system-node-critical" $classes) (has "system-cluster-critical" $classes) }}
+---
+# GKE admits pods of these classes only to namespaces that have a quota for them.
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: lockfs
+  namespace: {{ quote .Release.Namespace }}
+  labels:
+    {{- include "lockfs.labels" "priority" | nindent 4 }}
+spec:
+  hard:
+    pods: 100k
+  scopeSelector:
+    matchExpressions:
+      - scopeName: PriorityClass
+        operator: In
+        values: [system-node-critical, system-cluster-critical]
+{{- end }}
