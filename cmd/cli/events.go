@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,7 +14,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/run"
-	"github.com/lockfs/lockfs/fs/client"
 )
 
 func eventsCommand() *cobra.Command {
@@ -30,6 +30,7 @@ func eventsCommand() *cobra.Command {
 below it, and without PATH it covers the whole tree and the hosts. It exits after one notice, or
 after COUNT with -n; with -f it keeps running. Notices about locks on other hosts arrive in log
 order, beginning shortly after events starts. Notices for files that you cannot stat are omitted.
+If a file is removed or replaced, events continues with the next file of that name.
 
 The event types are granted, blocking, converted, released, deadlock, lost, value, invalid, created,
 removed, renamed, jeopardy, safe, leader, host-joined, host-left and overflow. "overflow n=N" means
@@ -86,10 +87,13 @@ line with a count, n. Byte-range locks are not recorded.`,
 		}
 		timer := time.AfterFunc(limit, cancel)
 
-		for event, err := range client.Watch(ctx, m.PathInMount(path)) {
+		for event, err := range watchName(ctx, m.PathInMount(path), path) {
 			switch {
 			case errors.Is(err, context.Canceled):
 				return exit.Status(exit.Busy)
+			case errors.Is(err, syscall.ESTALE):
+				return &exit.Error{Op: "events", Path: m.PathInMount(path), What: "the directory has been removed",
+					Do: "watch the directory above it instead", Code: exit.NoInput, Err: err}
 			case err != nil:
 				return exit.Of("events", m.PathInMount(path), err)
 			case *asJSON:

@@ -1,6 +1,7 @@
 package virtualfile
 
 import (
+	"sync/atomic"
 	"syscall"
 
 	"github.com/lockfs/lockfs/fs/internal/await"
@@ -26,6 +27,7 @@ type NoticeStream struct {
 	subscription *notice.Subscription
 	isBlocking   bool // opened without O_NONBLOCK
 	waiters      conn.PollWaiters
+	hasEnded     atomic.Bool // the resource has been removed
 
 	turn await.Turnstile // serializes reads; guards rest
 	rest []byte          // the unread remainder of the last line
@@ -43,7 +45,16 @@ func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *Notic
 	s := &NoticeStream{source: n, ino: ino, reader: n.Permissions.VisibilityOf(c).User, isBlocking: flags&syscall.O_NONBLOCK == 0}
 	s.subscription = n.Host.Subscribe(s.filter())
 	n.Host.AwaitWatches(c)
+	s.checkForEnd()
 	return s
+}
+
+// checkForEnd ends the stream if its resource has no name left. The state changes before the notice
+// about that is queued, so checking on every read could cut that notice off.
+func (s *NoticeStream) checkForEnd() {
+	if n := s.source.Host.View().Node(s.ino); s.ino != 0 && (n == nil || n.IsUnlinked()) {
+		s.hasEnded.Store(true)
+	}
 }
 
 // filter returns the filter for the stream's subscription, which passes only notices that concern
@@ -53,7 +64,8 @@ func (s *NoticeStream) filter() notice.Filter {
 }
 
 // Read returns as many whole lines as fit in buf. If there are none, it waits for one, or fails
-// with EAGAIN if the stream is non-blocking.
+// with EAGAIN if the stream is non-blocking. After the last line about a removed resource, it fails
+// with ESTALE.
 func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 	if errno := s.turn.Enter(c, !s.isBlocking); errno != 0 {
 		return 0, errno
@@ -63,6 +75,9 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 	for {
 		if n := s.readLines(buf); n > 0 {
 			return n, 0
+		}
+		if s.hasEnded.Load() {
+			return 0, syscall.ESTALE
 		}
 		if !s.isBlocking {
 			return 0, syscall.EAGAIN
@@ -88,6 +103,9 @@ func (s *NoticeStream) readLines(buf []byte) (n int) {
 			if !ok {
 				break
 			}
+			if (next.Kind == notice.Removed && next.Ino == s.ino) || next.Kind == notice.Overflow {
+				s.checkForEnd()
+			}
 			s.rest = append(next.Append(s.rest[:0]), '\n')
 			if n > 0 && len(s.rest) > len(buf)-n {
 				break
@@ -102,7 +120,7 @@ func (s *NoticeStream) readLines(buf []byte) (n int) {
 
 func (s *NoticeStream) Poll(kh uint64, flags uint32) uint32 {
 	s.waiters.NotePoll(kh, flags)
-	if s.subscription.HasNotice() {
+	if s.subscription.HasNotice() || s.hasEnded.Load() {
 		return conn.PollReadable
 	}
 	return 0
@@ -142,5 +160,6 @@ func (n *NoticeSource) Import(x *StreamHandover) *NoticeStream {
 	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest}
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	s.subscription = n.Host.ImportSubscription(s.filter(), x.Subscription)
+	s.checkForEnd()
 	return s
 }
