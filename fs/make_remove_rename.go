@@ -86,6 +86,8 @@ func (f *FS) makeName(h *fuse.InHeader, name string, op *statepb.Make, out *fuse
 		return fuse.ENOENT
 	case isAliasOfOtherUser(view, parent, name, h.Uid):
 		return fuse.EPERM
+	case !dir && f.isMistakenAlias(parent, name):
+		return fuse.EINVAL
 	}
 
 	op.Parent = parent
@@ -326,6 +328,9 @@ func (f *FS) renameNode(in *fuse.RenameIn, from, to inotify.Name) error {
 	}
 	if f.wouldRemoveFence(&in.InHeader, n) || f.wouldRemoveFence(&in.InHeader, target) {
 		return syscall.EPERM
+	}
+	if !n.Dir && f.isMistakenAlias(to.Parent, to.Name) {
+		return syscall.EINVAL
 	}
 	isFileMove := !n.Dir && n != target
 	if isFileMove && f.rules.hasUnlinkedFiles && f.host.IsNameLocked(n.Ino) {

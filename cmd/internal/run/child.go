@@ -3,6 +3,7 @@ package run
 import (
 	"os"
 	"os/signal"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -128,7 +129,7 @@ func (o *options) commandEnvironment(h acquiredLock) []string {
 		return slices.Contains([]string{"LOCKFS_PATH", "LOCKFS_TOKEN", "LOCKFS_MODE", "LOCKFS_FD", "LOCKFS_SLOT", runsVariable}, name)
 	})
 
-	env = append(env, "LOCKFS_PATH="+h.path, "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
+	env = append(env, "LOCKFS_PATH="+pathForSuffixes(h.path), "LOCKFS_TOKEN="+strconv.FormatUint(h.token, 10), "LOCKFS_MODE="+h.mode.String())
 	runs := os.Getenv(runsVariable)
 	// Do not offer a keyed lock to nested runs, because an outage replaces its descriptor.
 	if o.outage.limit == 0 {
@@ -142,6 +143,19 @@ func (o *options) commandEnvironment(h acquiredLock) []string {
 		env = append(env, "LOCKFS_SLOT="+strconv.Itoa(h.slot))
 	}
 	return env
+}
+
+// pathForSuffixes resolves a symbolic link, because a suffix such as @pw,held works only on the
+// file's own name.
+func pathForSuffixes(path string) string {
+	if _, err := os.Readlink(path); err != nil {
+		return path
+	}
+	target, err := filepath.EvalSymlinks(path)
+	if err != nil {
+		return path
+	}
+	return target
 }
 
 // shellPath returns the shell that runs the -c string.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 
@@ -223,6 +224,10 @@ func fileError(path string, err error) error {
 	if isRefusedCreate(err) {
 		return &exit.Error{Op: "run", Path: path, What: "it does not exist, and this user may not create it",
 			Do: "ask a user with write permission for its directory to create it", Code: exit.NoCreate, Err: err}
+	}
+	if errors.Is(err, unix.EINVAL) && strings.Contains(filepath.Base(path), "@") {
+		return &exit.Error{Op: "run", Path: path, What: "a new file cannot have a name that looks like an alias",
+			Do: "omit the suffix, and pass the mode with -m", Code: exit.NoInput, Err: err}
 	}
 	return openError(path, err)
 }

@@ -1,0 +1,15 @@
+package fs
+
+import "github.com/lockfs/lockfs/fs/internal/alias"
+
+// isMistakenAlias reports whether a new file must not get a name, because that name was plainly
+// meant as an alias of an existing one. A file that already has such a name keeps working.
+func (f *FS) isMistakenAlias(parent uint64, name string) bool {
+	base, isMistaken := alias.Mistaken(name)
+	if !isMistaken {
+		return false
+	}
+	view := f.host.View()
+	_, intended := f.findNode(view, parent, base)
+	return intended != nil && view.Lookup(parent, name) == nil
+}
