@@ -70,9 +70,12 @@ func (f *FS) fillAttr(a *fuse.Attr, node uint64, n *state.Node) {
 		}
 	}
 
-	size, _ := f.sizeOf(n)
-	a.Size = f.rules.shownSize(size)
-	a.Blocks = (a.Size + 511) / 512
+	setAttrSize(a, f.kernelSize(node, n))
+}
+
+func setAttrSize(a *fuse.Attr, size uint64) {
+	a.Size = size
+	a.Blocks = (size + 511) / 512
 }
 
 // splitTime splits nanoseconds since the epoch into seconds and nanoseconds.
@@ -119,6 +122,15 @@ func lockBitOf(n *state.Node) uint64 {
 // GetAttr handles stat(2). The kernel is not allowed to cache the size of an uncommitted value,
 // because that value may still be discarded.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	st := f.replyAttr(in, out)
+	if st == fuse.OK && out.Timeout() == 0 {
+		f.showCallersSize(in, &out.Attr)
+	}
+	return st
+}
+
+// replyAttr fills in a node's attributes, with the size that the kernel should have.
+func (f *FS) replyAttr(in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
 	if nodeid.IsControl(in.NodeId) {
 		return f.control.GetAttr(f.call(&in.InHeader, nil), in.NodeId, out)
 	}
@@ -143,21 +155,34 @@ func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) f
 
 	f.fillAttr(&out.Attr, in.NodeId, n)
 	out.Nlink = min(out.Nlink, links)
-	if _, uncommitted := f.sizeOf(n); !uncommitted {
+	if _, uncommitted := f.uncommittedSizeOf(in.NodeId, n.Ino); !uncommitted {
 		out.SetTimeout(f.cacheTime())
 	}
 	return fuse.OK
 }
 
 // aliasAttr fills attr with the attributes of the alias that has the given node ID. It returns
-// false if the ID is unknown or the alias's target no longer exists.
+// false if the ID is unknown or, except for an event stream, if the alias's target is gone.
 func (f *FS) aliasAttr(id uint64, attr *fuse.Attr) bool {
 	a, ok := f.aliases.Get(id)
-	if !ok || !f.fillAliasAttr(attr, a) {
+	if !ok {
 		return false
 	}
-	attr.Ino = id
+	if !f.fillAliasAttr(attr, a) {
+		// A stream has its last lines to deliver, and cat(1) and bash call fstat(2) before they read.
+		*attr = fuse.Attr{Ino: id, Mode: syscall.S_IFREG | 0o444, Blksize: virtualfile.BlockSize}
+		return a.Kind == alias.Events
+	}
+	f.setAliasID(attr, id, a)
 	return true
+}
+
+// setAliasID completes the attributes from fillAliasAttr with those of the alias's own inode.
+func (f *FS) setAliasID(attr *fuse.Attr, id uint64, a aliasNode) {
+	attr.Ino = id
+	if n := f.node(a.node); n != nil && a.Kind == alias.Lock {
+		setAttrSize(attr, f.kernelSize(id, n))
+	}
 }
 
 // SetAttr changes a node's mode, owner, times or size. The kernel has already checked the caller's
@@ -220,11 +245,7 @@ func (f *FS) SetAttr(cancel <-chan struct{}, in *fuse.SetAttrIn, out *fuse.AttrO
 		}
 	}
 
-	get := fuse.GetAttrIn{InHeader: in.InHeader, Fh_: in.Fh}
-	if in.Valid&fuse.FATTR_FH != 0 {
-		get.Flags_ = fuse.FUSE_GETATTR_FH
-	}
-	return f.GetAttr(cancel, &get, out)
+	return f.replyAttr(&fuse.GetAttrIn{InHeader: in.InHeader}, out)
 }
 
 // dropCachedAttr invalidates the kernel's cached attributes of a node on all mounts of the host. It

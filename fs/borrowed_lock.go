@@ -8,6 +8,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // A loan implements name@pw,held. The handle of that alias, the borrower, has a write buffer but no
@@ -35,6 +36,11 @@ type loan struct {
 func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
 	if !h.permissions.Includes(permission.Write) {
 		return syscall.EACCES
+	}
+	if n := h.currentNode(); n != nil {
+		if _, isJob := n.Xattr(state.XattrJob); isJob { // its value records the job's last start
+			return syscall.EPERM
+		}
 	}
 	c.ParkOnce() // ownLock reads from /proc
 	lender, errno := h.fs.ownLock(c, h.ino)
@@ -78,6 +84,7 @@ func (h *handle) restoreLoan(token uint64) {
 	if ok && lender.lock.Token() == token {
 		h.fs.host.Release(&h.lock) // clears the loss
 		lender.lendTo(h)
+		h.settleImportedBuffer()
 	}
 }
 
@@ -138,25 +145,39 @@ func (l *loan) isLost() bool {
 	return !lock.Mode().Writes() || l.lender.fs.host.CheckLock(lock) != nil || l.isEnded.Load()
 }
 
-// underLock calls change with the lender's lock, which the lender cannot give up in the meantime.
-func (l *loan) underLock(c *lockd.Call, change func(*lockd.Lock) error) error {
-	l.lender.lockAfterCommit(c)
-	done := l.lender.startCommit()
-	l.lender.mu.Unlock()
+// commit commits the borrower's value. The lender cannot give up its lock in the meantime.
+func (l *loan) commit(c *lockd.Call, build commitBuilder) error {
+	lender := l.lender
+	lender.lockAfterCommit(c)
+	done := lender.startCommit()
+	lender.mu.Unlock()
 	defer done()
 
 	if l.isLost() {
 		return lockd.ErrLost
 	}
-	return change(&l.lender.lock)
+	if err := l.borrower.commitWithRetries(c, &lender.lock, lockd.OwnWrites|lockd.BorrowedWrites, build); err != nil {
+		return err
+	}
+
+	// The new value supersedes the lender's own writes, such as the truncation by `9>FILE`.
+	lender.mu.Lock()
+	defer lender.mu.Unlock()
+	lender.work.writeBuffer.Supersede()
+	lender.settleBuffer()
+	lender.resetPartialRead()
+	return nil
 }
 
-// end refuses all further commits, and lets the lender lend again. It accepts a nil loan.
+// end refuses all further writes and commits, and lets the lender lend again. It accepts a nil loan.
 func (l *loan) end() {
 	if l == nil {
 		return
 	}
+	l.borrower.mu.Lock() // so that the host knows of every write that the borrower has accepted
 	l.isEnded.Store(true)
+	l.borrower.mu.Unlock()
+
 	l.lender.mu.Lock()
 	defer l.lender.mu.Unlock()
 	if l.lender.work.lent == l {
@@ -164,7 +185,21 @@ func (l *loan) end() {
 	}
 }
 
-// endAndAwaitCommit is like end, but also waits for a commit that is already in progress.
+// endUnderLock ends the loan because the lender is about to give up its write lock. If that strands
+// writes of the borrower, it marks the value. No commit by the borrower may be in progress. It
+// accepts a nil loan.
+func (l *loan) endUnderLock(c *lockd.Call) {
+	if l == nil {
+		return
+	}
+	l.end()
+	if l.lender.fs.host.HasUnfinishedWork(&l.lender.lock, lockd.BorrowedWrites) {
+		l.lender.markValueInvalid(c)
+		l.lender.fs.host.SetInvalidatesOnLoss(&l.lender.lock, lockd.BorrowedWrites, false)
+	}
+}
+
+// endAndAwaitCommit is like endUnderLock, but first waits for a commit that is already in progress.
 func (l *loan) endAndAwaitCommit(c *lockd.Call) {
 	if l == nil {
 		return
@@ -172,6 +207,7 @@ func (l *loan) endAndAwaitCommit(c *lockd.Call) {
 	l.end()
 	l.lender.lockAfterCommit(c)
 	l.lender.mu.Unlock()
+	l.endUnderLock(c)
 }
 
 // pendingClose returns a channel to wait on if the borrower is being closed, and nil otherwise.

@@ -99,23 +99,14 @@ func (h *handle) updateWorkCharge() {
 	}
 }
 
-// chargeWriteBuffer is called after a write, and counts the write buffer against the memory limit
-// of the user who opened the handle. It normally returns the write's errno unchanged. If the user
-// is over the limit, it marks the write buffer as failed and returns the error for that failure
-// instead. The caller must hold mu.
-func (h *handle) chargeWriteBuffer(errno syscall.Errno) syscall.Errno {
-	if refusal := h.chargeWork(); refusal != 0 {
-		errno = h.work.writeBuffer.Fail(refusal)
-		h.updateWorkCharge()
-	}
-	return errno
-}
-
 // releaseMemory frees the buffers and queued notices of a closed handle.
 func (h *handle) releaseMemory() {
 	h.countAliasOpen(-1)
 	h.mu.Lock()
 	if w := h.work; w != nil {
+		if w.writeBuffer.IsPending() {
+			h.fs.writingHandles.set(h, false)
+		}
 		w.writeBuffer, w.pieces = writebuffer.Buffer{}, nil
 		h.resetPartialRead()
 		h.updateWorkCharge()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -113,5 +114,5 @@ func TestMemoryLimitAllowsPageReadsButNotWaitingWrites(t *testing.T) {
 	h, cancel := r.lock.handles.get(fh).(*handle), make(chan struct{})
 	close(cancel)
 	h.work.commitDoneCh = make(chan struct{})
-	r.wantStatus("a write during a commit", h.lockToWrite(&fuse.InHeader{}, cancel, 0), refused)
+	r.wantStatus("a write during a commit", h.lockToWrite(&fuse.InHeader{}, cancel, writebuffer.Writer{}), refused)
 }

@@ -1,7 +1,8 @@
 package fs
 
 import (
-	"errors"
+	"cmp"
+	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
@@ -59,28 +60,29 @@ func (h *handle) needsFlush() bool {
 }
 
 func (h *handle) flush(c *lockd.Call, owner uint64) fuse.Status {
-	h.mu.Lock()
-	wrote := h.work != nil && h.work.writeBuffer.HasWriter(owner)
-	h.mu.Unlock()
 	if process.IsDyingOfSignal(c.PID) {
-		return h.flushKilled(c, wrote)
+		h.flushKilled(c, owner)
+		return fuse.OK
 	}
-	if !wrote {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.work == nil {
 		return fuse.OK
 	}
 
-	errno := h.commit(c)
-	if errno == 0 && process.InOtherNamespace(c.PID) {
-		h.invalidateIfPossiblyKilled(c)
+	// An exit may release the lender before its borrower.
+	buffer := &h.work.writeBuffer
+	isLastChance := h.work.borrowed != nil && process.IsExiting(c.PID) && process.Tgid(c.PID) == h.holderPID
+	var errno syscall.Errno
+	if buffer.Close(owner, isLastChance) {
+		h.mu.Unlock()
+		errno = h.commit(c)
+		if errno == 0 && process.InOtherNamespace(c.PID) {
+			h.invalidateIfPossiblyKilled(c)
+		}
+		h.mu.Lock()
 	}
-
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if h.work.writeBufferState() == writebuffer.Failed {
-		h.work.writeBuffer.Discard()
-		h.updateWorkCharge()
-	}
-	return fuse.Status(errno)
+	return fuse.Status(cmp.Or(buffer.FinishClose(owner), errno))
 }
 
 // invalidateIfPossiblyKilled marks the value invalid after a FLUSH from another PID namespace has
@@ -102,34 +104,15 @@ func (h *handle) invalidateIfPossiblyKilled(c *lockd.Call) {
 }
 
 // flushKilled handles the FLUSH of a process that is being killed by a signal. It commits nothing.
-// If the process opened the descriptor or wrote through it, and the lock is PW or EX, the value is
-// marked invalid.
-func (h *handle) flushKilled(c *lockd.Call, wrote bool) fuse.Status {
-	killed := process.Tgid(c.PID)
-	h.mu.Lock()
-	held := killed != 0 && killed == h.holderPID
-	if h.work != nil && (wrote || held) {
-		h.work.writeBuffer.Discard()
-		h.updateWorkCharge()
-	}
+func (h *handle) flushKilled(c *lockd.Call, owner uint64) {
+	pid := process.Tgid(c.PID)
+	h.lockAfterCommit(c) // a commit must not clear the mark
+	h.ensureWork().writeBuffer.Kill(owner, pid != 0 && pid == h.holderPID)
+	marked := h.settleBuffer()
 	h.mu.Unlock()
-	if !wrote && !held {
-		return fuse.OK
-	}
-	h.markValueInvalid(c)
-	return fuse.OK
-}
 
-// markValueInvalid marks the value invalid, provided that the handle's lock permits writing.
-func (h *handle) markValueInvalid(c *lockd.Call) {
-	var err error
-	if l := h.borrowedLoan(); l != nil {
-		err = l.underLock(c, func(lock *lockd.Lock) error { return h.fs.host.Invalidate(c, lock, h.ino) })
-	} else if h.lock.Mode().Writes() {
-		err = h.fs.host.Invalidate(c, &h.lock, h.ino)
-	}
-	if err != nil && !errors.Is(err, lockd.ErrLost) {
-		h.fs.log.Warn("cannot mark the value invalid after its holder died", "ino", h.ino, "err", err)
+	if marked != nil && h.fs.markCounts.add(pid) <= maxAwaitedMarks {
+		awaitMark(c, marked)
 	}
 }
 
@@ -150,8 +133,12 @@ func (f *FS) Release(_ <-chan struct{}, in *fuse.ReleaseIn) { f.closeFile(f.hand
 // in a goroutine after close returns, and later requests for the file wait for that goroutine.
 func (h *handle) close() {
 	h.mu.Lock()
-	_, uncommitted := h.work.uncommittedValue()
-	commit := uncommitted && h.hasWriteLock()
+	commit := false
+	if h.work != nil && h.work.writeBuffer.IsPending() {
+		commit = h.work.writeBuffer.Release() && h.hasWriteLock()
+		h.work.sizeSharing.isClosing = commit
+		h.settleBuffer()
+	}
 	invalidates := h.work != nil && h.work.invalidatesAtClose && h.lock.Mode().Writes()
 	var owners []uint64
 	var borrowed, lent *loan
@@ -203,6 +190,7 @@ func (h *handle) close() {
 		} else if !invalidates && process.InOtherNamespace(h.lock.Opener) {
 			h.invalidateIfPossiblyKilled(c)
 		}
+		lent.endUnderLock(c)
 		if invalidates {
 			h.invalidateUnlessPersistent(c)
 		}

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"errors"
 	"syscall"
 
@@ -17,8 +18,8 @@ import (
 // on FSYNC, before a conversion to a mode that does not permit writing (lock_request.go), and when
 // an ioctl sets a value. In a write-through mount view, each write is committed immediately.
 
-// commit commits the buffered writes, if any, and waits for the result. If the commit fails, the
-// write buffer is marked as failed, and later commits return the same error until it is discarded.
+// commit commits the buffered writes, if any, and waits for the result. It also returns the error of
+// an earlier failure that close(2) has yet to report.
 func (h *handle) commit(c *lockd.Call) syscall.Errno {
 	done, errno := h.commitExclusively(c)
 	done()
@@ -34,31 +35,27 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	w := h.ensureWork()
 	done = h.startCommit()
 
-	switch w.writeBufferState() {
-	case writebuffer.None:
+	buffer := &w.writeBuffer
+	if buffer.State() == writebuffer.Failed {
+		return done, buffer.Failure()
+	}
+	if !buffer.IsPending() {
 		return done, 0
-	case writebuffer.Failed:
-		return done, w.writeBuffer.Failure()
 	}
 
-	if n := h.currentNode(); n != nil {
-		w.writeBuffer.Start(n.Value, n.Generation)
-		w.writeBuffer.FollowGeneration(n.Value, n.Generation)
+	errno = h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+		if !buffer.IsPending() { // another thread's write has been refused
+			return nil
+		}
+		return buffer.Command(h.ino, current)
+	})
+	if errno != 0 {
+		buffer.Fail(errno)
+	} else {
+		buffer.NoteCommit()
 	}
-	op := w.writeBuffer.Command(h.ino)
-
-	// mu must not be held while waiting for the log. commitDoneCh keeps writers out instead.
-	h.mu.Unlock()
-	err := h.proposeCommit(c, op)
-	h.mu.Lock()
-
-	h.resetPartialRead()
-	if err != nil {
-		h.refreshSize()
-		return done, w.writeBuffer.Fail(commitErrno(err))
-	}
-	w.writeBuffer.Discard()
-	return done, 0
+	h.settleBuffer()
+	return done, errno
 }
 
 // startCommit keeps other writes and commits out until the returned function is called. The caller
@@ -70,64 +67,69 @@ func (h *handle) startCommit() (done func()) {
 	return func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		if _, uncommitted := w.uncommittedValue(); !uncommitted {
-			h.fs.writingHandles.remove(h)
-		}
 		w.commitDoneCh = nil
-		h.updateWorkCharge()
 		close(over)
 	}
 }
 
+// commitBuilder returns the command that replaces the given version, or nil if that version must
+// not be replaced. It runs with handle.mu held.
+type commitBuilder func(current writebuffer.Version) *statepb.Commit
+
 // proposeCommit sends a commit to the log under the lock that h holds or borrows, and waits for it.
-func (h *handle) proposeCommit(c *lockd.Call, op *statepb.Commit) error {
-	l := h.borrowedLoan()
+// The caller must hold mu, which is released during the wait, and must have called startCommit.
+func (h *handle) proposeCommit(c *lockd.Call, build commitBuilder) syscall.Errno {
+	l := h.work.borrowed
+	h.mu.Unlock()
+	var err error
 	if l == nil {
-		return h.commitWithRetries(c, &h.lock, op)
+		err = h.commitWithRetries(c, &h.lock, lockd.OwnWrites, build)
+	} else {
+		err = l.commit(c, build)
 	}
-	return l.underLock(c, func(lock *lockd.Lock) error {
-		if err := h.commitWithRetries(c, lock, op); err != nil {
-			return err
-		}
-		// The new value supersedes the lender's own writes, such as the truncation by `9>FILE`.
-		l.lender.mu.Lock()
-		defer l.lender.mu.Unlock()
-		l.lender.work.writeBuffer.Discard()
-		l.lender.resetPartialRead()
-		return nil
-	})
+	h.mu.Lock()
+
+	h.resetPartialRead()
+	if err != nil {
+		return commitErrno(err)
+	}
+	return 0
 }
 
-// commitWithRetries commits op, which holds h's write buffer. A link or rename needs no lock, so it
-// can raise the file's generation while the commit is on its way. The commit is then repeated.
-func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, op *statepb.Commit) error {
+// commitWithRetries repeats a commit if the file's generation rises while the commit is on its way.
+// Links, renames and writes in the posix view can cause that, because they need no lock.
+func (h *handle) commitWithRetries(c *lockd.Call, lock *lockd.Lock, finishes lockd.UnfinishedWork, build commitBuilder) error {
 	for range maxRetries {
-		_, err := h.fs.host.Commit(c, lock, op)
+		if err := h.fs.host.CheckLock(lock); err != nil {
+			return err
+		}
+		n := h.currentNode()
+		if n == nil {
+			break
+		}
+		h.mu.Lock()
+		op := build(versionOf(n))
+		h.mu.Unlock()
+		if op == nil {
+			break
+		}
+
+		err := h.fs.host.CommitWrites(c, lock, op, finishes)
+		if op.GetAppend() != nil {
+			h.refreshSize() // the append did not land where the kernel expected
+		}
 		if !errors.Is(err, state.Stale) {
 			return err
 		}
-		if op = h.rebasedCommit(); op == nil {
-			return err
+		if now := h.currentNode(); now != nil && now.Generation == n.Generation {
+			break
 		}
 	}
 	return state.Stale
 }
 
-// rebasedCommit returns a command that commits the write buffer on the file's new generation. It
-// returns nil unless only the generation has changed, and not the value.
-func (h *handle) rebasedCommit() *statepb.Commit {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	buffer := &h.ensureWork().writeBuffer
-	n := h.currentNode()
-	if n == nil || !buffer.FollowGeneration(n.Value, n.Generation) {
-		return nil
-	}
-	return buffer.Command(h.ino)
-}
-
 // lockAfterCommit waits until no commit is in progress, and returns with mu held. It cannot be
-// interrupted, but each attempt to commit finishes within the operation timeout.
+// interrupted, but no commit outlasts the lease.
 func (h *handle) lockAfterCommit(c *lockd.Call) {
 	for {
 		h.mu.Lock()
@@ -162,10 +164,14 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if errno == 0 && h.isLost(0) {
 		errno = syscall.EIO
 	}
-	return fuse.Status(errno)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return fuse.Status(cmp.Or(errno, h.work.writeBuffer.Failure()))
 }
 
 // replaceValue commits a complete new value on behalf of an ioctl, replacing any buffered writes.
+// If it fails, the caller is told, and the write buffer stays as it was.
 func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno
@@ -175,20 +181,25 @@ func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	}
 
 	h.lockAfterCommit(c)
-	n := h.currentNode()
-	if n == nil {
-		h.mu.Unlock()
-		return syscall.ESTALE
-	}
+	done := h.startCommit()
+	defer done()
+	defer h.mu.Unlock()
 	// Another thread may have converted the lock since the caller checked the mode.
 	if mode := h.lock.Mode(); mode != queue.None && !mode.Writes() {
-		h.mu.Unlock()
 		return syscall.EACCES
 	}
+	if !h.hasWriteLock() {
+		return syscall.EIO
+	}
 
-	h.ensureWork().writeBuffer.Replace(value, n.Value, n.Generation)
-	h.mu.Unlock()
-	return h.commit(c)
+	errno := h.proposeCommit(c, func(current writebuffer.Version) *statepb.Commit {
+		return &statepb.Commit{Ino: h.ino, BaseGeneration: current.Generation, Change: &statepb.Commit_Whole{Whole: value}}
+	})
+	if errno == 0 {
+		h.work.writeBuffer.NoteReplacement()
+		h.settleBuffer()
+	}
+	return errno
 }
 
 // commitUnbuffered applies a change directly to the latest value, bypassing the write buffer. If

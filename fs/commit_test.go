@@ -10,7 +10,6 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/lockdtest"
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
@@ -84,22 +83,14 @@ func TestFailedWriteBufferReportsErrorUntilFlush(t *testing.T) {
 	r.flush(r.lock, fh, writer, efbig)
 	r.flush(r.lock, fh, writer, fuse.OK)
 	r.wantValue(node, "")
+	r.write(r.lock, fh, 0, "again", writer, fuse.EIO)
+	r.wantValid(node, false)
+
+	empty := fuse.SetAttrInCommon{InHeader: header(node, 0), Valid: fuse.FATTR_SIZE | fuse.FATTR_FH, Fh: fh}
+	r.wantStatus("ftruncate", r.lock.SetAttr(nil, &fuse.SetAttrIn{SetAttrInCommon: empty}, new(fuse.AttrOut)), fuse.OK)
 	r.write(r.lock, fh, 0, "again", writer, fuse.OK)
 	r.flush(r.lock, fh, writer, fuse.OK)
 	r.wantValue(node, "again")
-}
-
-func TestFailedCommit(t *testing.T) {
-	r := newRig(t)
-	node := r.makeFile(r.lock, "a")
-	fh := r.open(r.lock, node, syscall.O_RDWR, 0, fuse.OK)
-	r.write(r.lock, fh, 0, "lost", writer, fuse.OK)
-	r.member.SetOutcomeFunc(func([]byte) lockdtest.Outcome { return lockdtest.Drop })
-	r.flush(r.lock, fh, writer, fuse.EIO)
-	r.member.SetOutcomeFunc(nil)
-	r.wantValue(node, "")
-	r.flush(r.lock, fh, writer, fuse.OK)
-	r.wantValue(node, "")
 }
 
 // If the mount goes away while a file is open for writing, neither uncommitted writes nor O_TRUNC

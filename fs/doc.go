@@ -39,10 +39,11 @@
 //
 //	reading and writing                   read.go, write.go, ioctl_value.go
 //	committing                            commit.go, called by close.go on each close
+//	marking a value invalid               value_marks.go
 //	writing through name@pw,held          borrowed_lock.go
 //	atomic updates of several values      ioctl_update.go
 //	`: >FILE` on a file without a value   empty_markers.go
-//	the kernel's cached file size         kernel_size.go
+//	the kernel's cached file size         kernel_size.go, uncommitted_size.go
 //	writes to shared mappings             mappings.go
 //	SQLite's and LMDB's shared memory     shared_memory.go
 //
@@ -51,7 +52,7 @@
 //	looking up names and aliases          lookup.go
 //	listing directories                   readdir.go, readdir_copy.go
 //	creating, removing and renaming       make_remove_rename.go, link.go, dlmfs_requests.go,
-//	                                      rename_race.go
+//	                                      rename_race.go, mistaken_aliases.go
 //	stat(2), chmod(2), setxattr(2)        attr.go, xattr.go
 //	removed files that are still open     unlinked_files.go
 //	files deleted with their last lock    ephemeral.go
@@ -83,7 +84,7 @@
 //	virtualfile            open files whose contents the daemon generates, such as name@events
 //	alias, sequencer       parsers for names such as orders@ex, and for sequencers
 //	permission             what a user may lock, write and see
-//	writebuffer            the uncommitted writes of a handle
+//	writebuffer            the uncommitted writes of a handle, and what becomes of them
 //	nodeid, opennodes      node IDs; which nodes are open, and copies of removed ones
 //	byterange              the owners of fcntl(2) locks
 //	dlmfs                  the names that a host has in the dlmfs view
@@ -141,5 +142,6 @@
 // # Sizes
 //
 // The kernel caches one size per file and often uses it without asking the daemon. kernel_size.go
-// keeps that size correct for lock holders.
+// keeps that size correct for lock holders, and uncommitted_size.go shares it between a writer and
+// the readers.
 package fs

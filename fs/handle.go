@@ -108,6 +108,7 @@ type handleWork struct {
 
 	invalidatesAtClose  bool // see ioc.IvClose
 	hasLostMappedWrites bool // see flushMappedWrites
+	sizeSharing         sizeSharing
 }
 
 // ensureWork returns h.work, allocating it if necessary. The caller must hold mu.
@@ -183,6 +184,9 @@ func (h *handle) noteGrant() {
 	h.mu.Lock()
 	h.resetPartialRead()
 	h.flags &^= grantIsSettled
+	if h.work != nil && h.work.writeBuffer.IsPending() {
+		h.settleBuffer() // an asynchronous open truncates before its grant
+	}
 	known := h.holderPID != 0
 	h.mu.Unlock()
 
@@ -201,6 +205,10 @@ func (h *handle) noteGrant() {
 
 // currentNode returns the resource's node, or nil if it was removed.
 func (h *handle) currentNode() *state.Node { return h.fs.host.View().Node(h.ino) }
+
+func versionOf(n *state.Node) writebuffer.Version {
+	return writebuffer.Version{Value: n.Value, Generation: n.Generation}
+}
 
 // currentValue is like currentNode, but also returns the generation to report to programs. That
 // number can be higher than the one stored in the node; see state.View.Generation.
@@ -312,17 +320,16 @@ func (h *handle) setInvalidatesAtClose(invalidates bool) {
 	if isChanged || invalidates {
 		// Once a lock is lost, closing its descriptor can no longer invalidate the value, so the
 		// host must do that at the time of the loss.
-		h.fs.host.SetInvalidatesOnLoss(&h.lock, invalidates)
+		h.fs.host.SetInvalidatesOnLoss(&h.lock, lockd.DeclaredWork, invalidates)
 	}
 }
 
-// uncommittedSize returns the size of the value including the handle's buffered writes. ok is false
-// if there are none.
-func (h *handle) uncommittedSize() (size int, ok bool) {
+// isHolder reports whether a thread belongs to the process that opened the handle for writing.
+func (h *handle) isHolder(thread uint32) bool {
+	pid := process.Tgid(thread)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	v, ok := h.work.uncommittedValue()
-	return len(v), ok && !h.work.borrowed.isLost()
+	return pid != 0 && pid == h.holderPID
 }
 
 // setTime records in the write buffer that a program has set the mtime explicitly, so that the
@@ -335,12 +342,12 @@ func (h *handle) setTime(mtime int64) {
 	}
 }
 
-func (h *handle) discardWriteBuffer() {
+func (h *handle) abandonWrites() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.work != nil {
-		h.work.writeBuffer.Discard()
-		h.updateWorkCharge()
+		h.work.writeBuffer.Abandon()
+		h.settleBuffer()
 	}
 }
 

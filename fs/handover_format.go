@@ -125,6 +125,8 @@ type HandleHandover struct {
 	Reading     []byte // the value of a partial read
 	ReadsNewest bool   // set instead of Reading if that equals the current value
 	ReadTo      uint64
+	ReadLength  uint64 // of the READ that ended at ReadTo
+	IsMapped    bool
 
 	InvalidatesAtClose bool
 	WritesReplace      bool

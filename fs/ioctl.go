@@ -254,7 +254,7 @@ func (h *handle) ioctlRelease(c *lockd.Call, payload, reply []byte) syscall.Errn
 		}
 	}
 
-	h.lentLoan().end()
+	h.lentLoan().endUnderLock(c)
 	h.releaseLock()
 	h.setOwnMode(false)
 	ioc.Token{}.Encode(reply)

@@ -205,6 +205,7 @@ func (h *handle) convert(c *lockd.Call, r lockd.Request, async bool) error {
 		if errno != 0 {
 			return commitFailure{errno}
 		}
+		h.lentLoan().endUnderLock(c)
 	}
 
 	var err error

@@ -11,18 +11,18 @@ import (
 )
 
 // partialRead holds the value that a program is reading in several READs, so that all of them
-// return parts of the same generation. It is reset when the program reaches the end of the value,
-// and on each grant.
+// return parts of the same generation. It is reset when a READ returns EOF, and on each grant.
 //
 // It is not used in mount views that commit each write immediately, because a program that uses
 // such a view may read one part, take a lock, and expect the rest to be current.
 type partialRead struct {
-	value []byte
-	next  uint64 // offset at which the last READ ended
+	value  []byte
+	next   uint64 // offset at which the last READ ended
+	length uint64 // number of bytes that it returned, or 0 if value does not have them
 }
 
-// finishedValue is a placeholder for a value that has been read to its end. It lets the next READ
-// return EOF without keeping the value in memory.
+// finishedValue is a placeholder for a value that has been read to its end, and that its reader
+// cannot afford to keep. It lets the next READ return EOF.
 var finishedValue = []byte{0}
 
 // Read reads from an open file. For a file in the tree, the result includes any uncommitted writes
@@ -80,7 +80,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	if st := h.fs.await(&in.InHeader, cancel, h.fs.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return 0, st
 	}
-	if (h.isSync() || h.fs.options.Linearizable) && !h.continuesRead(in.Offset) {
+	if (h.isSync() || h.fs.options.Linearizable) && !h.continuesRead(in) {
 		if err := h.fs.host.AwaitLinearizable(h.fs.call(&in.InHeader, cancel)); err != nil {
 			return 0, status(err, treeCall)
 		}
@@ -105,15 +105,23 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 	return n, st
 }
 
-// continuesRead reports whether a READ at the given offset continues where the previous READ
-// stopped. Such a READ is served from the same version of the value.
-func (h *handle) continuesRead(offset uint64) bool {
+// continuesRead reports whether a READ is served from the same version as the previous one.
+func (h *handle) continuesRead(in *fuse.ReadIn) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if offset == 0 || h.work == nil {
+	return h.work != nil && h.isWithinLastRead(in)
+}
+
+// isWithinLastRead reports whether a READ starts where the previous one stopped, or inside of what
+// it returned. Shells and head(1) read a block, and then seek back to the end of its first line. A
+// READ that repeats the previous offset is polling for a new value. The caller must hold mu.
+func (h *handle) isWithinLastRead(in *fuse.ReadIn) bool {
+	last := &h.work.partialRead
+	if in.Offset == 0 || in.Offset > last.next || last.value == nil {
 		return false
 	}
-	return h.work.partialRead.value != nil && h.work.partialRead.next == offset
+	maySeekBack := !isPageRead(in) && h.flags&openedSync == 0
+	return in.Offset == last.next || (maySeekBack && in.Offset > last.next-last.length)
 }
 
 // readValue reads from the write buffer if there is one. Otherwise, a READ that continues an
@@ -126,14 +134,8 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
 	}
 
-	reading := h.ensureWork().partialRead
-	v := reading.value
-	if off == 0 || off != reading.next || off >= uint64(len(v)) {
-		// A partial read has reached the end of its value.
-		if off != 0 && off == reading.next && v != nil {
-			h.resetPartialRead()
-			return 0, fuse.OK
-		}
+	v := h.ensureWork().partialRead.value
+	if !h.isWithinLastRead(in) {
 		n := h.currentNode()
 		if n == nil {
 			return 0, fuse.Status(syscall.ESTALE)
@@ -146,13 +148,14 @@ func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 		h.resetPartialRead()
 		return n, fuse.OK
 	}
-	next := partialRead{value: v, next: off + uint64(n)}
-	if next.next == uint64(len(v)) {
-		next.value = finishedValue
-	}
 	// Only the first READ of a value can exceed the memory limit. A page read must not fail,
 	// because the program would get SIGBUS.
-	if errno := h.setPartialRead(next); errno != 0 && !isPageRead(in) {
+	end := off + uint64(n)
+	errno := h.setPartialRead(partialRead{value: v, next: end, length: uint64(n)})
+	if errno != 0 && end == uint64(len(v)) {
+		errno = h.setPartialRead(partialRead{value: finishedValue, next: end})
+	}
+	if errno != 0 && !isPageRead(in) {
 		return 0, fuse.Status(errno)
 	}
 	return n, fuse.OK

@@ -42,9 +42,27 @@ const fewHandles = 64
 // it opened or inherited the descriptor. It returns EINVAL if there is no such lock or more than
 // one, and EIO if the lock has been lost.
 //
-// If the resource has at least lockd.CrowdSize handles, ownLock checks the likely candidates first,
-// and scans all handles only if none of those matches.
+// A thread whose own lock was lost gets EIO even if another thread of its process has the lock by
+// now. Otherwise it would continue its work with its successor's token.
 func (f *FS) ownLock(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
+	own, errno := f.lockOfProcess(c, ino)
+	if errno != 0 || own.lock.Opener == c.PID {
+		return own, errno
+	}
+	if opener := process.Tgid(own.lock.Opener); opener != 0 && opener != process.Tgid(c.PID) {
+		return own, 0 // inherited
+	}
+	for _, h := range f.handles.ofResource(ino) {
+		if h.lock.Opener == c.PID && h.lock.Err() != nil && f.host.OwnerOf(c.PID).Has(h.holderDescriptor()) {
+			return nil, syscall.EIO
+		}
+	}
+	return own, 0
+}
+
+// lockOfProcess is ownLock without regard to threads. If the resource has at least lockd.CrowdSize
+// handles, it checks the likely candidates first, and scans all only if none of those matches.
+func (f *FS) lockOfProcess(c *lockd.Call, ino uint64) (*handle, syscall.Errno) {
 	if process.InOtherNamespace(c.PID) {
 		return nil, syscall.EINVAL
 	}

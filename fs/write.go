@@ -32,7 +32,7 @@ func (f *FS) Write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (uint3
 	}
 	if in.Uid != 0 {
 		if errno := f.dropSetIDBits(f.call(&in.InHeader, nil), h.ino); errno != 0 {
-			return 0, fuse.Status(errno)
+			return 0, h.refuseWrite(writebuffer.Writer{Owner: writeOwner(in)}, errno)
 		}
 	}
 	return h.write(cancel, in, data)
@@ -56,32 +56,66 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 		return h.writeUnbuffered(h.fs.call(&in.InHeader, cancel), writeOwner(in), writtenBytes{off, atEnd, data}, limit)
 	}
 
-	if st := h.lockToWrite(&in.InHeader, cancel, writeOwner(in)); st != fuse.OK {
+	writer := writebuffer.Writer{Owner: writeOwner(in), IsMapping: in.WriteFlags&fuse.WRITE_LOCKOWNER == 0}
+	st := h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
+		switch {
+		case atEnd:
+			return buffer.Append(e, data)
+		case off == 0 && h.flags&writesReplace != 0:
+			h.refreshSize()
+			return buffer.Rewrite(e, data)
+		case off == 0 && h.fs.rules.truncate == ignoreTruncate:
+			buffer.Restart() // this view has no other way to start a new value
+		case h.isMisplacedWrite(off, e.Current.Value):
+			return buffer.Refuse(writer, syscall.EIO)
+		}
+		return buffer.Write(e, data, off)
+	})
+	if st != fuse.OK {
 		return 0, st
+	}
+	return uint32(len(data)), fuse.OK
+}
+
+// bufferChange reports a write or an ftruncate(2) to a write buffer. It runs with handle.mu held.
+type bufferChange func(*writebuffer.Buffer, writebuffer.Edit) syscall.Errno
+
+func (h *handle) editBuffer(in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer, change bufferChange) fuse.Status {
+	if st := h.lockToWrite(in, cancel, writer); st != fuse.OK {
+		return st
 	}
 	defer h.mu.Unlock()
 	n := h.currentNode()
 	if n == nil {
-		return 0, fuse.Status(syscall.ESTALE)
+		return fuse.Status(syscall.ESTALE)
 	}
 
-	h.fs.writingHandles.add(h)
-	d := &h.ensureWork().writeBuffer
-	d.Start(n.Value, n.Generation)
-	d.AddWriter(in.LockOwner, in.WriteFlags&fuse.WRITE_LOCKOWNER != 0)
-	if h.flags&writesReplace != 0 && off == 0 && !atEnd {
-		_ = d.Resize(0, limit) // Write repeats the error
-		h.refreshSize()
+	uid := in.Uid
+	admit := func(length int) syscall.Errno {
+		if err := h.fs.host.CheckSpace(uid, n, length); err != nil {
+			return commitErrno(err) // fail early, because shells ignore errors from close
+		}
+		return h.chargeWork()
 	}
-	errno := d.Write(data, off, atEnd, limit)
-	if err := h.fs.host.CheckSpace(in.Uid, n, d.Len()); errno == 0 && err != nil {
-		errno = d.Fail(commitErrno(err)) // fail early, because shells ignore errors from close
+	edit := writebuffer.Edit{Writer: writer, Current: versionOf(n), Limit: h.writeLimit(), Admit: admit}
+	errno := change(&h.ensureWork().writeBuffer, edit)
+	h.settleBuffer()
+	if errno == 0 && !h.hasWriteLock() {
+		return fuse.EIO // the lock was lost before the host knew of this write, so no mark covers it
 	}
-	if errno = h.chargeWriteBuffer(errno); errno != 0 {
-		h.refreshSize()
-		return 0, fuse.Status(errno)
+	return fuse.Status(errno)
+}
+
+// refuseWrite reports to the write buffer that a write has failed before it got there.
+func (h *handle) refuseWrite(writer writebuffer.Writer, errno syscall.Errno) fuse.Status {
+	if h.fs.rules.isWriteThrough {
+		return fuse.Status(errno)
 	}
-	return uint32(len(data)), fuse.OK
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	errno = h.ensureWork().writeBuffer.Refuse(writer, errno)
+	h.settleBuffer()
+	return fuse.Status(errno)
 }
 
 // writeOwner returns the byte-range lock owner named in a WRITE, or 0 if there is none.
@@ -123,9 +157,8 @@ func (h *handle) writeUnbuffered(c *lockd.Call, owner uint64, w writtenBytes, li
 
 // lockToWrite acquires mu for a buffered write, and returns with mu held only on success. It first
 // waits for any commit in progress. The handle's lock may be converted during that wait, so
-// lockToWrite then calls checkWrite with the given owner to confirm that the write is still
-// allowed.
-func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner uint64) fuse.Status {
+// lockToWrite then calls checkWrite to confirm that the write is still allowed.
+func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, writer writebuffer.Writer) fuse.Status {
 	for {
 		h.mu.Lock()
 		committing := h.work.commitDone()
@@ -138,12 +171,12 @@ func (h *handle) lockToWrite(in *fuse.InHeader, cancel <-chan struct{}, owner ui
 		h.mu.Unlock()
 
 		if errno := h.fs.checkWriteMayWait(in.Uid); errno != 0 {
-			return fuse.Status(errno)
+			return h.refuseWrite(writer, errno)
 		}
 		if st := h.fs.await(in, cancel, committing); st != fuse.OK {
 			return st
 		}
-		if errno := h.checkWrite(owner); errno != 0 {
+		if errno := h.checkWrite(writer.Owner); errno != 0 {
 			return fuse.Status(errno)
 		}
 	}
@@ -154,20 +187,10 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	if errno := h.checkWrite(resizeOwner(in)); errno != 0 {
 		return fuse.Status(errno)
 	}
-	if st := h.lockToWrite(&in.InHeader, cancel, resizeOwner(in)); st != fuse.OK {
-		return st
-	}
-	defer h.mu.Unlock()
-	n := h.currentNode()
-	if n == nil {
-		return fuse.Status(syscall.ESTALE)
-	}
-
-	h.fs.writingHandles.add(h)
-	d := &h.ensureWork().writeBuffer
-	d.Start(n.Value, n.Generation)
-	d.AddWriter(in.LockOwner, in.Valid&fuse.FATTR_LOCKOWNER != 0)
-	return fuse.Status(h.chargeWriteBuffer(d.Resize(in.Size, h.writeLimit())))
+	writer := writebuffer.Writer{Owner: resizeOwner(in), IsMapping: in.Valid&fuse.FATTR_LOCKOWNER == 0}
+	return h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
+		return buffer.Resize(e, in.Size)
+	})
 }
 
 // resizeOwner returns the byte-range lock owner named in an ftruncate(2), or 0 if there is none.

@@ -175,6 +175,9 @@ func (f *FS) GetXAttr(_ <-chan struct{}, h *fuse.InHeader, name string, dest []b
 	if st := f.awaitIfLinearizable(h); st != fuse.OK {
 		return 0, st
 	}
+	if name == state.XattrPrefix+"valid" { // a mark may still be on its way; see startMark
+		f.await(h, nil, f.hostMounts.pendingOps.DoneOf(f.inoOf(h.NodeId)))
+	}
 	n := f.xattrNode(h)
 	if n == nil {
 		return 0, fuse.Status(syscall.ESTALE)

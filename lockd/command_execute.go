@@ -22,6 +22,8 @@ type Result = pending.Result
 type waitLimits struct {
 	timeout time.Duration   // fail with ErrNoQuorum after this long; 0 means no timeout
 	cancel  <-chan struct{} // fail with ErrInterrupted when this channel is closed
+	// extend, if not nil, is called at each timeout. A positive result is the next timeout.
+	extend func() time.Duration
 	// holdsLockUntilApplied keeps the caller's lock in force for as long as the command might still
 	// be applied, even if the caller has stopped waiting for the result.
 	holdsLockUntilApplied bool
@@ -30,6 +32,17 @@ type waitLimits struct {
 	// until the command completes.
 	abortsIfCallerDies bool
 	staysQueued        bool // do not withdraw the command if the caller gives up
+}
+
+// nextTimeout is called after a timeout. It returns nil if the wait is over.
+func (w waitLimits) nextTimeout() <-chan time.Time {
+	if w.extend == nil {
+		return nil
+	}
+	if more := w.extend(); more > 0 {
+		return time.After(more)
+	}
+	return nil
 }
 
 // callerPollInterval is how often execute checks whether a waiting caller has been killed.
@@ -59,8 +72,10 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	if c.user() != quota.Root && !limits.staysQueued {
 		ticket := p.windows.enter(c.UID, proto.Size(cmd))
 		defer p.windows.leave(ticket)
-		if !awaitAdmission(c, ticket, timeout) {
-			return Result{}, ErrNoQuorum
+		for !awaitAdmission(c, ticket, timeout) {
+			if timeout = limits.nextTimeout(); timeout == nil {
+				return Result{}, ErrNoQuorum
+			}
 		}
 		v := p.View()
 		n, more := v.GrowthBy(cmd)
@@ -91,6 +106,9 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 		case <-done:
 			return x.Result()
 		case <-timeout:
+			if timeout = limits.nextTimeout(); timeout != nil {
+				continue
+			}
 			err = ErrNoQuorum
 			if p.needsSpace(cmd) && p.cfg.Log.CheckSpace() != nil {
 				err = ErrNoSpace

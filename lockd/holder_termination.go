@@ -215,7 +215,7 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 //
 // If the holder is fenced or has promised to stop on its own (see SetGrace), RevokeUnclosed revokes
 // its lock and byte ranges. They are reported as lost, but keep excluding others until the holder
-// is dead. For any other holder, RevokeUnclosed does nothing.
+// is dead. Any other PW or EX lock is revoked too, so that its value is marked invalid.
 func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 	const why = "its mount has ended"
 	h.lockAndUpdateTime()
@@ -226,8 +226,8 @@ func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 			h.holders.ranges[key].awaitsClose = false
 		}
 	}
-	if l.isTerminatedOnLoss() {
-		h.revokeLock(l, why)
+	if l.isTerminatedOnLoss() || l.Mode().Writes() {
+		h.revokeFromRunningHolder(l, why)
 	}
 	if l.termination() != nil {
 		// The Release that follows does not mean that the holder has stopped.

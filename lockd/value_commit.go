@@ -1,9 +1,10 @@
-// This file commits and invalidates values.
+// This file commits values.
 
 package lockd
 
 import (
 	"cmp"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -36,6 +37,45 @@ func (h *Host) Commit(c *Call, l *Lock, commit *statepb.Commit) (generation uint
 	return res.Generation, err
 }
 
+// CommitWrites is like Commit, but for writes that a program was told had succeeded. Shells ignore
+// the result, so it waits through an outage for as long as l lasts. If it has to give up earlier,
+// it revokes l, unless the disk is full. On success, the given work is no longer unfinished.
+func (h *Host) CommitWrites(c *Call, l *Lock, commit *statepb.Commit, finishes UnfinishedWork) error {
+	if err := h.CheckLock(l); err != nil {
+		return err
+	}
+	h.countCommit(l, 1) // until the end, so that a TTL does not mark what has just been committed
+	defer h.countCommit(l, -1)
+
+	// Renewals can succeed while commands do not, so the lease alone is no bound.
+	deadline := time.Now().Add(h.cfg.OpTimeout + h.SessionTTL())
+	nextWait := func() time.Duration { return min(h.cfg.OpTimeout, h.LeaseLeft(), time.Until(deadline)) }
+	limits := waitLimits{timeout: max(nextWait(), time.Nanosecond), extend: func() time.Duration {
+		if h.CheckLock(l) != nil || h.hasExpiredTTL(l) || h.cfg.Log.CheckSpace() != nil {
+			return 0
+		}
+		return nextWait()
+	}}
+
+	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
+	_, err := h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, limits)
+	switch err {
+	case nil:
+		h.SetInvalidatesOnLoss(l, finishes, false)
+	case ErrNoQuorum:
+		h.lockAndUpdateTime()
+		defer h.unlock()
+		h.revokeLock(l, "its value could not be committed")
+	}
+	return err
+}
+
+func (h *Host) hasExpiredTTL(l *Lock) bool {
+	h.mu.Lock()
+	defer h.unlock()
+	return l.ttl() != nil && l.ttl().isExpired
+}
+
 // Update atomically stores the values of several files. l must be an EX lock on their directory.
 //
 // Update returns the same errors as Commit. If it returns ErrNoQuorum, the update may still take
@@ -58,17 +98,5 @@ func (h *Host) Update(c *Call, l *Lock, op *statepb.Update) error {
 func (h *Host) CommitInSession(c *Call, session uint64, commit *statepb.Commit) error {
 	cmd := &statepb.Command{Op: &statepb.Command_Commit{Commit: commit}}
 	_, err := h.proposer.execute(c, cmd, &pendingCommand{Session: session}, waitLimits{timeout: h.cfg.OpTimeout})
-	return err
-}
-
-// Invalidate marks a resource's value as invalid, because the process that held l in PW or EX was
-// killed. It does nothing if the lock is lost, since the end of the session invalidates the value
-// anyway.
-func (h *Host) Invalidate(c *Call, l *Lock, ino uint64) error {
-	cmd := &statepb.Command{Op: &statepb.Command_Invalidate{Invalidate: &statepb.Invalidate{Ino: ino}}}
-	_, err := h.executeUnderLock(c, l, cmd, waitLimits{timeout: h.cfg.OpTimeout, staysQueued: true})
-	if err == ErrLost {
-		return nil
-	}
 	return err
 }

@@ -1,7 +1,8 @@
 #!/bin/sh
 # A configuration file that programs on every host watch with inotify, like any other file. One host
-# writes it atomically. A moment later all hosts have the new version, and no program ever sees a
-# partial write.
+# builds the text first, and then writes it with a single command, which is one commit. A moment later
+# all hosts have the new version. Programs read it under a shared lock, so they get all of it even if
+# they go by the file's size, as cp does.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
@@ -20,11 +21,12 @@ program() { # MOUNT NAME: loads the file when it starts and whenever it changes
 	kill $watch
 }
 load() { # MOUNT NAME
-	cat "$1/app.conf" >"$work/$2"
+	cat "$1/app.conf@pr" >"$work/$2"
 	paste -sd' ' "$work/$2" >>"$work/log"
 }
-write() { # VERSION: a single commit, on close
-	printf 'version=%s\nlisten=80\nworkers=4\nend=%s\n' "$1" "$1" >"$a/app.conf"
+write() { # VERSION: unlike a redirection, tee fails if the commit does
+	text=$(printf 'version=%s\nlisten=80\nworkers=4\nend=%s' "$1" "$1")
+	printf '%s\n' "$text" | tee "$a/app.conf" >/dev/null
 }
 
 write 1

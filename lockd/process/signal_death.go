@@ -29,6 +29,9 @@ func IsDyingOfSignal(tid uint32) bool {
 	return st.flags&pfSignaled != 0 && st.exitCode&sigMask != 0
 }
 
+// IsExiting reports whether a thread that sent a FLUSH is exiting, rather than calling close(2).
+func IsExiting(tid uint32) bool { return tid != 0 && !hasMemory(tid) }
+
 // hasMemory reports whether a thread has an address space. It calls move_pages(2) with an empty
 // list of pages, which fails with EINVAL if the thread has no address space (see find_mm_struct in
 // the kernel's mm/migrate.c). That is ten times cheaper than reading /proc. If the call is

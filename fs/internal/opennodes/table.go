@@ -145,6 +145,13 @@ func (o *Table) MayBeUsed(ino uint64) bool {
 	return o.counts[ino].descriptors() > o.barredCounts[ino]
 }
 
+// Count returns how often a node is open.
+func (o *Table) Count(ino uint64) int {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return int(o.counts[ino].descriptors())
+}
+
 // IsOpen reports whether a node has any open descriptors on this mount.
 func (o *Table) IsOpen(ino uint64) bool {
 	o.mu.Lock()

@@ -1,55 +1,58 @@
-// Package writebuffer buffers the uncommitted writes to an open file. They are invisible to other
-// programs until package fs commits the whole buffer atomically, for example when the file is
-// closed.
+// Package writebuffer holds the uncommitted writes to an open file, and decides what becomes of
+// them. Package fs reports each write, close, kill, failure and loss, and carries out the result.
+// The package does no I/O. It keeps two of the rules in the manual's values.md:
+//
+//   - A valid value is one that a writer put together. Once a write has been discarded or refused,
+//     the descriptor's offset and truncation no longer match any value, so the buffer refuses
+//     further writes until the program starts a new value.
+//   - A write that was accepted is committed, or the value is marked invalid. See [Buffer.TakeMark].
+//
+// These are the main transitions:
+//
+//	      O_TRUNC                a living process closes
+//	None ─────────► Unconfirmed ─────────────────────────► Truncated
+//	 │ ▲                 │ write                               │ write
+//	 │ └─── commit ───┐  ▼                                     │
+//	 └───── write ───► Dirty ◄─────────────────────────────────┘
+//	                    │ ▲
+//	  refusal, kill,    │ └───────────── new value ────────────┐
+//	  failed commit     ▼                                      │
+//	                  Failed ───── its writers close ────► Discarded
 package writebuffer
 
 import (
-	"hash/maphash"
 	"slices"
 	"syscall"
-
-	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
-
-// Buffer holds one file handle's uncommitted writes. It starts in state None, which is the zero
-// value. On O_TRUNC or the first write, it records the file's current value as its base. It returns
-// to None when it is committed or discarded.
-//
-//	          O_TRUNC                write                      commit
-//	None ───────────────► Truncated ───────► Dirty ──────────────────────► None
-//	  └───────────────── write ────────────────▲ │ refused write, failed commit
-//	                                             └──────────► Failed ── FLUSH ──► None
-//
-// Truncation alone does not count as a write. If no write follows, the truncation is not committed
-// until RELEASE.
-type Buffer struct {
-	state          State
-	baseGeneration uint64 // generation of the value that the buffer is based on
-	baseHash       uint64 // hash of that value; 0: unknown
-	// beforeLock is set if the buffer was truncated before the handle's lock was granted. The
-	// file's value may change before the grant, so the first write must update baseGeneration and
-	// baseHash.
-	beforeLock bool
-	data       []byte        // the whole new value
-	failure    syscall.Errno // in state Failed
-	// mtime is the time set by utimensat(2) after the last write. If it is nil, the file gets the
-	// time of the commit.
-	mtime   *int64
-	writers []uint64 // lock owners of the WRITEs since the last commit
-	// hasMappedWrites is set after a WRITE from a memory mapping. Such a WRITE has no lock owner.
-	hasMappedWrites bool
-}
 
 // State is the state of a Buffer. The values must not change, because they are handed over in a
 // reload.
 type State uint8
 
 const (
-	None State = iota
-	Truncated
-	Dirty
-	Failed
+	None      State = iota // nothing is uncommitted
+	Truncated              // only O_TRUNC, which the last close commits
+	Dirty                  // writes, which a writer's close commits
+	Failed                 // writes were dropped, and close(2) has yet to tell a writer
+	// Unconfirmed is like Truncated, but the last close discards the truncation. Either the
+	// descriptor was last closed by a killed process, or it has not been closed at all: the kernel
+	// sends only RELEASE when it abandons an open.
+	Unconfirmed
+	Discarded // writes were dropped, and no writer is left to tell
 )
+
+// Buffer holds one open file's uncommitted writes. The zero value is in state None.
+type Buffer struct {
+	state State
+	draft
+	failure syscall.Errno // in states Failed and Discarded; 0 if the writes were superseded
+
+	writers []uint64 // lock owners of the WRITEs since the last commit
+	// hasMappedWrites is set after a WRITE from a memory mapping. Such a WRITE has no lock owner.
+	hasMappedWrites bool
+
+	isMarkDue bool
+}
 
 // Limit is the maximum size of a value, with the errno for writes that would exceed it.
 type Limit struct {
@@ -57,169 +60,247 @@ type Limit struct {
 	Errno syscall.Errno
 }
 
-func (d *Buffer) State() State { return d.state }
+// Writer identifies the process that writes.
+type Writer struct {
+	Owner     uint64 // the kernel's lock owner ID
+	IsMapping bool   // the kernel writes back a memory mapping, and names no owner
+}
 
-// Failure returns the error that put the buffer into the Failed state.
-func (d *Buffer) Failure() syscall.Errno { return d.failure }
+// Edit describes the circumstances of a write or an ftruncate(2).
+type Edit struct {
+	Writer  Writer
+	Current Version
+	Limit   Limit
+	// Admit may refuse the edit, given the buffer's new length. Nil admits everything.
+	Admit func(length int) syscall.Errno
+}
 
-// Len returns the length of the buffered value.
-func (d *Buffer) Len() int { return len(d.data) }
+func (b *Buffer) State() State { return b.state }
 
-// Memory returns the number of bytes allocated for the new value.
-func (d *Buffer) Memory() int { return cap(d.data) }
+// IsPending reports whether the buffer has a value to commit. If the lock ends while it does, the
+// file's value must be marked invalid.
+func (b *Buffer) IsPending() bool { return b.state == Dirty || b.IsOnlyTruncated() }
 
-// Command returns the command that commits the buffer as the value of the file ino.
-func (d *Buffer) Command(ino uint64) *statepb.Commit {
-	return &statepb.Commit{
-		Ino:            ino,
-		BaseGeneration: d.baseGeneration,
-		Change:         &statepb.Commit_Whole{Whole: d.data},
-		Mtime:          d.mtime,
+// IsOnlyTruncated reports whether no write has followed O_TRUNC.
+func (b *Buffer) IsOnlyTruncated() bool { return b.state == Truncated || b.state == Unconfirmed }
+
+// Value returns the buffered value. ok is false if there is none, in which case the caller should
+// use the committed value.
+func (b *Buffer) Value() (value []byte, ok bool) { return b.data, b.IsPending() }
+
+// Failure returns the error that fsync(2) reports for dropped writes, or 0.
+func (b *Buffer) Failure() syscall.Errno { return b.failure }
+
+// HasMappedWrites reports whether the buffer contains pages written back from a memory mapping.
+func (b *Buffer) HasMappedWrites() bool { return b.hasMappedWrites }
+
+// TakeMark reports, once, that the file's value must be marked invalid. Call it after every event.
+func (b *Buffer) TakeMark() bool {
+	isDue := b.isMarkDue
+	b.isMarkDue = false
+	return isDue
+}
+
+// Truncate empties the buffer for O_TRUNC. hasLock is false if the lock has yet to be granted.
+func (b *Buffer) Truncate(current Version, hasLock bool) {
+	*b = Buffer{state: Unconfirmed}
+	b.setBase(current)
+	b.isBeforeLock = !hasLock
+}
+
+// Write writes p at off, filling any gap with zeros.
+func (b *Buffer) Write(e Edit, p []byte, off uint64) syscall.Errno {
+	return b.edit(e, func() bool {
+		if e.Writer.IsMapping && b.IsPending() {
+			// A mapping cannot extend a file, but the kernel may be going by a reader's size.
+			off = min(off, uint64(len(b.data)))
+			p = p[:min(len(p), len(b.data)-int(off))]
+		}
+		b.onlyAppends = false
+		return b.writeAt(p, off, e.Limit.Size)
+	})
+}
+
+// Append writes p at the end of the value.
+func (b *Buffer) Append(e Edit, p []byte) syscall.Errno {
+	return b.edit(e, func() bool { return b.writeAt(p, uint64(len(b.data)), e.Limit.Size) })
+}
+
+// Rewrite starts a new value with the contents p, even after a failure.
+func (b *Buffer) Rewrite(e Edit, p []byte) syscall.Errno {
+	b.Restart()
+	return b.edit(e, func() bool {
+		b.onlyAppends = false
+		b.data = nil
+		return b.writeAt(p, 0, e.Limit.Size)
+	})
+}
+
+// Restart forgets a failure, because the next write starts a new value.
+func (b *Buffer) Restart() {
+	if !b.IsPending() {
+		*b = Buffer{}
 	}
 }
 
-// Start prepares the buffer for a write, given the file's current value. An unused buffer is filled
-// with a copy of the value. A buffer that was truncated before the handle got its lock stays empty,
-// but takes the value as its new base: the version that its commit will replace.
-func (d *Buffer) Start(value []byte, generation uint64) {
-	if d.state == None && d.data == nil {
-		d.baseGeneration = generation
-		d.baseHash = hashValue(value)
-		d.data = slices.Clone(value)
+// Resize implements ftruncate(2). A size of 0 starts a new value.
+func (b *Buffer) Resize(e Edit, size uint64) syscall.Errno {
+	if size == 0 {
+		return b.Rewrite(e, nil)
 	}
-	if d.beforeLock {
-		d.baseGeneration = generation
-		d.baseHash = hashValue(value)
-		d.beforeLock = false
-	}
+	return b.edit(e, func() bool {
+		b.onlyAppends = false
+		b.data = b.data[:min(size, uint64(len(b.data)))]
+		return b.writeAt(nil, size, e.Limit.Size)
+	})
 }
 
-// FollowGeneration rebases the buffer on the file's current generation, provided that the value
-// itself is unchanged. A rename or link increases the generation without changing the value, and
-// must not cause the buffered writes to be rejected. It reports whether the base has changed.
-func (d *Buffer) FollowGeneration(value []byte, generation uint64) bool {
-	if d.baseHash == 0 || generation == d.baseGeneration || hashValue(value) != d.baseHash {
-		return false
-	}
-	d.baseGeneration = generation
-	return true
-}
-
-// RestoreBase lets an imported buffer follow generations again, given the file's current value. The
-// hash of the base is not handed over, because each process has its own seed.
-func (d *Buffer) RestoreBase(value []byte, generation uint64) {
-	if generation == d.baseGeneration {
-		d.baseHash = hashValue(value)
-	}
-}
-
-var valueSeed = maphash.MakeSeed()
-
-func hashValue(value []byte) uint64 { return maphash.Bytes(valueSeed, value) | 1 }
-
-// Truncate empties the buffer for O_TRUNC, given the file's current value and generation. Pass true
-// for granted if the handle already holds its lock.
-func (d *Buffer) Truncate(value []byte, generation uint64, granted bool) {
-	*d = Buffer{state: Truncated, baseGeneration: generation, baseHash: hashValue(value), beforeLock: !granted}
-}
-
-// Write writes p at off, or appends it if atEnd is set, filling any gap with zeros. Start must have
-// been called. A write that would exceed the limit discards all buffered data, and later writes
-// return the same error (see [Buffer.Fail]).
-func (d *Buffer) Write(p []byte, off uint64, atEnd bool, limit Limit) syscall.Errno {
-	if d.state == Failed {
-		return d.failure
-	}
-	if atEnd {
-		off = uint64(len(d.data))
-	}
-	if off > uint64(limit.Size) || uint64(len(p)) > uint64(limit.Size)-off {
-		return d.Fail(limit.Errno)
-	}
-	d.data = writeAt(d.data, int(off), p)
-	d.state, d.mtime = Dirty, nil
-	return 0
-}
-
-// Resize implements ftruncate(2) on the buffered value. Start must have been called.
-func (d *Buffer) Resize(size uint64, limit Limit) syscall.Errno {
-	switch {
-	case d.state == Failed:
-		return d.failure
-	case size > uint64(limit.Size):
-		return d.Fail(limit.Errno)
-	case size <= uint64(len(d.data)):
-		d.data = d.data[:size]
+// edit applies a change, which returns false if the value would exceed its limit.
+func (b *Buffer) edit(e Edit, change func() bool) syscall.Errno {
+	switch b.state {
+	case Failed, Discarded:
+		return b.Refuse(e.Writer, b.failure)
+	case None:
+		b.copyFrom(e.Current)
 	default:
-		d.data = append(d.data, make([]byte, int(size)-len(d.data))...)
+		b.noteLock(e.Current)
 	}
-	d.state, d.mtime = Dirty, nil
+
+	if !change() {
+		return b.Refuse(e.Writer, e.Limit.Errno)
+	}
+	if e.Admit != nil {
+		if errno := e.Admit(len(b.data)); errno != 0 {
+			return b.Refuse(e.Writer, errno)
+		}
+	}
+	b.addWriter(e.Writer)
+	b.state = Dirty
+	b.mtime = nil
 	return 0
 }
 
 // SetTime records an mtime set with utimensat(2), to be used instead of the time of the commit. cp
 // -p and tar rely on this, because they set the time before they close the file.
-func (d *Buffer) SetTime(mtime int64) {
-	if d.state == Truncated || d.state == Dirty {
-		d.mtime = &mtime
+func (b *Buffer) SetTime(mtime int64) {
+	if b.IsPending() {
+		b.mtime = &mtime
 	}
 }
 
-// Replace sets the buffer's contents to v, and takes ownership of v. The other arguments are the
-// committed value that the buffer will replace, and its generation.
-func (d *Buffer) Replace(v, base []byte, generation uint64) {
-	*d = Buffer{state: Dirty, baseGeneration: generation, baseHash: hashValue(base), data: v}
-}
-
-// AddWriter records the lock owner ID that the kernel sent with a WRITE. The known argument is
-// false if the kernel sent none, which means that the write came from a memory mapping.
-func (d *Buffer) AddWriter(owner uint64, known bool) {
-	switch {
-	case !known:
-		d.hasMappedWrites = true
-	case !slices.Contains(d.writers, owner):
-		d.writers = append(d.writers, owner)
+// Refuse records that a write could not be accepted, and returns the error for it.
+func (b *Buffer) Refuse(w Writer, errno syscall.Errno) syscall.Errno {
+	if b.state == Discarded {
+		return syscall.EIO
 	}
-}
-
-// HasMappedWrites reports whether the buffer contains pages written back from a memory mapping.
-func (d *Buffer) HasMappedWrites() bool { return d.hasMappedWrites }
-
-// HasWriter reports whether the given lock owner may have written to the buffer.
-func (d *Buffer) HasWriter(owner uint64) bool {
-	return d.hasMappedWrites || slices.Contains(d.writers, owner)
-}
-
-// Fail drops the buffered data, puts the buffer in the Failed state, and returns errno. From then
-// on, write(2), fsync(2) and close(2) fail with that error. The buffer is reset once close(2) has
-// reported the error.
-func (d *Buffer) Fail(errno syscall.Errno) syscall.Errno {
-	d.state = Failed
-	d.failure = errno
-	d.data = nil
+	b.addWriter(w)
+	b.Fail(errno)
 	return errno
 }
 
-// Discard drops all buffered writes, and clears any error that Fail has recorded.
-func (d *Buffer) Discard() { *d = Buffer{} }
-
-// Value returns the buffered value. ok is false if there is none, in which case the caller should
-// use the committed value.
-func (d *Buffer) Value() (value []byte, ok bool) {
-	return d.data, d.state == Dirty || d.state == Truncated
+// Fail drops the buffered value, as after a failed commit. Each of its writers gets the error from
+// close(2).
+func (b *Buffer) Fail(errno syscall.Errno) {
+	b.isMarkDue = b.isMarkDue || b.IsPending()
+	b.draft = draft{}
+	b.state = Failed
+	b.failure = errno
+	if len(b.writers) == 0 && !b.hasMappedWrites {
+		b.state = Discarded
+		b.failure = syscall.EIO
+	}
 }
 
-// writeAt copies p into v at offset off, and returns the updated slice. It extends v as needed and
-// fills any gap with zeros.
-func writeAt(v []byte, off int, p []byte) []byte {
-	if end := off + len(p); end > len(v) {
-		v = slices.Grow(v, end-len(v))
-		oldLen := len(v)
-		v = v[:end]
-		if off > oldLen {
-			clear(v[oldLen:off])
-		}
+// Abandon drops a pending value that its program can no longer finish.
+func (b *Buffer) Abandon() {
+	if b.IsPending() {
+		b.Fail(syscall.EIO)
 	}
-	copy(v[off:], p)
-	return v
+}
+
+// NoteCommit records that the buffered value has been stored. A write that was refused during the
+// commit still counts.
+func (b *Buffer) NoteCommit() {
+	if b.IsPending() {
+		*b = Buffer{}
+	}
+}
+
+// NoteReplacement records that a whole value has been stored through the same descriptor, with an
+// ioctl. It takes the place of buffered and dropped writes alike.
+func (b *Buffer) NoteReplacement() { *b = Buffer{} }
+
+// Supersede records that the same holder has committed a value through another descriptor. That is
+// no failure, but later writes cannot continue the ones that it has replaced.
+func (b *Buffer) Supersede() {
+	switch {
+	case b.IsOnlyTruncated():
+		*b = Buffer{}
+	case b.state == Dirty:
+		*b = Buffer{state: Discarded}
+	}
+}
+
+// Close records that a living process closes one of the descriptors, and reports whether that
+// commits the buffer. Call FinishClose afterwards.
+//
+// A truncation alone waits for the last close, because a shell closes a duplicate before its command
+// writes. Pass isLastChance if the lock may be gone by then.
+func (b *Buffer) Close(owner uint64, isLastChance bool) (commits bool) {
+	if b.IsOnlyTruncated() {
+		b.state = Truncated
+		return isLastChance
+	}
+	return b.state == Dirty && b.hasWriter(owner)
+}
+
+// FinishClose returns the result of a process's close(2).
+func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
+	if b.state != Failed || !b.hasWriter(owner) {
+		return 0
+	}
+	errno := b.failure
+	b.removeWriter(owner)
+	b.Fail(errno)
+	return errno
+}
+
+// Kill records that a process with one of the descriptors is being killed. The death of the lock's
+// holder marks the value even if nothing is pending, because the holder's work is unfinished.
+func (b *Buffer) Kill(owner uint64, isHolder bool) {
+	switch {
+	case isHolder || b.hasWriter(owner):
+		b.Abandon()
+		_ = b.FinishClose(owner) // nobody is there to get the error
+		b.isMarkDue = true
+	case b.state == Truncated:
+		b.state = Unconfirmed
+	}
+}
+
+// Release records that the last descriptor is gone, and reports whether that commits the buffer.
+func (b *Buffer) Release() (commits bool) {
+	if b.state == Unconfirmed {
+		b.Abandon()
+	}
+	return b.IsPending()
+}
+
+func (b *Buffer) addWriter(w Writer) {
+	switch {
+	case w.IsMapping:
+		b.hasMappedWrites = true
+	case !slices.Contains(b.writers, w.Owner):
+		b.writers = append(b.writers, w.Owner)
+	}
+}
+
+func (b *Buffer) removeWriter(owner uint64) {
+	b.writers = slices.DeleteFunc(b.writers, func(other uint64) bool { return other == owner })
+	b.hasMappedWrites = false
+}
+
+// hasWriter reports whether the given lock owner may have written to the buffer.
+func (b *Buffer) hasWriter(owner uint64) bool {
+	return b.hasMappedWrites || slices.Contains(b.writers, owner)
 }

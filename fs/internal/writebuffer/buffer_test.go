@@ -2,6 +2,7 @@ package writebuffer
 
 import (
 	"bytes"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -10,56 +11,89 @@ import (
 	"github.com/lockfs/lockfs/tests/support/property"
 )
 
-var testLimit = Limit{Size: 16, Errno: syscall.EFBIG}
+var (
+	testLimit = Limit{Size: 16, Errno: syscall.EFBIG}
+	oldValue  = Version{Value: []byte("old"), Generation: 7}
+)
 
-func TestBufferFailsAfterOversizedWrite(t *testing.T) {
-	var d Buffer
-	d.Start([]byte("old"), 7)
-	if errno := d.Write([]byte("new"), 0, false, testLimit); errno != 0 || d.baseGeneration != 7 {
-		t.Fatalf("Write = %v with base generation %d, want success and 7", errno, d.baseGeneration)
-	}
-	if errno := d.Write([]byte("x"), 16, false, testLimit); errno != syscall.EFBIG {
-		t.Fatalf("Write past the limit = %v, want EFBIG", errno)
-	}
-	if errno := d.Write([]byte("x"), 0, false, testLimit); errno != syscall.EFBIG {
-		t.Errorf("Write after a failed write = %v, want EFBIG", errno)
-	}
-	if errno := d.Resize(0, testLimit); errno != syscall.EFBIG {
-		t.Errorf("Resize after a failed write = %v, want EFBIG", errno)
-	}
-	if _, own := d.Value(); own {
-		t.Error("Value still returns the contents of a failed buffer")
-	}
-	d.Discard()
-	d.Start([]byte("old"), 8)
-	if errno := d.Write([]byte("N"), 0, false, testLimit); errno != 0 || string(d.data) != "Nld" {
-		t.Errorf("Write after Discard = %v with data %q, want success and Nld", errno, d.data)
+const (
+	parent = 1 // lock owner IDs
+	child  = 2
+)
+
+func editBy(owner uint64) Edit {
+	return Edit{Writer: Writer{Owner: owner}, Current: oldValue, Limit: testLimit}
+}
+
+// events are what can happen to a buffer, by name.
+var events = map[string]func(*Buffer){
+	"truncate":    func(b *Buffer) { b.Truncate(oldValue, true) },
+	"write":       func(b *Buffer) { _ = b.Write(editBy(parent), []byte("x"), 0) },
+	"child-write": func(b *Buffer) { _ = b.Append(editBy(child), []byte("x")) },
+	"overflow":    func(b *Buffer) { _ = b.Write(editBy(parent), []byte("x"), 16) },
+	"resize-0":    func(b *Buffer) { _ = b.Resize(editBy(parent), 0) },
+	"resize-1":    func(b *Buffer) { _ = b.Resize(editBy(parent), 1) },
+	"kill":        func(b *Buffer) { b.Kill(parent, true) },
+	"child-kill":  func(b *Buffer) { b.Kill(child, false) },
+	"release":     func(b *Buffer) { b.Release() },
+	"commit":      (*Buffer).NoteCommit,
+	"supersede":   (*Buffer).Supersede,
+	"close": func(b *Buffer) {
+		b.Close(parent, false)
+		_ = b.FinishClose(parent)
+	},
+}
+
+// TestTransitions also hands the buffer over after each event, as a reload would.
+func TestTransitions(t *testing.T) {
+	for _, test := range []struct {
+		events   string
+		state    State
+		isMarked bool
+	}{
+		{"truncate close release", Truncated, false},
+		{"truncate release", Discarded, true},
+		{"truncate close child-kill release", Discarded, true},
+		{"truncate child-kill close release", Truncated, false},
+		{"truncate kill write", Discarded, true},
+		{"write commit kill", None, true},
+		{"write child-kill", Dirty, false},
+		{"write child-write child-kill", Failed, true},
+		{"write child-write child-kill close write", Discarded, true},
+		{"overflow write", Failed, false},
+		{"write overflow commit", Failed, true},
+		{"overflow close resize-1", Discarded, false},
+		{"overflow close resize-0", Dirty, false},
+		{"overflow resize-0", Dirty, false},
+		{"truncate supersede", None, false},
+		{"write supersede write", Discarded, false},
+	} {
+		var b Buffer
+		isMarked := false
+		for name := range strings.FieldsSeq(test.events) {
+			events[name](&b)
+			isMarked = b.TakeMark() || isMarked
+			b = Import(b.Export())
+		}
+		if b.State() != test.state || isMarked != test.isMarked {
+			t.Errorf("%s: state %d, marked %v; want %d, %v", test.events, b.State(), isMarked, test.state, test.isMarked)
+		}
 	}
 }
 
-func TestTruncatedBufferHasNoWriters(t *testing.T) {
-	var d Buffer
-	d.Truncate(nil, 3, true)
-	if v, own := d.Value(); !own || len(v) != 0 || d.state != Truncated || d.HasWriter(1) {
-		t.Fatalf("buffer after O_TRUNC = %+v, want it truncated, empty and without writers", d)
+func TestAnyCloseCommitsMappedWrites(t *testing.T) {
+	var b Buffer
+	events["write"](&b)
+	if b.Close(child, false) {
+		t.Error("a close commits the writes of another process")
 	}
-	d.Start([]byte("old value"), 4)
-	if errno := d.Write([]byte("new"), 0, false, testLimit); errno != 0 || string(d.data) != "new" || d.baseGeneration != 3 {
-		t.Fatalf("first Write after O_TRUNC = %v with buffer %+v, want data new and base generation 3", errno, d)
+	mapping := Edit{Writer: Writer{IsMapping: true}, Current: oldValue, Limit: testLimit}
+	errno := b.Write(mapping, []byte("new page"), 0)
+	if value, _ := b.Value(); errno != 0 || string(value) != "new" {
+		t.Errorf("write of a page = %v with value %q, want success and the same length as before", errno, value)
 	}
-}
-
-func TestBufferTracksWriters(t *testing.T) {
-	var d Buffer
-	d.Start(nil, 0)
-	d.AddWriter(5, true)
-	d.AddWriter(5, true)
-	if !d.HasWriter(5) || d.HasWriter(6) || len(d.writers) != 1 {
-		t.Errorf("writers = %v, want only 5", d.writers)
-	}
-	d.AddWriter(0, false)
-	if !d.HasWriter(6) {
-		t.Error("HasWriter = false after a mapped write, which any owner may have made")
+	if !b.Close(child, false) {
+		t.Error("a close does not commit a mapped write, which any process may have made")
 	}
 }
 
@@ -71,13 +105,13 @@ func TestBufferMatchesFileModel(t *testing.T) {
 		var file [16]byte
 		size := copy(file[:], old)
 		var d Buffer
-		d.Start(old, 1)
+		edit := Edit{Current: Version{old, 1}, Limit: testLimit}
 		for range rapid.IntRange(0, 8).Draw(t, "steps") {
 			if rapid.Bool().Draw(t, "resize") {
 				n := rapid.IntRange(0, testLimit.Size).Draw(t, "size")
 				clear(file[min(n, size):])
 				size = n
-				if errno := d.Resize(uint64(n), testLimit); errno != 0 {
+				if errno := d.Resize(edit, uint64(n)); errno != 0 {
 					t.Fatalf("Resize = %v, want success", errno)
 				}
 			} else {
@@ -94,7 +128,13 @@ func TestBufferMatchesFileModel(t *testing.T) {
 				}
 				copy(file[at:], p)
 				size = max(size, at+len(p))
-				if errno := d.Write(p, uint64(off), atEnd, testLimit); errno != 0 {
+				var errno syscall.Errno
+				if atEnd {
+					errno = d.Append(edit, p)
+				} else {
+					errno = d.Write(edit, p, uint64(off))
+				}
+				if errno != 0 {
 					t.Fatalf("Write = %v, want success", errno)
 				}
 			}

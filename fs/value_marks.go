@@ -1,0 +1,95 @@
+package fs
+
+import (
+	"sync"
+
+	"github.com/lockfs/lockfs/lockd"
+)
+
+// This file carries out what a write buffer has decided; see package writebuffer.
+
+// settleBuffer must follow every event that is reported to the write buffer, before mu is released.
+// If the event marks the value invalid, the result is that of startMark.
+func (h *handle) settleBuffer() (marked <-chan struct{}) {
+	buffer := &h.work.writeBuffer
+	isMarkDue := buffer.TakeMark()
+	h.updateWorkCharge()
+	h.trackUncommittedSize(isMarkDue)
+	if !h.hasWriteLock() {
+		return nil // whatever ended the lock or the loan marks the value, if writes were pending
+	}
+
+	lock, reason := h.writeLock()
+	if isMarkDue {
+		marked = h.startMark(lock)
+	}
+	h.fs.host.SetInvalidatesOnLoss(lock, reason, buffer.IsPending())
+	return marked
+}
+
+// writeLock returns the lock that h writes under, and what h's writes are to that lock. The caller
+// must hold mu.
+func (h *handle) writeLock() (*lockd.Lock, lockd.UnfinishedWork) {
+	if h.work != nil && h.work.borrowed != nil {
+		return &h.work.borrowed.lender.lock, lockd.BorrowedWrites
+	}
+	return &h.lock, lockd.OwnWrites
+}
+
+// startMark marks the value invalid without blocking. Later requests for the file wait for the
+// mark, and so does the next holder. The result is closed when that wait is over.
+func (h *handle) startMark(lock *lockd.Lock) <-chan struct{} {
+	marked := make(chan struct{})
+	done := h.fs.hostMounts.pendingOps.Start(h.ino)
+	h.fs.host.StartInvalidation(lock, func() {
+		done()
+		close(marked)
+	})
+	return marked
+}
+
+// awaitMark waits for the result of startMark. It accepts nil.
+func awaitMark(c *lockd.Call, marked <-chan struct{}) {
+	if marked != nil {
+		c.ParkOnce()
+		<-marked
+	}
+}
+
+// markValueInvalid marks the value invalid, provided that h holds or borrows a write lock.
+func (h *handle) markValueInvalid(c *lockd.Call) {
+	var marked <-chan struct{}
+	h.mu.Lock()
+	if h.hasWriteLock() {
+		lock, _ := h.writeLock()
+		marked = h.startMark(lock)
+	}
+	h.mu.Unlock()
+	awaitMark(c, marked)
+}
+
+// maxAwaitedMarks is how many of its marks a killed process waits for.
+//
+// Waiting means that its locks are free on every host once it is gone, as a script expects after
+// `kill; wait`. But the kernel closes descriptors one at a time and releases none before the last,
+// so a server's many marks would need one log entry each. Marks that are not awaited share entries.
+const maxAwaitedMarks = 4
+
+// markCounts counts the marks of recently killed processes, in a hash table keyed by PID.
+type markCounts struct {
+	mu    sync.Mutex
+	slots [64]struct{ pid, count uint32 }
+}
+
+// add counts a mark, and returns how many the process has caused.
+func (m *markCounts) add(pid uint32) uint32 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	slot := &m.slots[pid%uint32(len(m.slots))]
+	if slot.pid != pid {
+		slot.pid = pid
+		slot.count = 0
+	}
+	slot.count++
+	return slot.count
+}
