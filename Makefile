@@ -88,9 +88,10 @@ test-long: ## run all Go tests with all their rounds, and a new SEED; installs n
 	$(LONG_TEST) -p 1 -run . ./...
 
 .PHONY: chaos
-chaos: ## run every workload under every fault, with 1,000 reloads, then the leader-kill, tree and inotify stress tests; CHAOS (10) scales the rounds
+chaos: ## run every workload under every fault, with 1,000 reloads, then the leader-kill, tree and inotify stress tests and the model of values; CHAOS (10) scales the rounds
 	LOCKFS_CHAOS=$(CHAOS) $(LONG_TEST) -v -run . ./tests/e2e/chaos
 	LOCKFS_CHAOS=$(CHAOS) $(LONG_TEST) -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/e2e/cluster ./tests/e2e/posix ./tests/e2e/recovery
+	$(LONG_TEST) -v -run TestValuesFollowTheModel ./tests/e2e/values -model-time $$((2 * $(CHAOS)))m
 
 .PHONY: histories
 histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements

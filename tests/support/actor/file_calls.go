@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -54,9 +55,9 @@ func closeFD(p *interpreter, a []string) (string, error) {
 	return "", err
 }
 
-// quote formats the data from a read as a quoted string. A run of more than eight identical bytes
+// Quote formats the data from a read as a quoted string. A run of more than eight identical bytes
 // is abbreviated as {CHARACTER*COUNT}, and a NUL byte appears as 0.
-func quote(b []byte) string {
+func Quote(b []byte) string {
 	var s strings.Builder
 	s.WriteByte('"')
 	for i := 0; i < len(b); {
@@ -85,13 +86,13 @@ func quote(b []byte) string {
 func read(p *interpreter, a []string) (string, error) {
 	b := make([]byte, parseNumber(a[1]))
 	n, err := unix.Read(p.fd(a[0]), b)
-	return quote(b[:max(n, 0)]), err
+	return Quote(b[:max(n, 0)]), err
 }
 
 func pread(p *interpreter, a []string) (string, error) {
 	b := make([]byte, parseNumber(a[2]))
 	n, err := unix.Pread(p.fd(a[0]), b, parseNumber(a[1]))
-	return quote(b[:max(n, 0)]), err
+	return Quote(b[:max(n, 0)]), err
 }
 
 // writeResult formats the result of a write. It returns the number of bytes written if the write
@@ -150,8 +151,30 @@ func mapFile(p *interpreter, a []string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text := quote(b)
+	text := Quote(b)
 	return text, unix.Munmap(b)
+}
+
+func sendfile(p *interpreter, a []string) (string, error) {
+	target, err := unix.MemfdCreate("copy", unix.MFD_CLOEXEC)
+	if err != nil {
+		return "", err
+	}
+	defer unix.Close(target)
+
+	var offset int64
+	n, err := unix.Sendfile(target, p.fd(a[0]), &offset, 1<<20)
+	if err != nil {
+		return "", err
+	}
+	b := make([]byte, n)
+	_, err = unix.Pread(target, b, 0)
+	return Quote(b), err
+}
+
+func setValue(p *interpreter, a []string) (string, error) {
+	_, err := ioc.SetValue(p.fd(a[0]), []byte(a[1]))
+	return "", err
 }
 
 func unlink(p *interpreter, a []string) (string, error) { return "", unix.Unlink(p.path(a[0])) }

@@ -106,6 +106,15 @@ func convert(p *interpreter, a []string) (string, error) {
 	return queue.Mode(r.Mode).String(), err
 }
 
+func setTTL(p *interpreter, a []string) (string, error) {
+	held, err := ioc.TokenOf(p.fd(a[0]))
+	if err != nil {
+		return "", err
+	}
+	_, err = ioc.Convert(p.fd(a[0]), ioc.Request{Mode: held.Mode, TTL: time.Duration(parseNumber(a[1])) * time.Millisecond})
+	return "", err
+}
+
 func cancel(p *interpreter, a []string) (string, error) {
 	t, err := ioc.Cancel(p.fd(a[0]))
 	return queue.Mode(t.Mode).String(), err

@@ -62,6 +62,13 @@ var systemCalls = map[string]systemCall{
 	"size":      {1, size},      // PATH
 	"fsize":     {1, fsize},     // FD
 	"mmap":      {2, mapFile},   // FD BYTES: returns the first bytes, read through a mapping
+	"sendfile":  {1, sendfile},  // FD: returns the contents, copied with sendfile(2)
+	"set":       {2, setValue},  // FD TEXT: replaces the value with an ioctl
+
+	// Processes: process_calls.go
+	"number":  {1, number},  // FD: returns its number
+	"inherit": {3, inherit}, // NEW-FD PID NUMBER: shares another actor's descriptor, as fork(2) does
+	"exit":    {0, exit},    // exits with its descriptors open; the result is "gone"
 
 	// Names and attributes: file_calls.go
 	"unlink":    {1, unlink},    // PATH
@@ -89,6 +96,7 @@ var systemCalls = map[string]systemCall{
 	"otest":   {4, ofdGetlk},  // the same arguments: F_OFD_GETLK
 	"request": {3, request},   // FD MODE MILLISECONDS: requests a lock with a TTL
 	"convert": {2, convert},   // FD MODE: asynchronous; returns the mode held meanwhile
+	"ttl":     {2, setTTL},    // FD MILLISECONDS: gives the descriptor's lock a TTL
 	"cancel":  {1, cancel},    // FD: cancels a conversion; returns the mode still held
 	"notice":  {1, notice},    // FD: takes the oldest notice and returns its kind and modes
 	"token":   {1, token},     // FD
