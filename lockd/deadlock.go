@@ -66,7 +66,7 @@ func (d *deadlockDetector) startConfirming(id uint64) {
 	woken := make(chan struct{}, 1)
 	d.suspicions[id] = woken
 	d.goroutines.Add(1)
-	go d.confirmSuspicion(id, woken)
+	go d.confirmSuspicion(id, cycleTimes{firstSeen: d.takeFirstSeen(x)}, woken)
 }
 
 // concernsHost reports whether the wait or the blocker in a cycle link belongs to this host's
@@ -78,11 +78,10 @@ func (d *deadlockDetector) concernsHost(l state.CycleLink) bool {
 // confirmSuspicion periodically checks this host's part of a suspected cycle until the suspicion is
 // resolved. It confirms or denies the cycle through the log, and does so again whenever the state
 // asks the hosts for fresh replies.
-func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
+func (d *deadlockDetector) confirmSuspicion(id uint64, times cycleTimes, woken chan struct{}) {
 	defer d.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	times := cycleTimes{firstSeen: d.cfg.Now()}
 	var denied, confirmed uint64 // the last round that we denied, and the last that we confirmed
 	for {
 		d.mu.Lock()
@@ -116,7 +115,7 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, woken chan struct{}) {
 				denied = x.Round
 				d.replyToSuspicion(x, answer)
 			case stands && answer.Wrong:
-				d.retractReleasable(x)
+				d.retractReleasable(x, times.firstSeen)
 			}
 			d.unlock()
 		}

@@ -20,7 +20,8 @@ import (
 )
 
 // wholeCycleTime is how long the hosts get to find and confirm the whole cycle behind a shortcut.
-const wholeCycleTime = time.Second
+// A wait may be reported once more after ancestorInterval, which starts that process over.
+const wholeCycleTime = ancestorInterval + 3*time.Second
 
 // outsideWaits describes the waits that a check of a cycle's processes came across, although they
 // are neither part of that cycle nor blocked by its locks.
@@ -50,7 +51,7 @@ func (d *deadlockDetector) shortcutDelay(part localCyclePart, outside outsideWai
 // retractReleasable withdraws this host's earlier reply that the only lock of a shortcut can be
 // released. While that reply stands, the state ignores every cycle through the lock. A denial cannot
 // be amended, so the host reports the wait again, which replaces the suspicion with a new one.
-func (d *deadlockDetector) retractReleasable(x *state.Suspicion) {
+func (d *deadlockDetector) retractReleasable(x *state.Suspicion, firstSeen int64) {
 	d.mu.AssertHeld()
 	saysReleasable := func(r state.SuspicionReply) bool { return !r.Stuck && !r.Wrong }
 	if len(x.Links) != 1 || !slices.ContainsFunc(x.Replies, saysReleasable) {
@@ -58,6 +59,24 @@ func (d *deadlockDetector) retractReleasable(x *state.Suspicion) {
 	}
 	if _, wait := d.reporter.find(x.Links[0].Wait); wait != nil {
 		wait.isOutdated = true
+		wait.shortcutFirstSeen = firstSeen
 		d.reporter.reportNow()
 	}
+}
+
+// takeFirstSeen returns when this host first saw the cycle of a new suspicion. That is now, unless
+// the suspicion replaces a retracted one. Some shortcuts are recognized only once they are older
+// than Config.DeadlockWait, so with a new age they would be denied and retracted forever.
+func (d *deadlockDetector) takeFirstSeen(x *state.Suspicion) int64 {
+	d.mu.AssertHeld()
+	if len(x.Links) != 1 {
+		return d.cfg.Now()
+	}
+	_, wait := d.reporter.find(x.Links[0].Wait)
+	if wait == nil || wait.shortcutFirstSeen == 0 {
+		return d.cfg.Now()
+	}
+	firstSeen := wait.shortcutFirstSeen
+	wait.shortcutFirstSeen = 0
+	return firstSeen
 }

@@ -61,6 +61,8 @@ type waitReport struct {
 	comparisonDeficit int // cost of a full scan to retry when the rate limit allows
 	// isOutdated is set if the wait has already been given a report ID but must be reported again.
 	isOutdated bool
+	// shortcutFirstSeen passes the age of a retracted suspicion to its successor; see takeFirstSeen.
+	shortcutFirstSeen int64
 
 	// The next three fields record where the request was queued when it was last reported.
 	waitsAt            uint64 // resource at which it waits

@@ -84,6 +84,17 @@ func TestDeadlockWithBackgroundJobHasOneVictim(t *testing.T) {
 	}
 }
 
+// While dash waits for a background job, it is stuck only by the rule for overdue cycles.
+func TestUncertainDeadlockWithBackgroundJobIsBroken(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--deadlock-wait", "1s"}})
+	d.Start()
+	s := d.Shell(t)
+	s.MustExit(65, `dash -c 'exec 9<>$M/b 8<$M/b@events; flock $M/a cat $M/b@pr 9<&- & `+
+		`grep -q -m 1 ^blocking <&8; flock $M/a true 9<&- & wait $!'`)
+	mustListDeadlock(t, s)
+}
+
 // The host knows that a shell can release the lock that its background job waits for. That must not
 // hide a deadlock which the shell gets into later.
 func TestBackgroundJobHidesNoDeadlock(t *testing.T) {
