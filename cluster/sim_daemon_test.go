@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -18,6 +17,7 @@ import (
 	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/simnet"
 )
 
@@ -132,13 +132,13 @@ func (d *simDaemon) serve(ctx context.Context, node *Node) (*Handover, error) {
 		select {
 		case <-read.C:
 			d.read(node)
-			read.Reset(rand.N(2 * readPause))
+			read.Reset(effort.RandomBelow(2 * readPause))
 		case <-renew.C:
 			d.keepSession(node)
 		case <-write.C:
 			if pause := time.Duration(d.sim.writePause.Load()); pause > 0 && node.IsReady() {
 				d.write(node, nil)
-				write.Reset(rand.N(2 * pause))
+				write.Reset(effort.RandomBelow(2 * pause))
 			} else {
 				write.Reset(time.Second)
 			}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"io/fs"
-	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // simDisk is a simulated host's disk, as seen by one daemon process. The files are real. simDisk
@@ -168,7 +168,7 @@ func (d *simDisk) wait(op storage.Operation) {
 	}
 
 	if op.Kind != storage.OpWrite {
-		time.Sleep(rand.N(d.latency))
+		time.Sleep(effort.RandomBelow(d.latency))
 	}
 	if op.Kind == storage.OpSnapshot {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond

@@ -3,13 +3,13 @@ package cluster
 import (
 	"bytes"
 	"context"
-	"math/rand/v2"
 	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/support/effort"
 )
 
 // This file contains the faults and events that a random run injects.
@@ -89,7 +89,7 @@ func (r *randomRun) fallBehind(h *simHost) {
 	case 0:
 		r.troubleDisk(h)
 	case 1:
-		r.trapDisk(h, endsSnapshot, func() { time.Sleep(rand.N(5 * time.Second)) })
+		r.trapDisk(h, endsSnapshot, func() { time.Sleep(effort.RandomBelow(5 * time.Second)) })
 		r.snapshot(h)
 	}
 	r.network.Heal()
@@ -117,7 +117,7 @@ func (r *randomRun) deposeLeader(*simHost) {
 	r.goroutines.Go(func() {
 		for range 50 {
 			d.write(n, nil)
-			time.Sleep(rand.N(pace))
+			time.Sleep(effort.RandomBelow(pace))
 		}
 	})
 
@@ -195,8 +195,8 @@ var (
 func (r *randomRun) delay(kind messageKind) {
 	r.logf("delay %s", kind.name)
 	r.network.SetLoss(func(_, _ string, data []byte) time.Duration {
-		if rand.IntN(kind.oneIn) == 0 && kind.matches(data) {
-			return rand.N(8 * time.Second)
+		if effort.RandomBelow(kind.oneIn) == 0 && kind.matches(data) {
+			return effort.RandomBelow(8 * time.Second)
 		}
 		return 0
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/storage"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/simnet"
@@ -147,8 +148,8 @@ func (s *simulation) fail(format string, args ...any) {
 
 // deschedule randomly delays the calling goroutine while isBusy is set.
 func (s *simulation) deschedule() {
-	if s.isBusy.Load() && rand.IntN(3) == 0 {
-		time.Sleep(rand.N(10 * (s.options.network + s.options.disk)))
+	if s.isBusy.Load() && effort.RandomBelow(3) == 0 {
+		time.Sleep(effort.RandomBelow(10 * (s.options.network + s.options.disk)))
 	}
 }
 

@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math/big"
-	mathrand "math/rand/v2"
 	"net"
 	"path/filepath"
 	"sync/atomic"
@@ -20,6 +19,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/cluster/internal/wire"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
@@ -117,11 +117,11 @@ type damagedConn struct {
 }
 
 func (c damagedConn) damage(b []byte) []byte {
-	if len(b) == 0 || mathrand.IntN(20) != 0 || c.toDamage.Add(-1) < 0 {
+	if len(b) == 0 || effort.RandomBelow(20) != 0 || c.toDamage.Add(-1) < 0 {
 		return b
 	}
-	at := mathrand.IntN(len(b))
-	if b[at] ^= 1 << mathrand.IntN(8); at%2 == 0 {
+	at := effort.RandomBelow(len(b))
+	if b[at] ^= 1 << effort.RandomBelow(8); at%2 == 0 {
 		return b[:at]
 	}
 	return b

@@ -23,6 +23,8 @@ jobs:
       options: --privileged --init --cgroupns=host --shm-size=4g
     env:
       GOTOOLCHAIN: auto
+      # make dist builds without cgo, which changes how names and users are looked up.
+      CGO_ENABLED: ${{ matrix.target == 'test-long' && '0' || '1' }}
     steps:
       - uses: actions/checkout@v5
         with:

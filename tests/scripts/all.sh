@@ -96,7 +96,8 @@ basic_e2e_pattern() {
 basic_e2e_tests_exist() {
 	local package name status=0
 	while read -r package name; do
-		if ! grep -q "^func ${name%%/*}(" "tests/e2e/$package"/*_test.go; then
+		grep -qP "^skip\ttests/e2e/$package ${name%%/*}\b" "$results" && continue
+		if ! grep -qP "\ttests/e2e/$package $name\t" "$results"; then
 			echo "tests/scripts/basic-e2e.txt lists $name, but tests/e2e/$package has no such test"
 			status=1
 		fi
@@ -106,10 +107,10 @@ basic_e2e_tests_exist() {
 
 step_mounts() {
 	local package
-	check basic-e2e-list basic_e2e_tests_exist
 	for package in $(list_basic_e2e | cut -d' ' -f1 | sort -u); do
 		go_test "mounts-${package//\//-}" -run "$(basic_e2e_pattern "$package")" "./tests/e2e/$package"
 	done
+	check basic-e2e-list basic_e2e_tests_exist
 }
 
 # A package runs four tests at a time, each with up to five daemons. That keeps two cores busy.

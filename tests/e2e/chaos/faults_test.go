@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"strconv"
 	"strings"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
@@ -183,7 +183,7 @@ func cutWithStoppedGuard(r *round, host int) {
 	r.expectLoss(host)
 	r.whileWritersStay(host, func() {
 		r.cluster.Network.CutLink(host)
-		time.Sleep(rand.N(sessionTTL * 3 / 4))
+		time.Sleep(effort.RandomBelow(sessionTTL * 3 / 4))
 		stopGuard(r, host)
 		awaitSessionEnd(r, host)
 	})
@@ -203,7 +203,7 @@ func awaitSessionEnd(r *round, host int) {
 func launchAndWait(r *round, host int) (before, next harness.Process) {
 	r.expectLoss(host)
 	before, next = r.cluster.Hosts[host].LaunchTakeOver()
-	time.Sleep(rand.N(300 * time.Millisecond))
+	time.Sleep(effort.RandomBelow(300 * time.Millisecond))
 	return before, next
 }
 

@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"errors"
-	"math/rand/v2"
 	"os"
 	"os/exec"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
@@ -44,13 +44,13 @@ func writeThroughOutages(p *process) error {
 // longestOutage counts from the last renewal, which may already be a quarter of a session TTL old
 // when the partition starts. cutJustShorter subtracts that time, and a small random margin.
 func cutJustShorter(r *round, host int) {
-	cutUnderWriter(r, host, longestOutage-sessionTTL/4-rand.N(4*time.Second))
+	cutUnderWriter(r, host, longestOutage-sessionTTL/4-effort.RandomBelow(4*time.Second))
 }
 
 // cutJustLonger partitions a host for so long that `lockfs run --max-outage` may terminate its
 // command. The duration is random, but too short for the command's lock to expire.
 func cutJustLonger(r *round, host int) {
-	cutUnderWriter(r, host, longestOutage-sessionTTL/4+rand.N(sessionTTL*3/2))
+	cutUnderWriter(r, host, longestOutage-sessionTTL/4+effort.RandomBelow(sessionTTL*3/2))
 }
 
 func cutUnderWriter(r *round, host int, length time.Duration) {

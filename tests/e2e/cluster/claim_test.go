@@ -4,13 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/tests/support/clientproc"
+	"github.com/lockfs/lockfs/tests/support/effort"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -58,7 +58,7 @@ func claimProgram(args []string) int {
 		results := make(chan error)
 		for _, m := range mounts {
 			go func() {
-				time.Sleep(rand.N(commitTime))
+				time.Sleep(effort.RandomBelow(commitTime))
 				err := unix.Rename(m+from, m+to)
 				if err == nil {
 					err = unix.Access(m+to, unix.F_OK)
