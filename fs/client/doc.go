@@ -50,6 +50,10 @@
 // token, [HeldLock.Token], with each write to another system, and have that system reject any token
 // lower than the highest it has seen.
 //
+// If the daemon is frozen, a request returns 0.25 seconds after its context is done, and [TryLock]
+// fails with [ErrDisconnected] after 15 seconds. Persistent requests, conversions and the calls that
+// read or write a held lock's value wait for the daemon.
+//
 // # Locks that outlive their process
 //
 // Pass the ioc.Persistent flag to Lock or Convert to make a lock persistent. A persistent lock

@@ -20,17 +20,30 @@ import (
 //
 // Leadership ends when Unlock is called, the lock is lost, or the process exits. Unlock also clears
 // the value.
+//
+// A leader should work under [HeldLock.Context], and call Unlock within 2 seconds after that is
+// canceled. The start of a daemon's shutdown counts as a loss. After a shutdown or a revocation, the
+// next leader waits for Unlock, for at most one session TTL.
 func Campaign(ctx context.Context, path string, value []byte) (*HeldLock, error) {
 	l, err := Lock(ctx, path, EX)
-	if err != nil {
+	if errors.Is(err, unix.ENOLCK) { // a leader that has just stepped down is in an outage
+		return nil, pathError("lock", path, unix.ENOLCK, keyErrors)
+	} else if err != nil {
 		return nil, err
 	}
-	if err := l.SetValue(value); err != nil {
-		l.Unlock()
-		return nil, err
-	}
-	l.isLeader = true
-	return l, nil
+
+	leader, err := callUnlessFrozen(ctx, 0, func() (*HeldLock, error) {
+		if err := l.startTerm(); err != nil {
+			return nil, err
+		}
+		if err := l.SetValue(value); err != nil {
+			l.Unlock()
+			return nil, err
+		}
+		l.isLeader = true
+		return l, nil
+	}, (*HeldLock).Unlock)
+	return leader, pathError("lock", path, err, nil)
 }
 
 // Observe yields the value that the current leader passed to [Campaign], and then the value of each

@@ -23,8 +23,9 @@ type FakeLocks struct {
 }
 
 type fakeFile struct {
-	queue []*fakeLock // the holders, followed by the waiters in order
-	value []byte
+	queue     []*fakeLock // the holders, followed by the waiters in order
+	value     []byte
+	isInvalid bool
 }
 
 type fakeLock struct {
@@ -41,7 +42,7 @@ type fakeLock struct {
 // NewFakeLocks returns a FakeLocks in which every key is unlocked.
 func NewFakeLocks(o LocksOptions) *FakeLocks {
 	f := &FakeLocks{keepsValues: o.KeepValues, files: map[string]*fakeFile{}}
-	f.Locks = &Locks{acquire: f.enqueue}
+	f.Locks = &Locks{source: f}
 	return f
 }
 
@@ -52,17 +53,36 @@ func (f *FakeLocks) Revoke(key string) {
 	defer f.mu.Unlock()
 	if file := f.files[name]; file != nil {
 		for _, l := range slices.DeleteFunc(slices.Clone(file.queue), func(l *fakeLock) bool { return l.token == 0 }) {
+			if !l.options.Shared {
+				file.isInvalid = true
+			}
 			f.remove(l, fmt.Errorf("%w: it was revoked", ErrLost))
 		}
 	}
 }
 
-func (f *FakeLocks) enqueue(ctx context.Context, name string, o LockOptions) (heldKey, error) {
+func (f *FakeLocks) isLocked(_ context.Context, name string) (bool, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	file := f.files[name]
+	return file != nil && len(file.queue) > 0, nil
+}
+
+func (f *FakeLocks) readValue(_ context.Context, name string) ([]byte, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if file := f.files[name]; file != nil {
+		return bytes.Clone(file.value), nil
+	}
+	return nil, nil
+}
+
+func (f *FakeLocks) lock(ctx context.Context, name string, o keyRequest) (heldKey, error) {
 	f.mu.Lock()
 	if f.files[name] == nil {
 		f.files[name] = &fakeFile{}
 	}
-	l := &fakeLock{owner: f, name: name, file: f.files[name], options: o, granted: make(chan struct{})}
+	l := &fakeLock{owner: f, name: name, file: f.files[name], options: o.LockOptions, granted: make(chan struct{})}
 	l.held, l.cancel = context.WithCancelCause(context.Background())
 	l.file.queue = append(l.file.queue, l)
 	f.grantWaiters(l.file)
@@ -123,7 +143,16 @@ func (l *fakeLock) end(cause error) {
 
 func (l *fakeLock) Unlock() { l.end(ErrUnlocked) }
 
-func (l *fakeLock) startTerm(context.CancelCauseFunc) error { return l.Err() }
+func (l *fakeLock) unlockUnlessFrozen() bool {
+	l.Unlock()
+	return true
+}
+
+func (l *fakeLock) readValidity() bool {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	return l.held.Err() == nil && !l.file.isInvalid
+}
 
 func (l *fakeLock) Token() uint64 { return l.token }
 
@@ -160,5 +189,6 @@ func (l *fakeLock) SetValue(value []byte) error {
 		return &fs.PathError{Op: "write", Path: l.name, Err: err}
 	}
 	l.file.value = bytes.Clone(value)
+	l.file.isInvalid = false
 	return nil
 }

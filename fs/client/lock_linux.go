@@ -69,20 +69,38 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 
-	task := taskOf(ctx)
-	file, err := callUnlessCanceled(ctx, func() (string, error) { return lockfile.Of(path) }, func(string) {})
-	if err != nil {
-		return nil, pathError("lock", path, err, requestErrors)
+	r := ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: taskOf(ctx), TTL: ttl}
+	var limit time.Duration
+	if r.Flags&ioc.NoQueue != 0 {
+		limit = maxAnswerTime
 	}
-	fd, g, err := requestLock(ctx, file, ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: task, TTL: ttl})
+	l, err := lockUnlessFrozen(ctx, limit, r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
+	return l, pathError("lock", path, err, requestErrors)
+}
+
+// lockUnlessFrozen is callUnlessFrozen for a lock request. It never gives up on a persistent one,
+// because a grant after the process's exit would leave an orphan lock that nobody knows of.
+func lockUnlessFrozen(ctx context.Context, limit time.Duration, flags ioc.Flags, lock func() (*HeldLock, error)) (*HeldLock, error) {
+	if flags&persistenceFlags != 0 {
+		return lock()
+	}
+	return callUnlessFrozen(ctx, limit, lock, (*HeldLock).Unlock)
+}
+
+func lockPath(ctx context.Context, path string, r ioc.Request) (*HeldLock, error) {
+	file, err := callUnlessCanceled(ctx, func() (string, error) { return lockfile.Of(path) }, ignore)
 	if err != nil {
-		return nil, pathError("lock", path, err, requestErrors)
+		return nil, err
+	}
+	fd, g, err := requestLock(ctx, file, r)
+	if err != nil {
+		return nil, err
 	}
 
 	l := newHeldLock(fd, file, g)
-	l.task = task
-	l.isPersistent.Store(joinFlags(flags)&ioc.Persistent != 0)
-	l.isAdopted = joinFlags(flags)&ioc.Adopt != 0
+	l.task = r.Task
+	l.isPersistent.Store(r.Flags&ioc.Persistent != 0)
+	l.isAdopted = r.Flags&ioc.Adopt != 0
 	return l, nil
 }
 
@@ -137,23 +155,48 @@ func newHeldLockWithLease(fd int, path string, g grant, reading lease.Reading) *
 // If the lock had already been lost, another process may have held it at the same time, and Err
 // keeps reporting the loss after Unlock. Unlock also releases a persistent lock; if that release
 // fails, Err reports the failure. Use Leave to keep a persistent lock.
-func (l *HeldLock) Unlock() {
-	if l.isLeader {
-		_ = l.SetValue(nil) // fails if the lock is gone; close records a loss
+//
+// If the daemon is frozen, Unlock returns after at most one session TTL, and the lock counts as
+// lost. It keeps waiting only for a persistent lock, or one whose descriptor may be shared.
+func (l *HeldLock) Unlock() { l.unlockUnlessFrozen() }
+
+func (l *HeldLock) unlockUnlessFrozen() bool {
+	if !l.refuseFurtherUse() {
+		return true
 	}
-	l.close()
+	unlock := func() (any, error) {
+		l.uses.Wait()
+		if l.isLeader { // this fails if the lock is gone, and close then records the loss
+			_, _ = retryInterrupted(func() (uint64, error) { return ioc.SetValue(l.fd, nil) })
+		}
+		l.close()
+		return nil, nil
+	}
+
+	ctx, limit := l.lostCtx, l.lease.SessionTTL
+	if l.isPersistent.Load() || l.isShared.Load() {
+		ctx, limit = context.Background(), 0
+	}
+	if _, err := callUnlessFrozen(ctx, limit, unlock, ignore); err != nil {
+		l.markLost(fmt.Errorf("%w: %s", ErrLost, string(errNoAnswer)))
+		return false
+	}
+	return true
 }
 
-// close interrupts all calls that are using the descriptor, and waits for them to return. It then
-// releases the lock and closes the descriptor.
-func (l *HeldLock) close() {
+// refuseFurtherUse makes later calls fail with ErrUnlocked, and interrupts those in progress. It
+// returns true to its first caller, who must then call close.
+func (l *HeldLock) refuseFurtherUse() bool {
 	l.mu.Lock()
-	if l.unlockedCtx.Err() != nil {
-		l.mu.Unlock()
-		return
-	}
+	defer l.mu.Unlock()
+	isFirst := l.unlockedCtx.Err() == nil
 	l.unlock()
-	l.mu.Unlock()
+	return isFirst
+}
+
+// close waits for all calls that are using the descriptor. It then releases the lock and closes the
+// descriptor.
+func (l *HeldLock) close() {
 	l.uses.Wait()
 
 	if l.isPersistent.Load() {
@@ -227,7 +270,7 @@ func (l *HeldLock) lastGrant() grant {
 
 // Convert changes the mode of the lock without releasing it. A weaker mode is granted immediately.
 // The lock keeps its old mode while the request for a stronger one is waiting, and also if ctx is
-// done first.
+// done first. Convert waits for a frozen daemon, because the mode would otherwise be unknown.
 func (l *HeldLock) Convert(ctx context.Context, mode Mode, flags ...ioc.Flags) error {
 	done, err := l.use()
 	if err != nil {

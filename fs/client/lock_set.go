@@ -7,11 +7,16 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"sync"
+	"time"
 )
 
 // A LockSet holds the locks on several keys of [Locks]. It is safe for concurrent use.
 type LockSet struct {
 	locks map[string]*KeyLock // by key
+
+	unlockOnce sync.Once
+	unlockErr  error
 }
 
 // LockAll locks all of the given keys, or none. A key that is listed twice counts once.
@@ -34,15 +39,29 @@ func (s *Locks) LockAll(ctx context.Context, keys []string, o LockOptions) (*Loc
 	for _, key := range keys {
 		l, err := s.Lock(ctx, key, o)
 		if err != nil {
-			_ = set.Unlock() // no work was done, so a loss does not matter
+			set.abandon(ctx)
 			return nil, err
 		}
 		set.locks[key] = l
 	}
-	if set.Err() != nil {
-		return nil, &fs.PathError{Op: "lock", Path: s.dir, Err: set.Unlock()}
+
+	var limit time.Duration
+	if o.Try {
+		limit = maxAnswerTime
+	}
+	checkLosses := func() (any, error) { return nil, set.Err() }
+	if _, err := callUnlessFrozen(ctx, limit, checkLosses, ignore); err != nil {
+		set.abandon(ctx)
+		return nil, s.keyError("lock", "", err)
 	}
 	return set, nil
+}
+
+// abandon releases the locks of a failed request, within that request's time. No work was done, so
+// a loss does not matter.
+func (s *LockSet) abandon(ctx context.Context) {
+	unlock := func() (any, error) { return nil, s.Unlock() }
+	_, _ = callUnlessFrozen(ctx, 0, unlock, ignore)
 }
 
 // DoAll is like [Locks.Do] for several keys, which it locks with [Locks.LockAll]. Losing one of the
@@ -70,19 +89,35 @@ func (s *LockSet) Context(parent context.Context) (context.Context, context.Canc
 }
 
 // Err returns an error that matches ErrLost if any of the locks was lost, and otherwise nil.
-func (s *LockSet) Err() error { return s.collectLosses((*KeyLock).Err) }
-
-// Unlock releases all locks and returns the result of Err. It may be called more than once.
-func (s *LockSet) Unlock() error { return s.collectLosses((*KeyLock).Unlock) }
-
-func (s *LockSet) collectLosses(call func(*KeyLock) error) error {
+func (s *LockSet) Err() error {
 	var losses []error
 	for key, l := range s.locks {
-		if err := call(l); err != nil {
+		if err := l.Err(); err != nil {
 			losses = append(losses, fmt.Errorf("key %q: %w", key, err))
 		}
 	}
 	return errors.Join(losses...)
+}
+
+// Unlock releases all locks and returns the result of Err. It may be called more than once.
+func (s *LockSet) Unlock() error {
+	s.unlockOnce.Do(func() { s.unlockErr = s.unlockAll() })
+	return s.unlockErr
+}
+
+// unlockAll waits for a frozen daemon only once, and leaves the other locks to the background.
+func (s *LockSet) unlockAll() error {
+	for key, l := range s.locks {
+		if !l.held.unlockUnlessFrozen() {
+			go func() {
+				for _, other := range s.locks {
+					other.held.Unlock()
+				}
+			}()
+			return fmt.Errorf("key %q: %w", key, l.Err())
+		}
+	}
+	return s.Err()
 }
 
 // sortKeys validates keys, and returns them in the order of their file names, without duplicates.

@@ -15,8 +15,21 @@ import (
 // Its requests are exempt from deadlock detection, because the goroutines of a server are
 // independent. Set a timeout if you hold several keys at a time.
 type Locks struct {
-	dir     string
-	acquire func(ctx context.Context, name string, o LockOptions) (heldKey, error)
+	dir    string
+	source keySource
+}
+
+// keySource is the implementation behind Locks: a *keyDirectory, or a *FakeLocks in tests. Its
+// methods take the name of a key's file.
+type keySource interface {
+	lock(ctx context.Context, name string, r keyRequest) (heldKey, error)
+	isLocked(ctx context.Context, name string) (bool, error)
+	readValue(ctx context.Context, name string) ([]byte, error)
+}
+
+type keyRequest struct {
+	LockOptions
+	isLeader bool // see HeldLock.startTerm
 }
 
 // LocksOptions configure [OpenLocks].
@@ -42,6 +55,10 @@ type LockOptions struct {
 // canceled first, the request is withdrawn. If the daemon is not running, the error matches
 // ErrDisconnected or ErrNotMounted; calls work again as soon as it has restarted.
 func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, error) {
+	return s.lockKey(ctx, key, keyRequest{LockOptions: o})
+}
+
+func (s *Locks) lockKey(ctx context.Context, key string, o keyRequest) (*KeyLock, error) {
 	if o.Timeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, o.Timeout)
@@ -57,16 +74,45 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	case ctx.Err() != nil:
 		err = ctx.Err()
 	default:
-		held, err = s.acquire(ctx, name, o)
+		held, err = s.source.lock(ctx, name, o)
 	}
 
+	if err != nil {
+		return nil, s.keyError("lock", name, err)
+	}
+	return &KeyLock{held: held, isShared: o.Shared}, nil
+}
+
+// Locked reports whether anybody holds the lock on a key. Use it for display, because the answer
+// can be stale.
+func (s *Locks) Locked(ctx context.Context, key string) (bool, error) {
+	name, err := KeyName(key)
+	if err != nil {
+		return false, s.keyError("inspect", name, err)
+	}
+	isLocked, err := s.source.isLocked(ctx, name)
+	return isLocked, s.keyError("inspect", name, err)
+}
+
+// ReadValue reads a key's value without its lock. The result is empty if there is no value.
+func (s *Locks) ReadValue(ctx context.Context, key string) ([]byte, error) {
+	name, err := KeyName(key)
+	if err != nil {
+		return nil, s.keyError("read", name, err)
+	}
+	value, err := s.source.readValue(ctx, name)
+	return value, s.keyError("read", name, err)
+}
+
+// keyError adds the path of a key's file to an error. It returns nil if err is nil.
+func (s *Locks) keyError(op, name string, err error) error {
+	if err == nil {
+		return nil
+	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w (%w)", ErrTimeout, err)
 	}
-	if err != nil {
-		return nil, &fs.PathError{Op: "lock", Path: path.Join(s.dir, name), Err: err}
-	}
-	return &KeyLock{held: held, isShared: o.Shared}, nil
+	return &fs.PathError{Op: op, Path: path.Join(s.dir, name), Err: err}
 }
 
 // Do locks a key, calls the given function, unlocks the key, and returns the function's error. The
@@ -102,12 +148,12 @@ const campaignPause = 200 * time.Millisecond
 // leader waits for it to return, for at most one session TTL.
 func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context, *KeyLock) error) error {
 	for {
-		l, err := s.Lock(ctx, key, LockOptions{})
+		l, err := s.lockKey(ctx, key, keyRequest{isLeader: true})
 		if err == nil {
-			if err, loss := l.serveTerm(ctx, work); loss == nil {
+			if err, loss := runAndUnlock(ctx, l, work); loss == nil {
 				return err
 			}
-		} else if !errors.Is(err, ErrDisconnected) && !errors.Is(err, ErrNotMounted) {
+		} else if !errors.Is(err, ErrDisconnected) && !errors.Is(err, ErrNotMounted) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		select {
@@ -131,9 +177,9 @@ type heldKey interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Err() error
 	Unlock()
-	// startTerm promises the daemon that the holder stops soon after a loss, and arranges for
-	// stepDown to be called if the daemon starts to shut down. It fails if the lock is already lost.
-	startTerm(stepDown context.CancelCauseFunc) error
+	// unlockUnlessFrozen is like Unlock, and returns false if it gave up waiting for the daemon.
+	unlockUnlessFrozen() bool
+	readValidity() bool
 }
 
 // Token returns the fencing token, which is higher than that of every earlier holder. It is 0 for a
@@ -148,6 +194,11 @@ func (l *KeyLock) Token() uint64 {
 // Value returns the key's value. Unless LocksOptions.KeepValues is set, the value is deleted when
 // the key's last lock is released.
 func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
+
+// Valid returns false if an earlier holder died or lost the lock in the middle of its work, and
+// nobody has set the value since. Like the value, that mark outlasts the key's last lock only with
+// LocksOptions.KeepValues. Valid also returns false once this lock is lost or released.
+func (l *KeyLock) Valid() bool { return l.held.readValidity() }
 
 // SetValue replaces the key's value. It needs an exclusive lock.
 func (l *KeyLock) SetValue(value []byte) error { return l.held.SetValue(value) }
@@ -165,17 +216,6 @@ func (l *KeyLock) Err() error { return l.held.Err() }
 func (l *KeyLock) Unlock() error {
 	l.held.Unlock()
 	return l.held.Err()
-}
-
-// serveTerm is runAndUnlock for a leader. Stepping down for a shutdown counts as a loss.
-func (l *KeyLock) serveTerm(ctx context.Context, work func(context.Context, *KeyLock) error) (err, loss error) {
-	ctx, stepDown := context.WithCancelCause(ctx)
-	defer stepDown(nil)
-	if loss := l.held.startTerm(stepDown); loss != nil {
-		l.held.Unlock()
-		return nil, loss
-	}
-	return runAndUnlock(ctx, l, work)
 }
 
 // lockOrSet is a *KeyLock or a *LockSet.

@@ -52,21 +52,13 @@ func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	if err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: d.explain(err)}
 	}
-	return &Locks{dir: path, acquire: d.lock}, nil
+	return &Locks{dir: path, source: d}, nil
 }
 
 var errNoLockView = fmt.Errorf("%w with the lock view, which locks by key need", ErrNotMounted)
 
-// errNoLocks explains ENOLCK. It matches ErrDisconnected, whose own text would be misleading.
-var errNoLocks error = noLocksError{}
-
-type noLocksError struct{}
-
-func (noLocksError) Unwrap() error { return ErrDisconnected }
-
-func (noLocksError) Error() string {
-	return "the daemon is shutting down, or a lock limit was reached"
-}
+// errNoLocks explains ENOLCK.
+const errNoLocks = disconnectedError("the daemon is shutting down, or a lock limit was reached")
 
 // errShortTTL wraps no EIO, so that the request is not retried as in an outage.
 var errShortTTL = fmt.Errorf("%w before it could be used, because its TTL is too short", ErrLost)
@@ -160,18 +152,32 @@ func (d *keyDirectory) prepare() error {
 	return err
 }
 
-// lock waits for the lock on a file in the directory, without blocking an OS thread.
-func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (heldKey, error) {
+// lock implements keySource.
+func (d *keyDirectory) lock(ctx context.Context, name string, r keyRequest) (heldKey, error) {
+	var limit time.Duration
+	if r.Try {
+		limit = maxAnswerTime
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel() // an overdue try-lock must stop waiting for its turn
+	}
+	return callUnlessFrozen(ctx, limit, func() (heldKey, error) {
+		l, err := d.awaitLock(ctx, name, r.LockOptions)
+		if err == nil && r.isLeader {
+			err = l.startTerm()
+		}
+		return l, err
+	}, heldKey.Unlock)
+}
+
+// awaitLock waits for the lock on a file in the directory, without blocking an OS thread.
+func (d *keyDirectory) awaitLock(ctx context.Context, name string, o LockOptions) (*HeldLock, error) {
 	file := filepath.Join(d.path, name)
 	alias, flags := aliasOf(file, o)
-	if o.Try && !d.hasLease() { // the open would wait for a quorum
-		return nil, explainErrno(unix.EIO, keyErrors)
-	}
-
-	return awaitQuorum(ctx, flags, func() (heldKey, error) {
+	return awaitQuorum(ctx, flags, func() (*HeldLock, error) {
 		for {
 			start := time.Now()
-			fd, g, err := d.request(ctx, alias)
+			fd, g, err := d.request(ctx, alias, o.Try)
 			mayHaveExpired := o.TTL > 0 && time.Since(start) >= o.TTL
 			switch {
 			case err == nil:
@@ -187,9 +193,13 @@ func (d *keyDirectory) lock(ctx context.Context, name string, o LockOptions) (he
 }
 
 // request opens an alias, and waits for the result of its lock request.
-func (d *keyDirectory) request(ctx context.Context, alias string) (int, grant, error) {
-	fd, err := d.open(ctx, alias)
+func (d *keyDirectory) request(ctx context.Context, alias string, isTry bool) (int, grant, error) {
+	fd, err := d.open(ctx, alias, isTry)
 	if err != nil {
+		return -1, grant{}, err
+	}
+	if err := ctx.Err(); err != nil {
+		release(fd)
 		return -1, grant{}, err
 	}
 	// Most keys are free, and then one call is enough.
@@ -252,27 +262,40 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	return alias + ",create,nodlckwt", flags
 }
 
-// open opens a file by its alias. The number of concurrent opens is limited to maxOpens, so it may
-// first have to wait for another one to finish.
-func (d *keyDirectory) open(ctx context.Context, alias string) (int, error) {
+// takeTurn waits until fewer than maxOpens calls are in progress.
+func (d *keyDirectory) takeTurn(ctx context.Context) (endTurn func(), err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	select {
 	case d.opens <- struct{}{}:
+		return func() { <-d.opens }, nil
 	case <-ctx.Done():
-		return -1, ctx.Err()
+		return nil, ctx.Err()
 	}
-	return callUnlessCanceled(ctx, func() (int, error) {
-		defer func() { <-d.opens }()
-		if d.isPrepared.Load() {
-			fd, err := lockfile.OpenExisting(alias, 0)
-			if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) {
-				return fd, explainErrno(err, keyErrors)
-			}
-			// The mount or the directory is gone, or the daemon was downgraded.
-		}
-		if err := d.prepare(); err != nil {
-			return -1, d.explain(err)
-		}
+}
+
+// open opens a file by its alias.
+func (d *keyDirectory) open(ctx context.Context, alias string, isTry bool) (int, error) {
+	endTurn, err := d.takeTurn(ctx)
+	if err != nil {
+		return -1, err
+	}
+	defer endTurn()
+
+	if isTry && !d.hasLease() { // the open would wait for a quorum
+		return -1, explainErrno(unix.EIO, keyErrors)
+	}
+	if d.isPrepared.Load() {
 		fd, err := lockfile.OpenExisting(alias, 0)
-		return fd, explainErrno(err, keyErrors)
-	}, release)
+		if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) {
+			return fd, explainErrno(err, keyErrors)
+		}
+		// The mount or the directory is gone, or the daemon was downgraded.
+	}
+	if err := d.prepare(); err != nil {
+		return -1, d.explain(err)
+	}
+	fd, err := lockfile.OpenExisting(alias, 0)
+	return fd, explainErrno(err, keyErrors)
 }

@@ -128,6 +128,47 @@ func TestKeyKeepsItsValueOnlyIfAsked(t *testing.T) {
 	}
 }
 
+func TestKeyCanBeInspectedWithoutItsLock(t *testing.T) {
+	for keeps, kept := range map[bool]string{true: "me", false: ""} {
+		onBackends(t, client.LocksOptions{KeepValues: keeps}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+			check := func(wantLocked bool, wantValue string) {
+				t.Helper()
+				isLocked, lockedErr := locks.Locked(t.Context(), "a:1")
+				value, valueErr := locks.ReadValue(t.Context(), "a:1")
+				must(t, errors.Join(lockedErr, valueErr), nil)
+				if isLocked != wantLocked || string(value) != wantValue {
+					t.Errorf("locked and value = %v, %q, want %v, %q", isLocked, value, wantLocked, wantValue)
+				}
+			}
+			check(false, "")
+			l := mustLockKey(t, locks, "a:1", client.LockOptions{})
+			must(t, l.SetValue([]byte("me")), nil)
+			check(true, "me")
+			must(t, l.Unlock(), nil)
+			check(false, kept)
+			mustLockKey(t, locks, "a:1", client.LockOptions{Shared: true})
+			check(true, kept)
+		})
+	}
+}
+
+func TestKeyIsInvalidFromALossUntilItsValueIsSet(t *testing.T) {
+	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, revoke func(string)) {
+		if !mustLockKey(t, locks, "k", client.LockOptions{}).Valid() {
+			t.Error("a new key is invalid")
+		}
+		revoke("k")
+		l := mustLockKey(t, locks, "k", client.LockOptions{})
+		if l.Valid() {
+			t.Error("the key is valid after a revocation")
+		}
+		must(t, l.SetValue(nil), nil)
+		if !l.Valid() {
+			t.Error("the key is invalid after SetValue")
+		}
+	})
+}
+
 func TestDoReportsLoss(t *testing.T) {
 	errWork := errors.New("the work failed")
 	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, revoke func(string)) {

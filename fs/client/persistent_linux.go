@@ -22,7 +22,9 @@ func (l *HeldLock) Leave() {
 		l.Unlock()
 		return
 	}
-	l.close()
+	if l.refuseFurtherUse() {
+		l.close()
+	}
 }
 
 // endPersistence turns a persistent lock into an ordinary one, which is released when its

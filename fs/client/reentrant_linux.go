@@ -46,10 +46,17 @@ type reentrantKey struct{}
 // error, the returned context is ctx itself.
 func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (context.Context, *ReentrantLock, error) {
 	for outer := innermostShare(ctx); outer != nil && ctx.Err() == nil; outer = outer.outer {
-		if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
-			continue
+		join := func() (leave func(), err error) {
+			if outer.isUnlocked.Load() || !outer.lock.isLockOf(path) {
+				return nil, nil
+			}
+			return outer.enter(ctx, mode, joinFlags(flags))
 		}
-		leave, err := outer.enter(ctx, mode, joinFlags(flags))
+		leave, err := callUnlessFrozen(ctx, 0, join, func(leave func()) {
+			if leave != nil {
+				leave()
+			}
+		})
 		if err != nil {
 			return ctx, nil, pathError("lock", path, err, requestErrors)
 		}

@@ -78,7 +78,8 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 		case all&ioc.Persistent != 0:
 			l, err = lockPersistentSlot(ctx, dir, all)
 		default:
-			l, err = lockSlot(ctx, dir, all)
+			ctx := withTask(ctx)
+			l, err = lockUnlessFrozen(ctx, 0, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all) })
 		}
 		return l, err
 	})

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"context"
 	"fmt"
 	"time"
 
@@ -14,10 +13,13 @@ const drainPollInterval = 250 * time.Millisecond
 
 var errDraining = fmt.Errorf("%w: the daemon is shutting down", ErrLost)
 
-// startTerm implements heldKey.
-func (l *HeldLock) startTerm(stepDown context.CancelCauseFunc) error {
+// startTerm makes a new lock a leader's, for both Campaign and Locks.Lead. After a revocation or a
+// shutdown, the next holder then waits for Unlock. The start of a shutdown is reported as a loss,
+// although the lock is still held. If the lock is already lost, startTerm unlocks it and fails.
+func (l *HeldLock) startTerm() error {
 	reading, err := lease.Read(l.fd, l.lease.DefaultGrace())
 	if err != nil || reading.State != ioc.Held {
+		l.Unlock()
 		return ErrLost
 	}
 
@@ -31,7 +33,7 @@ func (l *HeldLock) startTerm(stepDown context.CancelCauseFunc) error {
 				return
 			}
 		}
-		stepDown(errDraining)
+		l.markLost(errDraining)
 	}()
 	return nil
 }

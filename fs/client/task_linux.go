@@ -7,10 +7,20 @@ import (
 	"strconv"
 )
 
+type taskKey struct{}
+
+// withTask returns a context with which another goroutine makes requests on the caller's behalf.
+func withTask(ctx context.Context) context.Context {
+	return context.WithValue(ctx, taskKey{}, taskOf(ctx))
+}
+
 // taskOf returns the value for ioc.Request.Task, which tells the daemon which goroutine a request
 // belongs to. This is normally the calling goroutine's ID. If ctx comes from LockReentrant, taskOf
 // instead reuses the Task of the innermost lock that is still held.
 func taskOf(ctx context.Context) uint32 {
+	if task, ok := ctx.Value(taskKey{}).(uint32); ok {
+		return task
+	}
 	for share := innermostShare(ctx); share != nil; share = share.outer {
 		if !share.isUnlocked.Load() {
 			return share.lock.task

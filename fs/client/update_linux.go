@@ -39,14 +39,10 @@ type Tx struct {
 // In another user's sticky directory, EX is granted only for a limited time, so the lock is lost
 // after ioc.UpdateTTL.
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
-	dir, err := lockfile.Abs(dir)
+	name := dir
+	dir, err := callUnlessFrozen(ctx, 0, func() (string, error) { return findDirectory(name) }, ignore)
 	if err != nil {
-		return err
-	}
-	if info, err := os.Stat(dir); err != nil {
-		return err
-	} else if !info.IsDir() {
-		return pathError("update", dir, unix.ENOTDIR, nil)
+		return pathError("update", name, err, nil)
 	}
 
 	// In another user's sticky directory, EX is available only with a short TTL.
@@ -74,6 +70,20 @@ func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 		return pathError("update", dir+"/"+file.Name, file.Err, updateErrors)
 	}
 	return pathError("update", dir, err, updateErrors)
+}
+
+// findDirectory returns the absolute path of an existing directory.
+func findDirectory(name string) (string, error) {
+	dir, err := lockfile.Abs(name)
+	if err != nil {
+		return "", err
+	}
+	if info, err := os.Stat(dir); err != nil {
+		return "", err
+	} else if !info.IsDir() {
+		return "", pathError("update", dir, unix.ENOTDIR, nil)
+	}
+	return dir, nil
 }
 
 // Get returns a file's value. If Set has been called for the file in this transaction, Get returns

@@ -38,3 +38,14 @@ func (l *HeldLock) SetValue(value []byte) error {
 // was killed or its host failed, and no value has been set since. The file then still has the last
 // committed value, but that holder may have left its work half done.
 func (l *HeldLock) Valid() bool { return l.lastGrant().valid }
+
+// readValidity implements heldKey. A key's grant does not tell, which saves each lock a call.
+func (l *HeldLock) readValidity() bool {
+	done, err := l.use()
+	if err != nil {
+		return false
+	}
+	defer done()
+	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
+	return err == nil && info.State == ioc.Held && info.Valid
+}

@@ -20,7 +20,7 @@ import (
 // Watch yields the events for a file, or for a directory and everything below it, starting at the
 // time of the call. If path is the mount point, it also yields events about hosts. If the caller
 // falls behind, events are dropped and replaced by one whose Kind is "overflow". The watch stops
-// when the caller stops iterating or ctx is done.
+// when the caller stops iterating or ctx is done. If the file is removed, it ends with ESTALE.
 //
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {
