@@ -6,6 +6,7 @@ does, with an OSError.
 
 from __future__ import annotations
 
+import threading
 from typing import NamedTuple, Protocol
 
 LOST = "the lock was lost"
@@ -16,11 +17,13 @@ class Options(NamedTuple):
     timeout: float | None = None
     ttl: float | None = None
     is_leader: bool = False
+    stop: threading.Event | None = None  # see Locks.lead
 
 
 class Grant(NamedTuple):
     token: int
     value: bytes
+    is_valid: bool
 
 
 class Listener(Protocol):
@@ -56,3 +59,8 @@ class Directory(Protocol):
 
     def open(self, path: str, options: Options, listener: Listener) -> File:
         """Request a lock, without waiting for the grant."""
+
+    def is_locked(self, path: str) -> bool: ...
+
+    def read_value(self, path: str) -> bytes:
+        """Read a value without its lock. A key without a file has an empty value."""

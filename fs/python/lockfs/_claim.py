@@ -10,19 +10,22 @@ from __future__ import annotations
 import errno
 import os
 import sys
+import threading
 import time
 from collections import deque
+from functools import partial
 
 from ._backend import LOST, Directory, File, Grant, Options
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
 from ._event import Event
-from ._threads import Job, PerProcess, Pool, new_mutex, sleep
+from ._threads import Job, PerProcess, Pool, new_mutex, sleep, start_thread
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
 _TIMEOUT_SLACK = 0.25  # how long the daemon may take to report that the timeout has expired
-_TRY_LOCK_LIMIT = 15  # A daemon that is running answers a try-lock sooner, even in a partition.
+TRY_LOCK_LIMIT = 15  # A daemon that is running answers a try-lock sooner, even in a partition.
 _MAX_TRY_LOCK_OPENS = 3
 _SHORTEST_WAIT = 0.001
+_STOP_POLL = 0.05  # seconds; there is no way to wait for a threading.Event and something else
 
 
 class _Pools:
@@ -40,7 +43,7 @@ class _Pools:
         return [self.requests.serve, self.holders.serve, self.releases.serve]
 
 
-_pools = PerProcess(_Pools)
+pools = PerProcess(_Pools)
 
 
 class Commit:
@@ -61,6 +64,7 @@ class Claim:
         self.lost = Event()
         self.closed = Event()
         self.is_released = False
+        self.is_stopped = False  # lost is set only because the application has asked to stop
         self.grants: dict[str, Grant] = {}
 
         self._directory = directory
@@ -86,14 +90,16 @@ class Claim:
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
         self._pid = os.getpid()
         self._started_at = time.monotonic()
-        _pools.get().requests.submit(self._run)
+        pools.get().requests.submit(self._run)
+        if self._options.stop:
+            start_thread(partial(self._watch_for_stop, self._options.stop))
 
     def patience(self) -> float | None:
         """Return how long to wait for the answer. Normally the daemon enforces the timeout."""
         if self._options.timeout is None:
             return None
         if self._options.timeout == 0:
-            return _TRY_LOCK_LIMIT
+            return TRY_LOCK_LIMIT
         return self._options.timeout + _TIMEOUT_SLACK
 
     def raise_unless_granted(self) -> None:
@@ -111,7 +117,7 @@ class Claim:
             raise self.loss_error()
         commit = Commit(path, value)
         self._commits.append(commit)
-        _pools.get().holders.submit(self._run)
+        pools.get().holders.submit(self._run)
         return commit
 
     def end(self) -> None:
@@ -123,7 +129,7 @@ class Claim:
         elif sys.is_finalizing():  # Our threads have stopped, and the exit will release the locks.
             self.closed.set()
         elif not self.closed.is_set():
-            _pools.get().releases.submit(self._run)
+            pools.get().releases.submit(self._run)
 
     def loss_error(self) -> LostError:
         return LostError(self._loss_message)
@@ -131,7 +137,7 @@ class Claim:
     # The files call these methods; see _backend.Listener.
 
     def on_answer(self) -> None:
-        _pools.get().holders.submit(self._run)
+        pools.get().holders.submit(self._run)
 
     def on_loss(self, path: str, reason: str) -> None:
         if self.lost.is_set() or self.is_released:
@@ -140,7 +146,18 @@ class Claim:
         self.lost.set()
         self.on_answer()  # It may be waiting for a later key.
 
-    # The remaining methods run in the pools.
+    # The remaining methods run on the package's threads.
+
+    def _watch_for_stop(self, stop: threading.Event) -> None:
+        """End a candidate's wait, or make a leader step down, even if the daemon is frozen."""
+        while not stop.is_set():
+            if self._should_end:
+                return
+            sleep(_STOP_POLL)
+        self.is_stopped = not self.lost.is_set()
+        self._error = self.loss_error()
+        self.lost.set()
+        self.answered.set()
 
     def _run(self) -> None:
         """Do whatever is due. If another thread is at it, that thread goes round once more."""
@@ -209,7 +226,7 @@ class Claim:
             sleep(OUTAGE_PAUSE)
         else:
             raise error
-        _pools.get().requests.submit(self._run)
+        pools.get().requests.submit(self._run)
 
     def _check_earlier_locks(self) -> None:
         for path in self._paths[:-1]:
@@ -223,7 +240,7 @@ class Claim:
             if file is None:
                 raise _not_writable(path)
             file.commit(commit.value)
-            self.grants[path] = self.grants[path]._replace(value=commit.value)
+            self.grants[path] = self.grants[path]._replace(value=commit.value, is_valid=True)
         except Exception as error:
             if file and not file.is_held():
                 self.on_loss(path, LOST)

@@ -16,6 +16,7 @@ class FakeDirectory:
         self.mutex = new_mutex()  # also guards the files
         self.queues: dict[str, list[FakeFile]] = {}  # the holders, and then the waiters
         self.values: dict[str, bytes] = {}
+        self.invalid_paths: set[str] = set()
         self._last_token = 0
 
     def open(self, path: str, options: Options, listener: Listener) -> FakeFile:
@@ -31,10 +32,20 @@ class FakeDirectory:
             file.start_timer(options.timeout, file.time_out)
             return file
 
+    def is_locked(self, path: str) -> bool:
+        with self.mutex:
+            return path in self.queues
+
+    def read_value(self, path: str) -> bytes:
+        with self.mutex:
+            return self.values.get(path, b"")
+
     def revoke(self, path: str) -> None:
         with self.mutex:
             holders = [file for file in self.queues.get(path, []) if file.token]
             for file in holders:
+                if not file.options.shared:
+                    self.invalid_paths.add(path)
                 file.lose()
 
     def remove(self, file: FakeFile) -> bool:
@@ -49,6 +60,7 @@ class FakeDirectory:
             del self.queues[file.path]
             if not self._keep_values:
                 self.values.pop(file.path, None)
+                self.invalid_paths.discard(file.path)
         return True
 
     def _grant_next(self, path: str) -> None:
@@ -83,13 +95,15 @@ class FakeFile:
             if not self.token:
                 return None
             token = 0 if self.options.shared else self.token
-            return Grant(token, self._directory.values.get(self.path, b""))
+            is_valid = self.path not in self._directory.invalid_paths
+            return Grant(token, self._directory.values.get(self.path, b""), is_valid)
 
     def commit(self, value: bytes) -> None:
         with self._directory.mutex:
             if not self.is_held():
                 raise OSError(errno.EIO, "lost")
             self._directory.values[self.path] = value
+            self._directory.invalid_paths.discard(self.path)
 
     def is_held(self) -> bool:
         return self in self._directory.queues.get(self.path, [])

@@ -3,27 +3,37 @@
 from __future__ import annotations
 
 import errno
-import functools
 import os
 import struct
 import sys
 import time
-from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
 if sys.platform != "win32":  # FakeLocks must work there too.
     import fcntl
 
+    try:
+        import ctypes
+
+        _libc: ctypes.CDLL | None = ctypes.CDLL(None, use_errno=True)
+    except (ImportError, OSError):  # Some builds of Python lack ctypes, or are linked statically.
+        _libc = None
+
 _TOKEN = 0xC0104C03
 _VALUE_SET = 0xFFC04C07
+_INFO = 0xE0004C08
 _LEASE = 0xC0284C0F
 _RELEASE = 0xC0104C11
 
 _MAX_PIECE = 16288
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
+_INFO_STRUCT = struct.Struct("=16xQ11xB16xI8136x")  # token, state, valid
 _LEASE_STRUCT = struct.Struct("=qQQ8xII")  # grace, left, session TTL, state, flags
 
+_CLOCK_BOOTTIME = 7  # PyPy has no name for it.
+_STATE_HELD = 2
 _STATE_LOST = 4
 _ASK_DRAIN = 1
 _DRAINING = 2
@@ -32,7 +42,7 @@ _LEADER_GRACE_NS = 2 * 10**9
 
 def now() -> float:
     """Read the clock that leases use, which keeps running while the machine is suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return time.clock_gettime(_CLOCK_BOOTTIME)
 
 
 class Lease(NamedTuple):
@@ -45,17 +55,38 @@ class Lease(NamedTuple):
     is_draining: bool
 
     def is_stale(self) -> bool:
-        return now() >= self.asked_at + self.session_ttl / 10
+        max_age = self.session_ttl / 100 if self.is_ending else self.session_ttl / 10
+        return now() >= self.asked_at + max_age
+
+    @property
+    def is_ending(self) -> bool:
+        return self.deadline <= self.asked_at
+
+    @property
+    def expiry(self) -> float:
+        return self.asked_at + self.left
 
     @property
     def deadline(self) -> float:
         """When to tell a holder, so that it has a fifth of the session TTL to stop."""
-        return self.asked_at + self.left - self.session_ttl / 5
+        return self.expiry - self.session_ttl / 5
 
 
 def read_token(fd: int) -> int:
     reply = _call(fd, _TOKEN, bytes(_TOKEN_STRUCT.size))
     return int(_TOKEN_STRUCT.unpack(reply)[0])
+
+
+def read_token_and_validity(fd: int) -> tuple[int, bool]:
+    """Describe a lock that was granted. It fails with EIO if the lock has been lost since."""
+    while True:
+        with suppress(InterruptedError):
+            reply = _call_large(fd, _INFO, bytes(_INFO_STRUCT.size))
+            break
+    token, state, valid = _INFO_STRUCT.unpack(reply)
+    if state != _STATE_HELD:
+        raise OSError(errno.EIO, os.strerror(errno.EIO))
+    return token, bool(valid)
 
 
 def release(fd: int) -> None:
@@ -100,17 +131,14 @@ def _call(fd: int, command: int, argument: bytes) -> bytes:
             continue
 
 
-def _call_large(fd: int, command: int, argument: bytes) -> None:
-    """With more than 1024 bytes, fcntl.ioctl would hold the GIL and so stop all other threads."""
-    import ctypes  # Some builds of Python lack it, and only set_value needs it.
-
-    if _libc_ioctl()(fd, ctypes.c_ulong(command), ctypes.create_string_buffer(argument)) < 0:
+def _call_large(fd: int, command: int, argument: bytes) -> bytearray:
+    """With more than 1024 bytes, fcntl.ioctl holds the GIL and so stops all other threads."""
+    buffer = bytearray(argument)
+    if _libc is None:
+        fcntl.ioctl(fd, command, buffer)
+        return buffer
+    address = ctypes.byref(ctypes.c_char.from_buffer(buffer))
+    if _libc.ioctl(fd, ctypes.c_ulong(command), address) < 0:
         code = ctypes.get_errno()
         raise OSError(code, os.strerror(code))
-
-
-@functools.cache
-def _libc_ioctl() -> Callable[..., int]:
-    import ctypes
-
-    return ctypes.CDLL(None, use_errno=True).ioctl
+    return buffer

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import os
+import threading
 import time
 from collections.abc import Awaitable, Callable, Iterable
-from typing import SupportsFloat, TypeVar
+from typing import SupportsFloat, TypeVar, overload
 
 from ._backend import Directory, Options
 from ._claim import OUTAGE_PAUSE, Claim
@@ -14,6 +15,7 @@ from ._errors import DisconnectedError, LostError, NotMountedError, translate
 from ._fake import FakeDirectory
 from ._keys import Key, key_name
 from ._mount import MountedDirectory
+from ._query import Query
 from ._requests import Lock, LockRequest, LockSetRequest
 
 _T = TypeVar("_T")
@@ -75,22 +77,54 @@ class Locks:
             raise TypeError("lock_all takes a list of keys; use lock for a single one")
         return LockSetRequest(self._new_claim(keys, _checked_options(shared, timeout, ttl)))
 
-    def lead(self, key: Key, work: Callable[[Lock], _T]) -> _T:
+    def locked(self, key: Key) -> bool:
+        """Report whether anybody holds the key's lock. Use it for display, as it can be stale."""
+        return Query(self._directory.is_locked, self._path_of(key)).wait()
+
+    async def alocked(self, key: Key) -> bool:
+        """Like locked, without blocking the event loop."""
+        return await Query(self._directory.is_locked, self._path_of(key)).wait_async()
+
+    def read_value(self, key: Key) -> bytes:
+        """Read the key's value without its lock. The result is empty if there is no value."""
+        return Query(self._directory.read_value, self._path_of(key)).wait()
+
+    async def aread_value(self, key: Key) -> bytes:
+        """Like read_value, without blocking the event loop."""
+        return await Query(self._directory.read_value, self._path_of(key)).wait_async()
+
+    @overload
+    def lead(self, key: Key, work: Callable[[Lock], _T]) -> _T: ...
+
+    @overload
+    def lead(
+        self, key: Key, work: Callable[[Lock], _T], *, stop: threading.Event | None
+    ) -> _T | None: ...
+
+    def lead(
+        self, key: Key, work: Callable[[Lock], _T], *, stop: threading.Event | None = None
+    ) -> _T | None:
         """Call work(lock) once this process is the leader, and return its result.
 
         work must return within 2 s when lock.lost is set, which also happens when the daemon begins
         to shut down. The process then campaigns again, also through a partition or a daemon
         restart, and calls work again when it is elected.
+
+        Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
+        through lock.lost.
         """
-        while True:
+        if stop is not None and not hasattr(stop, "is_set"):
+            raise TypeError(f"stop must be None or a threading.Event, not {stop!r}")
+        while stop is None or not stop.is_set():
             lock = None
             try:
-                with self._campaign(key) as lock:
+                with self._campaign(key, stop) as lock:
                     return work(lock)
             except _OUTAGE_ERRORS:
                 if lock and not lock.lost.is_set():
                     raise  # The error is about another lock, which work took.
             time.sleep(OUTAGE_PAUSE)
+        return None
 
     async def alead(self, key: Key, work: Callable[[Lock], Awaitable[_T]]) -> _T:
         """Like lead, for a coroutine function, which is canceled when it must step down."""
@@ -104,14 +138,16 @@ class Locks:
                     raise  # The error is about another lock, which work took.
             await asyncio.sleep(OUTAGE_PAUSE)
 
-    def _campaign(self, key: Key) -> LockRequest:
-        return LockRequest(self._new_claim([key], Options(is_leader=True)))
+    def _campaign(self, key: Key, stop: threading.Event | None = None) -> LockRequest:
+        return LockRequest(self._new_claim([key], Options(is_leader=True, stop=stop)))
+
+    def _path_of(self, key: Key) -> str:
+        return os.path.join(self._directory.path, key_name(key))
 
     def _new_claim(self, keys: Iterable[Key], options: Options) -> Claim:
-        names = sorted({key_name(key) for key in keys})
-        if not names:
+        paths = sorted({self._path_of(key) for key in keys})
+        if not paths:
             raise ValueError("lock_all needs at least one key")
-        paths = [os.path.join(self._directory.path, name) for name in names]
         return Claim(self._directory, paths, options)
 
 

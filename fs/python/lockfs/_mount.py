@@ -7,17 +7,21 @@ import os
 import select
 import stat
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 
 from . import _ioctl
 from ._backend import LOST, Grant, Listener, Options
 from ._errors import DIRECTORY_ERRORS, DisconnectedError, LostError, NotMountedError, translate
+from ._forks import open_files
 from ._threads import close_descriptor, new_mutex, unpatched
-from ._watcher import watcher
+from ._watcher import TICK, watcher
 
 _READ_SIZE = 16384
 _MIN_DURATION = 0.001
+_MAX_SILENCE = 1  # seconds
 
+_NO_CLUSTER = "this host cannot reach its cluster"
 _DIRECTORY_DENIED = "this user cannot create or write the directory; check its owner and mode"
 _KEY_DENIED = "this user cannot lock or create the key's file; check its owner and mode"
 
@@ -27,7 +31,12 @@ class MountedDirectory:
         self.path = path
         self._keep_values = keep_values
         self._is_prepared = False
-        self._lease: _ioctl.Lease | None = None
+        # All locks share one reading, because in a busy process every call waits for the GIL.
+        self.lease: _ioctl.Lease | None = None
+
+    def __reduce__(self) -> tuple[object, ...]:
+        """Leave out what a copy must find out for itself, as it may be on another host."""
+        return MountedDirectory, (self.path, self._keep_values)
 
     def prepare(self) -> None:
         """Check the mount, create the directory, and record whether it is ephemeral."""
@@ -57,7 +66,6 @@ class MountedDirectory:
     def open(self, path: str, options: Options, listener: Listener) -> MountedFile:
         if not self._is_prepared:
             self.prepare()
-        _open_files.close_inherited()
         try:
             return MountedFile(self, path, options, listener)
         except BlockingIOError:
@@ -75,11 +83,40 @@ class MountedDirectory:
         self.prepare()
         return MountedFile(self, path, options, listener)
 
-    def recent_lease(self, fd: int) -> _ioctl.Lease:
-        """Return a reading for a new lock. An earlier lock's will do, since leases only grow."""
-        if self._lease is None or self._lease.is_stale():
-            self._lease = _ioctl.read_lease(fd)
-        return self._lease
+    def is_locked(self, path: str) -> bool:
+        mode = self._inspect(lambda: os.getxattr(path, "user.lockfs.mode"))
+        return mode in (b"CR", b"CW", b"PR", b"PW", b"EX")
+
+    def read_value(self, path: str) -> bytes:
+        def read() -> bytes:
+            fd = os.open(path, os.O_RDONLY)
+            try:
+                return _read_value(fd)
+            finally:
+                close_descriptor(fd)
+
+        return self._inspect(read)
+
+    def _inspect(self, read: Callable[[], bytes]) -> bytes:
+        """Read something from a key's file, or return nothing if the key has no file."""
+        if not self._is_prepared:
+            self.prepare()
+        try:
+            return read()
+        except OSError as error:
+            if error.errno not in (errno.ENOENT, errno.ESTALE):
+                raise
+        try:
+            os.getxattr(self.path, "user.lockfs.generation")
+        except OSError as error:
+            if error.errno == errno.EIO:
+                raise
+            self.prepare()  # The file is also missing if the whole mount is.
+        return b""
+
+    def note_lease(self, lease: _ioctl.Lease) -> None:
+        if self.lease is None or lease.asked_at > self.lease.asked_at:
+            self.lease = lease
 
 
 class MountedFile:
@@ -93,21 +130,20 @@ class MountedFile:
         self._options = options
         self._listener = listener
         self._watcher = watcher.get()
-        self._lease: _ioctl.Lease | None = None  # None until the lock is granted
+        self._is_granted = False
         self._requested_at = _ioctl.now()
 
         self._mutex = new_mutex()  # keeps the descriptor open while the watcher uses it
         self._is_closed = False
         self._is_polled_for_loss = False
 
-        alias = _alias(path, options)
-        self._fd = os.open(alias, os.O_RDONLY if options.shared else os.O_RDWR)
-        _open_files.add(self._fd, alias)
+        flags = os.O_RDONLY if options.shared else os.O_RDWR
+        self._fd = open_files.open(self, _alias(path, options), flags)
 
     def read_grant(self) -> Grant | None:
         try:
-            value = self._read_value()
-            token = 0 if self._options.shared else _ioctl.read_token(self._fd)
+            value = _read_value(self._fd)
+            token, is_valid = _ioctl.read_token_and_validity(self._fd)
         except BlockingIOError:
             self._watcher.poll_once(self, self._fd, select.EPOLLIN)
             return None
@@ -116,14 +152,11 @@ class MountedFile:
                 raise LostError(f"{self._path}: the TTL was too short") from None
             raise
 
-        if self._options.is_leader:
-            self._lease = _ioctl.read_lease_as_leader(self._fd)
-            if reason := _reason_to_step_down(self._lease):
-                raise DisconnectedError(f"{self._path}: {reason}")
-        else:
-            self._lease = self._directory.recent_lease(self._fd)
+        if reason := self._refresh_lease():
+            raise DisconnectedError(f"{self._path}: {reason}")
+        self._is_granted = True
         self._watcher.add_held(self)
-        return Grant(token, value)
+        return Grant(0 if self._options.shared else token, value, is_valid)
 
     def commit(self, value: bytes) -> None:
         while True:
@@ -149,17 +182,25 @@ class MountedFile:
         with self._mutex:
             self._is_closed = True
         self._watcher.forget(self, self._fd)
-        _open_files.remove(self._fd)
-        with suppress(OSError):  # It repeats an error that has been reported.
-            close_descriptor(self._fd)
+        open_files.close(self, self._fd)
         self._watcher.settle_before_fork()
 
     def check_events(self) -> None:
-        if self._lease is None:
+        if not self._is_granted:
             self._listener.on_answer()
             return
         with self._mutex:
             if not self._is_closed and _has_error(self._fd):
+                self._listener.on_loss(self._path, LOST)
+
+    def poll_for_loss(self) -> None:
+        with self._mutex:
+            if self._is_closed or self._is_polled_for_loss:
+                return
+            try:
+                self._watcher.poll_once(self, self._fd, 0)
+                self._is_polled_for_loss = True
+            except OSError:
                 self._listener.on_loss(self._path, LOST)
 
     def check_lease(self) -> None:
@@ -167,32 +208,36 @@ class MountedFile:
             if self._is_closed:
                 return
             try:
-                if not self._is_polled_for_loss:
-                    self._watcher.poll_once(self, self._fd, 0)
-                    self._is_polled_for_loss = True
-                self._refresh_lease()
+                reason = self._refresh_lease()
             except OSError:
-                self._listener.on_loss(self._path, LOST)
-
-    def check_deadline(self) -> None:
-        if self._lease and _ioctl.now() > self._lease.deadline:
-            self._listener.on_loss(self._path, f"{LOST}, because the daemon does not answer")
-
-    def _refresh_lease(self) -> None:
-        if self._options.is_leader:
-            self._lease = _ioctl.read_lease_as_leader(self._fd)
-            if reason := _reason_to_step_down(self._lease):
+                reason = LOST
+            if reason:
                 self._listener.on_loss(self._path, reason)
-        elif self._lease and self._lease.is_stale():
-            self._lease = _ioctl.read_lease(self._fd)
 
-    def _read_value(self) -> bytes:
-        value = b""
-        while True:
-            piece = os.pread(self._fd, _READ_SIZE, len(value))
-            value += piece
-            if len(piece) < _READ_SIZE:
-                return value
+    def check_deadline(self, silence: float) -> None:
+        lease = self._directory.lease
+        if lease is None:
+            return
+        may_be_frozen = silence >= min(_MAX_SILENCE, lease.session_ttl / 5)
+        is_last_tick = _ioctl.now() + TICK > lease.expiry - lease.session_ttl / 40
+        if may_be_frozen and _ioctl.now() > lease.deadline:
+            self._listener.on_loss(self._path, f"{LOST}, because the daemon does not answer")
+        elif lease.is_ending and is_last_tick:
+            # The daemon's own report takes a call for each lock, too slow for a busy process.
+            self._listener.on_loss(self._path, f"{LOST}, because {_NO_CLUSTER}")
+
+    def _refresh_lease(self) -> str | None:
+        """Return the reason if a leader must step down."""
+        if self._options.is_leader:
+            lease = _ioctl.read_lease_as_leader(self._fd)
+            self._directory.note_lease(lease)
+            return _reason_to_step_down(lease)
+
+        last = self._directory.lease
+        # A new grant means that an outage is over, however recent the reading from it is.
+        if last is None or last.is_stale() or (last.is_ending and not self._is_granted):
+            self._directory.note_lease(_ioctl.read_lease(self._fd))
+        return None
 
     def _has_outlived_ttl(self) -> bool:
         """Tell a lock that expired before we saw its grant from a partition. Both give EIO."""
@@ -208,9 +253,18 @@ def _reason_to_step_down(lease: _ioctl.Lease) -> str | None:
         return LOST
     if lease.is_draining:
         return "the daemon is shutting down"
-    if lease.deadline <= lease.asked_at:
-        return "this host cannot reach its cluster"
+    if lease.is_ending:
+        return _NO_CLUSTER
     return None
+
+
+def _read_value(fd: int) -> bytes:
+    value = b""
+    while True:
+        piece = os.pread(fd, _READ_SIZE, len(value))
+        value += piece
+        if len(piece) < _READ_SIZE:
+            return value
 
 
 def _alias(path: str, options: Options) -> str:
@@ -255,29 +309,3 @@ def _has_error(fd: int) -> bool:
     poller = unpatched("select", "poll")()
     poller.register(fd, 0)
     return bool(poller.poll(0))
-
-
-class _OpenFiles:
-    """The package's descriptors. A child's copies would keep a dead parent's locks alive."""
-
-    def __init__(self) -> None:
-        self._aliases_by_pid: dict[int, dict[int, str]] = {}
-
-    def add(self, fd: int, alias: str) -> None:
-        self._aliases_by_pid.setdefault(os.getpid(), {})[fd] = alias
-
-    def remove(self, fd: int) -> None:
-        del self._aliases_by_pid[os.getpid()][fd]
-
-    def close_inherited(self) -> None:
-        for pid in set(self._aliases_by_pid) - {os.getpid()}:
-            for fd, alias in self._aliases_by_pid.pop(pid, {}).items():
-                with suppress(OSError):
-                    # After a fork without hooks, the child may have reused the number by now.
-                    if os.path.basename(alias) in os.readlink(f"/proc/self/fd/{fd}"):
-                        close_descriptor(fd)
-
-
-_open_files = _OpenFiles()
-if sys.platform == "linux":
-    os.register_at_fork(after_in_child=_open_files.close_inherited)

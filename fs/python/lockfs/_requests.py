@@ -42,6 +42,11 @@ class Lock:
         """The key's value, which nobody else can change while the lock is held."""
         return self._claim.grants[self._path].value
 
+    @property
+    def valid(self) -> bool:
+        """False if an earlier holder died or lost the lock in mid-work, until a value is set."""
+        return self._claim.grants[self._path].is_valid
+
     def set_value(self, value: bytes) -> None:
         """Commit a new value, which needs an exclusive lock.
 
@@ -109,12 +114,67 @@ class _Request(ABC, Generic[_Held]):
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
         self._used = new_mutex()
+        self._was_acquired = False
         self._exits_by_thread: dict[int, weakref.ref[Any]] = {}
         self._statement_guard: weakref.ref[Any] | None = None
+
+    def acquire(self) -> _Held:
+        """Wait for the lock, and hold it until release is called. It fails as `with` would."""
+        self._mark_used()
+        return self._take()
+
+    def release(self) -> None:
+        """Release the lock, from any thread. It raises LostError if the lock was lost."""
+        self._check_acquired()
+        self._give_up(None)
+
+    async def aacquire(self) -> _Held:
+        """Like acquire, for asyncio. Unlike in `async with`, a loss cancels nothing."""
+        self._mark_used()
+        claim = self._claim
+        try:
+            claim.start()
+            await claim.answered.wait_async(claim.patience())
+            claim.raise_unless_granted()
+            self._was_acquired = True
+            return self._held()
+        except BaseException:
+            self._end()
+            raise
+
+    async def arelease(self) -> None:
+        """Like release, without blocking the event loop."""
+        self._check_acquired()
+        await self._give_up_async(None)
 
     def __enter__(self) -> _Held:
         self._mark_used()
         self._guard_statement()
+        return self._take()
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        self._give_up(error)
+
+    # Without reference counting, a leftover __exit__ could end a request at any later time.
+    if not TYPE_CHECKING and sys.implementation.name == "cpython":
+        __exit__ = _TrackedExit(__exit__)
+
+    async def __aenter__(self) -> _Held:
+        held = await self.aacquire()
+        try:
+            self._canceler = _BlockCanceler(self._claim.lost)
+        except BaseException:
+            self._end()
+            raise
+        return held
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        was_canceled_by_loss = self._canceler.stop()
+        if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
+            error = None
+        await self._give_up_async(error)
+
+    def _take(self) -> _Held:
         claim = self._claim
         is_waiting = True
         try:
@@ -122,6 +182,7 @@ class _Request(ABC, Generic[_Held]):
             claim.answered.wait(claim.patience())
             is_waiting = False
             claim.raise_unless_granted()
+            self._was_acquired = True
             return self._held()
         except BaseException:
             self._end()
@@ -129,34 +190,15 @@ class _Request(ABC, Generic[_Held]):
                 claim.closed.wait(_CLEANUP_WAIT)
             raise
 
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    def _give_up(self, error: BaseException | None) -> None:
         self._end()
         while not self._claim.closed.wait(_CLEANUP_WAIT):
             if self._is_outcome_known():
                 break
         self._raise_if_lost(error)
 
-    if not TYPE_CHECKING:
-        __exit__ = _TrackedExit(__exit__)
-
-    async def __aenter__(self) -> _Held:
-        self._mark_used()
-        claim = self._claim
-        try:
-            claim.start()
-            await claim.answered.wait_async(claim.patience())
-            claim.raise_unless_granted()
-            self._canceler = _BlockCanceler(claim.lost)
-            return self._held()
-        except BaseException:
-            self._end()
-            raise
-
-    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    async def _give_up_async(self, error: BaseException | None) -> None:
         self._end()
-        was_canceled_by_loss = self._canceler.stop()
-        if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
-            error = None
         while not await self._claim.closed.wait_async(_CLEANUP_WAIT):
             if self._is_outcome_known():
                 break
@@ -169,6 +211,10 @@ class _Request(ABC, Generic[_Held]):
     def _mark_used(self) -> None:
         if not self._used.acquire(blocking=False):
             raise RuntimeError("a request can be used only once; call lock() again")
+
+    def _check_acquired(self) -> None:
+        if not self._was_acquired:
+            raise RuntimeError("cannot release a lock that was not acquired")
 
     def _guard_statement(self) -> None:
         """End the claim when the calling `with` statement ends, if there is one."""
@@ -185,12 +231,12 @@ class _Request(ABC, Generic[_Held]):
 
     def _raise_if_lost(self, error: BaseException | None) -> None:
         is_exiting = error is not None and not isinstance(error, Exception)  # Ctrl-C, for example
-        if self._claim.lost.is_set() and not is_exiting:
+        if self._claim.lost.is_set() and not is_exiting and not self._claim.is_stopped:
             raise self._claim.loss_error() from error
 
 
 class LockRequest(_Request[Lock]):
-    """The result of Locks.lock, for one `with` or `async with` statement.
+    """The result of Locks.lock, for one `with` or `async with` statement, or one acquire.
 
     Leaving the block raises LostError if the lock was lost. `async with` also cancels the block as
     soon as that happens.

@@ -13,10 +13,14 @@ import signal
 import sys
 import threading
 import traceback
-from _queue import Empty, SimpleQueue  # gevent replaces queue.SimpleQueue
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Generic, Protocol, TypeVar
+
+try:
+    from _queue import Empty, SimpleQueue  # gevent replaces queue.SimpleQueue
+except ImportError:  # PyPy
+    from queue import Empty, SimpleQueue
 
 Job = Callable[[], None]
 

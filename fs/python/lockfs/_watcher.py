@@ -5,23 +5,27 @@ from __future__ import annotations
 import os
 import select
 import sys
+import time
 from typing import Protocol
 
 from ._threads import Doorbell, Job, PerProcess, sleep, unpatched
 
 _WATCH_DELAY = 0.02  # Most locks are released within this many seconds, and are never watched.
-_TICK = 0.2
-_MAX_SILENT_TICKS = 5  # After this, the daemon may be frozen.
+TICK = 0.2
+_MIN_SILENT_TICKS = 2  # One tick can fall between two rounds.
 
 
 class Watched(Protocol):
     def check_events(self) -> None:
         """Handle an epoll event, which may be for an earlier descriptor with the same number."""
 
+    def poll_for_loss(self) -> None:
+        """Start to poll a held lock, if it is new. This blocks if the daemon is frozen."""
+
     def check_lease(self) -> None:
         """Ask the daemon about a held lock. This blocks if the daemon is frozen."""
 
-    def check_deadline(self) -> None:
+    def check_deadline(self, silence: float) -> None:
         """Report a loss if the last known lease is about to end. This never blocks."""
 
 
@@ -34,10 +38,10 @@ class Watcher:
         self._held: set[Watched] = set()
         self._new_lock = Doorbell()
         self._new_round = Doorbell()
-        self._rounds = 0
+        self._progress = 0  # stands still while a call to the daemon hangs
 
     def loops(self) -> list[Job]:
-        return [self._dispatch_events, self._check_leases, self._detect_freeze]
+        return [self._dispatch_events, self._check_leases, self._check_deadlines]
 
     def poll_once(self, file: Watched, fd: int, events: int) -> None:
         """Call file.check_events after one of the events, or after an error."""
@@ -70,7 +74,7 @@ class Watcher:
         if uwsgi is None or getattr(uwsgi, "has_threads", True):
             return
         if uwsgi.masterpid() == os.getpid() and not self._held:
-            sleep(3 * _TICK)
+            sleep(3 * TICK)
 
     def _dispatch_events(self) -> None:
         while True:
@@ -80,14 +84,26 @@ class Watcher:
 
     def _check_leases(self) -> None:
         while True:
-            if self._new_lock.wait(_TICK if self._held else None):
+            if self._new_lock.wait(TICK if self._held else None):
                 sleep(_WATCH_DELAY)
             for file in self._held.copy():
                 self._new_round.ring()
                 file.check_lease()
-            self._rounds += 1
+                self._progress += 1
+            self._poll_new_locks()
+            self._progress += 1
 
-    def _detect_freeze(self) -> None:
+    def _poll_new_locks(self) -> None:
+        """In a busy process, many new locks take several rounds, so that the lease stays fresh."""
+        end = time.monotonic() + TICK
+        for file in self._held.copy():
+            file.poll_for_loss()
+            self._progress += 1
+            if time.monotonic() > end:
+                self._new_lock.ring()
+                return
+
+    def _check_deadlines(self) -> None:
         """Report the losses that a frozen daemon cannot, before other hosts get the locks.
 
         Silence is counted in ticks, so that a pause of this process is not blamed on the daemon.
@@ -96,12 +112,12 @@ class Watcher:
         while True:
             if not self._held:
                 self._new_round.wait()
-            rounds_before = self._rounds
-            sleep(_TICK)
-            silent_ticks = silent_ticks + 1 if self._rounds == rounds_before else 0
-            if silent_ticks >= _MAX_SILENT_TICKS:
-                for file in self._held.copy():
-                    file.check_deadline()
+            progress_before = self._progress
+            sleep(TICK)
+            silent_ticks = silent_ticks + 1 if self._progress == progress_before else 0
+            silence = silent_ticks * TICK if silent_ticks >= _MIN_SILENT_TICKS else 0
+            for file in self._held.copy():
+                file.check_deadline(silence)
 
 
 watcher = PerProcess(Watcher)

@@ -9,6 +9,7 @@ import gc
 import itertools
 import json
 import os
+import pickle
 import signal
 import subprocess
 import sys
@@ -124,6 +125,7 @@ class Contract:
             raise KeyError
         self.assertTrue(is_free(self.locks, "a"))
 
+    @unittest.skipIf(sys.implementation.name != "cpython", "needs reference counting")
     def test_exception_at_any_point_leaves_no_lock_and_a_whole_value(self):
         locks = self.make_locks(keep_values=True)
 
@@ -150,6 +152,68 @@ class Contract:
             gc.collect()
             lock.set_value(b"still held")
         self.assertTrue(is_free(self.locks, "a"))
+
+    def test_acquire_holds_until_release(self) -> None:
+        for request in (self.locks.lock("a"), self.locks.lock_all(["a", "b"])):
+            self.assertRaisesRegex(RuntimeError, "not acquired", request.release)
+            held = request.acquire()
+            gc.collect()
+            self.assertRaises(lockfs.BusyError, self.locks.lock("a", timeout=0).acquire)
+            request.release()
+            request.release()
+            self.assertFalse(held.lost.is_set())
+            self.assertTrue(is_free(self.locks, "a"))
+
+    async def test_release_reports_a_loss(self) -> None:
+        request = self.locks.lock("a")
+        lock = await request.aacquire()
+        self.revoke("a")
+        await asyncio.to_thread(lock.lost.wait)
+        with self.assertRaises(lockfs.LostError):
+            await request.arelease()
+
+    async def test_key_can_be_inspected_without_its_lock(self) -> None:
+        for locks, kept in ((self.locks, b""), (self.make_locks(keep_values=True), b"me")):
+            self.assertEqual((locks.locked("a:1"), locks.read_value("a:1")), (False, b""))
+            with locks.lock("a:1") as lock:
+                lock.set_value(b"me")
+                self.assertTrue(await locks.alocked("a:1"))
+                self.assertEqual(await locks.aread_value("a:1"), b"me")
+            with locks.lock("a:1", shared=True):
+                self.assertTrue(locks.locked("a:1"))
+            self.assertEqual((locks.locked("a:1"), locks.read_value("a:1")), (False, kept))
+
+    async def test_value_is_invalid_from_a_loss_until_it_is_set(self) -> None:
+        successor = self.locks.lock("a")
+        with self.assertRaises(lockfs.LostError), self.locks.lock("a") as first:
+            granted = asyncio.create_task(successor.aacquire())
+            await asyncio.to_thread(eventually, lambda: self.waiters("a") == 1)
+            self.revoke("a")
+        lock = await granted
+        self.assertEqual((first.valid, lock.valid), (True, False))
+        lock.set_value(b"")
+        self.assertTrue(lock.valid)
+        successor.release()
+
+    def test_stop_ends_a_campaign(self) -> None:
+        stop = threading.Event()
+        with self.locks.lock("a"), ThreadPoolExecutor(1) as pool:
+            result = pool.submit(self.locks.lead, "a", self.fail, stop=stop)
+            eventually(lambda: self.waiters("a") == 1)
+            stop.set()
+            self.assertIsNone(result.result())
+            eventually(lambda: self.waiters("a") == 0)
+
+    def test_stopped_leader_keeps_its_lock_until_it_returns(self) -> None:
+        stop = threading.Event()
+
+        def work(lock: lockfs.Lock) -> bool:
+            stop.set()
+            lock.lost.wait()
+            return self.locks.locked("a")
+
+        self.assertTrue(self.locks.lead("a", work, stop=stop))
+        eventually(lambda: is_free(self.locks, "a"))
 
     def test_each_key_of_a_set_has_its_own_lock(self):
         with self.locks.lock_all(["b:1", 7, "7"]) as locks:
@@ -400,10 +464,12 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         with tempfile.TemporaryDirectory() as local:
             locks = lockfs.Locks(f"{local}/mount/orders", lazy=True)
             self.assertRaises(lockfs.NotMountedError, is_free, locks, "a")
+            self.assertRaises(lockfs.NotMountedError, locks.locked, "a")
             (self.top / "orders").mkdir()
             os.symlink(self.top, f"{local}/mount")
             self.assertTrue(is_free(locks, "a"))
         self.assertEqual(os.getxattr(self.top / "orders", "user.lockfs.ephemeral"), b"1")
+        self.assertRaises(lockfs.NotMountedError, locks.read_value, "a")
 
     def test_successor_waits_for_a_revoked_leader(self):
         was_free = []
@@ -426,6 +492,36 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             self.assertRaisesRegex(OSError, "too large", lock.set_value, bytes(300_000))
         with locks.lock("a") as lock:
             self.assertEqual(lock.value, b"old value")
+
+    def test_child_that_is_forked_during_an_open_keeps_no_lock(self) -> None:
+        program = """if True:
+            import lockfs, os, sys
+            locks, real_open = lockfs.Locks(sys.argv[1]), os.open
+            def open_and_fork(*arguments):
+                fd = real_open(*arguments)
+                if os.fork() == 0:
+                    os.read(0, 1)
+                    os._exit(0)
+                return fd
+            os.open = open_and_fork
+            with locks.lock("a"):
+                os._exit(0)
+        """
+        command = [sys.executable, "-Wignore", "-c", program, self.dir]
+        with subprocess.Popen(command, stdin=subprocess.PIPE) as parent:
+            self.assertEqual(parent.wait(), 0)
+            with self.locks.lock("a", timeout=60):
+                pass
+
+    def test_copy_in_another_process_shares_no_lock(self) -> None:
+        program = "import pickle, sys; pickle.load(sys.stdin.buffer).lock('a', timeout=0).acquire()"
+        command = [sys.executable, "-c", program]
+        with self.locks.lock("a") as lock:
+            self.assertRaises(TypeError, pickle.dumps, lock)
+            copy = pickle.dumps(self.locks)
+            result = subprocess.run(command, input=copy, capture_output=True)
+        self.assertIn(b"BusyError", result.stderr)
+        subprocess.run(command, input=copy, check=True)
 
     def test_forked_child_has_only_its_own_locks(self):
         program = """if True:

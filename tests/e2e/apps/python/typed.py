@@ -1,5 +1,6 @@
 """Uses the package's types as an application would. make lint checks it; nothing runs it."""
 
+import threading
 import uuid
 
 import lockfs
@@ -29,3 +30,11 @@ async def token_of(lock: lockfs.Lock) -> int:
 async def lead() -> int:
     locks = lockfs.FakeLocks()
     return charge(locks) + locks.lead("a", lambda x: x.token) + await locks.alead("b", token_of)
+
+
+def inspect(locks: lockfs.Locks, stop: threading.Event) -> bool:
+    request = locks.lock("a")
+    is_valid = request.acquire().valid
+    request.release()
+    token = locks.lead("a", lambda x: x.token, stop=stop)
+    return is_valid and locks.locked("a") and token is None
