@@ -35,6 +35,11 @@ export interface Lock {
 	readonly signal: AbortSignal;
 	/** The key's value, which nobody else can change while the lock is held. */
 	readonly value: Buffer;
+	/**
+	 * False if an earlier holder died or lost the lock in the middle of its work, and nobody has set
+	 * the value since. It is undefined if the daemon is older than 0.9.
+	 */
+	readonly valid: boolean | undefined;
 	/** Commits a new value, which needs an exclusive lock. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
@@ -88,6 +93,12 @@ export class Locks {
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
+
+	/** Reports whether anybody holds the key's lock. Use it for display: the answer can be stale. */
+	locked(key: Key): Promise<boolean>;
+
+	/** Reads the key's value without its lock. The result is empty if there is no value. */
+	readValue(key: Key): Promise<Buffer>;
 }
 
 /**

@@ -19,7 +19,7 @@ const { prepareSource } = require("./thread-source.js");
 const { pools, startThreads } = require("./threads.js");
 const { now, outagePause } = require("./waiting.js");
 
-/** @import { LockSource, RequestOptions } from "./types.js" */
+/** @import { Call, LockSource, RequestOptions } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 /** The limit for errors that more attempts might never get past. */
@@ -44,7 +44,9 @@ class Directory {
 	constructor(path, { keepValues, lazy }) {
 		this.path = resolve(path);
 		this.#keepValues = keepValues;
-		if (!lazy) this.#device = Promise.resolve(this.#prepareSync());
+		if (lazy) return;
+		this.#device = Promise.resolve(this.#prepareSync());
+		void startThreads(); // They cannot start once a deployment has deleted the working directory.
 	}
 
 	start() {
@@ -82,6 +84,46 @@ class Directory {
 				}
 			}
 		}
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {Cancellation} stop
+	 */
+	async isLocked(path, stop) {
+		return (await this.#inspect(["isLocked", path], stop)) ?? false;
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {Cancellation} stop
+	 */
+	async readValue(path, stop) {
+		return Buffer.from((await this.#inspect(["peekValue", path], stop)) ?? "");
+	}
+
+	/**
+	 * Returns the result of a call on a key's file, or undefined if the key has no file.
+	 * @param {Call} call
+	 * @param {Cancellation} stop
+	 * @returns {Promise<any>}
+	 */
+	async #inspect(call, stop) {
+		this.#device ??= this.#prepare();
+		await this.#device;
+		try {
+			return await new Promise((resolve, reject) => {
+				pools.requests.submit({ call, resolve, reject }, stop);
+			});
+		} catch (error) {
+			if (!["ENOENT", "ESTALE"].includes(codeOf(error))) throw error;
+		}
+		// The file is also missing if the whole mount is.
+		await pools.requests.run("readFile", `${this.path}/.lock`).catch((error) => {
+			if (codeOf(error) !== "ENOENT") throw error;
+			return this.#prepare();
+		});
+		return undefined;
 	}
 
 	/**

@@ -71,6 +71,17 @@ function systemError(reason, path, text = "cannot lock") {
 }
 
 /**
+ * Rebuilds the error of a file call from the fields that a thread has sent.
+ * @param {{message: string}} fields
+ */
+function restoreError(fields) {
+	const error = Object.assign(new Error(fields.message), fields);
+	// For some calls, Deno has the errno only in the message.
+	const errno = -Number(/\(os error (\d+)\)$/.exec(fields.message)?.[1]);
+	return errno ? Object.assign(error, { errno, code: codeOf({ errno }) }) : error;
+}
+
+/**
  * Translates an error of node:fs into one of this package, if there is one for it.
  * @param {unknown} error
  * @param {string} path
@@ -92,5 +103,6 @@ module.exports = {
 	codeOf,
 	directoryErrors,
 	explain,
+	restoreError,
 	systemError,
 };

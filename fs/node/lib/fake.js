@@ -11,6 +11,8 @@ class FakeDirectory {
 	path = "";
 	/** @type {Map<string, Buffer>} */
 	values = new Map();
+	/** @type {Set<string>} */
+	invalidPaths = new Set();
 	/** @type {Map<string, FakeFile[]>} each key's holders, and then its waiters */
 	#queues = new Map();
 	#lastToken = 0n;
@@ -49,8 +51,19 @@ class FakeDirectory {
 	}
 
 	/** @param {string} path */
+	async isLocked(path) {
+		return this.#queues.has(path);
+	}
+
+	/** @param {string} path */
+	async readValue(path) {
+		return Buffer.from(this.values.get(path) ?? "");
+	}
+
+	/** @param {string} path */
 	revoke(path) {
 		const holders = this.#queueOf(path).filter((file) => file.isGranted);
+		if (holders.some((file) => !file.options.shared)) this.invalidPaths.add(path);
 		for (const file of holders) file.lose();
 	}
 
@@ -74,7 +87,10 @@ class FakeDirectory {
 		const [first] = queue;
 		if (!first) {
 			this.#queues.delete(path);
-			if (!this.#keepValues) this.values.delete(path);
+			if (!this.#keepValues) {
+				this.values.delete(path);
+				this.invalidPaths.delete(path);
+			}
 			return;
 		}
 		this.#queues.set(path, queue);
@@ -90,6 +106,7 @@ class FakeDirectory {
 class FakeFile {
 	token = 0n;
 	value = Buffer.alloc(0);
+	isValid = true;
 	isGranted = false;
 	isLost = false;
 	reasonToStepDown = "";
@@ -115,6 +132,7 @@ class FakeFile {
 		this.isGranted = true;
 		this.token = token;
 		this.value = Buffer.from(this.#directory.values.get(this.path) ?? "");
+		this.isValid = !this.#directory.invalidPaths.has(this.path);
 		if (this.options.ttl < Infinity) {
 			this.#expiry = setTimeout(() => this.lose(), this.options.ttl);
 		}
@@ -131,6 +149,7 @@ class FakeFile {
 	/** @param {Buffer} value */
 	async commit(value) {
 		this.#directory.values.set(this.path, Buffer.from(value));
+		this.#directory.invalidPaths.delete(this.path);
 	}
 
 	async close() {

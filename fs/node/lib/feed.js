@@ -6,10 +6,10 @@ const { randomInt } = require("node:crypto");
 const { setTimeout } = require("node:timers");
 
 const { codeOf } = require("./errors.js");
-const { pools, sharedNumber } = require("./threads.js");
+const { pools, sharedNumber, ThreadError } = require("./threads.js");
 const { Deadline } = require("./waiting.js");
 
-/** @import { FeedMember, FeedReport } from "./types.js" */
+/** @import { FeedMember, FeedReport, ReportedGrant } from "./types.js" */
 
 // An unused feed is closed, because it keeps the mount busy. A daemon that has no feeds is asked
 // again after the same time, because it may have been upgraded.
@@ -29,6 +29,8 @@ const currentFeeds = new Map();
 class Feed {
 	id = randomInt(1, 2 ** 48);
 	isOpen = false;
+	/** Whether the daemon has the alias option `replace`, and reports validity. */
+	canReplace = false;
 	#device;
 	#directory;
 	#opened;
@@ -36,7 +38,7 @@ class Feed {
 	#lastTag = 0;
 	/** @type {Map<number, FeedMember>} */
 	#members = new Map();
-	/** @type {Map<FeedMember, {token: bigint, size: number}>} */
+	/** @type {Map<FeedMember, ReportedGrant>} */
 	#undeliveredGrants = new Map();
 	#deadline = new Deadline(() => this.#members.forEach((member) => member.noteSilence()));
 	/** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
@@ -45,7 +47,8 @@ class Feed {
 	#idleTimer;
 
 	/**
-	 * Returns the feed of a directory's mount. It is not open if the daemon has no feeds.
+	 * Returns the feed of a directory's mount. It is not open if the daemon has no feeds, or if
+	 * there is no thread to read it.
 	 * @param {string} directory
 	 * @param {number} device
 	 */
@@ -79,6 +82,16 @@ class Feed {
 		return this.isOpen && !this.#deadline.hasPassed;
 	}
 
+	/** For a feed that is not open, reports whether a new request would get one that is. */
+	async hasSuccessor() {
+		this.retire();
+		try {
+			return (await Feed.of(this.#directory, this.#device)).isOpen;
+		} catch {
+			return false; // The daemon is gone, which each lock finds out by itself.
+		}
+	}
+
 	/**
 	 * Returns the tag for a new request.
 	 * @param {FeedMember} member
@@ -102,6 +115,8 @@ class Feed {
 
 	async #open() {
 		const path = `${this.#directory}/.lock@events,feed=${this.id}`;
+		const probe = `${this.#directory}/.lock@nl,async,replace,feed=${this.id},tag=1`;
+		this.canReplace = await pools.requests.run("exists", probe);
 		try {
 			await new Promise((resolve, reject) => {
 				pools.feeds.submit({
@@ -116,7 +131,7 @@ class Feed {
 				});
 			});
 		} catch (error) {
-			const isUnsupported = codeOf(error) === "EINVAL";
+			const isUnsupported = codeOf(error) === "EINVAL" || error instanceof ThreadError;
 			if (!isUnsupported) throw error;
 		}
 		this.#idleTimer = setTimeout(() => this.#closeIfUnused(), maxIdleTime).unref();
@@ -145,8 +160,12 @@ class Feed {
 			if (kind === "lease") {
 				this.#noteLease(fields, askedAt);
 			} else if (kind === "granted" && member) {
-				const grant = { token: BigInt(fields.token), size: Number(fields.size) };
-				this.#undeliveredGrants.set(member, grant);
+				this.canReplace = "valid" in fields; // A reload may have changed the version.
+				this.#undeliveredGrants.set(member, {
+					token: BigInt(fields.token),
+					valueSize: Number(fields.size),
+					isValid: "valid" in fields ? fields.valid === "1" : undefined,
+				});
 			} else if (kind === "failed") {
 				member?.noteFailure(Number(fields.errno));
 			} else if (kind === "lost") {
@@ -157,8 +176,8 @@ class Feed {
 		// If this process or the daemon was stopped, a grant may be out of date. A later report then
 		// brings either its loss or a valid lease.
 		if (this.#deadline.hasPassed) return;
-		for (const [member, { token, size }] of this.#undeliveredGrants) {
-			member.noteGrant(token, size);
+		for (const [member, grant] of this.#undeliveredGrants) {
+			member.noteGrant(grant);
 			if (this.#leaderDeadline.hasPassed) member.deposeIfLeader(leaseIsEnding);
 		}
 		this.#undeliveredGrants.clear();

@@ -12,7 +12,7 @@ const { Descriptor, pools } = require("./threads.js");
 const { Deadline, now } = require("./waiting.js");
 
 /** @import { Feed } from "./feed.js" */
-/** @import { FeedMember, Grant, RequestOptions } from "./types.js" */
+/** @import { FeedMember, Grant, ReportedGrant, RequestOptions } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
@@ -30,6 +30,8 @@ class LockFile {
 	/** @type {bigint | undefined} */
 	token;
 	value = Buffer.alloc(0);
+	/** @type {boolean | undefined} */
+	isValid;
 	isLost = false;
 	reasonToStepDown = "";
 	onChange = () => {};
@@ -85,6 +87,9 @@ class LockFile {
 			await this.#readValue();
 		}
 		if (this.isLost) throw this.#failure;
+		if (!this.#feed.isOpen && (await this.#isOutdatedLeader())) {
+			throw systemError("ESTALE", this.path);
+		}
 
 		this.#phase = "held";
 		if (!this.#feed.isOpen) void this.#pollForLoss();
@@ -95,7 +100,7 @@ class LockFile {
 		this.#phase = "committing";
 		try {
 			await this.#poll;
-			await pools.commits.run("commit", this.#fd, value);
+			await this.#file.run(pools.commits, "commit", this.#file.fd, value);
 		} catch (error) {
 			await this.#check("checkHeld");
 			throw error;
@@ -116,11 +121,9 @@ class LockFile {
 		});
 	}
 
-	/**
-	 * @param {bigint} token
-	 * @param {number} valueSize
-	 */
-	noteGrant(token, valueSize) {
+	/** @param {ReportedGrant} grant */
+	noteGrant({ token, valueSize, isValid }) {
+		this.isValid = isValid;
 		this.token = token;
 		this.#valueSize = valueSize;
 		this.#wake();
@@ -164,9 +167,9 @@ class LockFile {
 		return this.#phase === "waiting" && this.#valueSize === undefined;
 	}
 
-	get #fd() {
+	get #file() {
 		if (!this.#descriptor) throw new Error(`${this.path} is not open`);
-		return this.#descriptor.fd;
+		return this.#descriptor;
 	}
 
 	#alias() {
@@ -176,6 +179,7 @@ class LockFile {
 		// long timeout is left to the caller, who closes the file.
 		if (timeout <= maxOpenTime) alias += `,wait=${Math.ceil(timeout)}ms`;
 		if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
+		if (this.#feed.canReplace) alias += ",replace";
 		if (this.#feed.isOpen) {
 			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
 			if (isLeader) alias += `,grace=${leaderGrace}ms`;
@@ -198,7 +202,7 @@ class LockFile {
 	}
 
 	async #readValue() {
-		this.value = Buffer.from(await pools.requests.run("readValue", this.#fd));
+		this.value = Buffer.from(await this.#file.run(pools.requests, "readValue", this.#file.fd));
 	}
 
 	async #release() {
@@ -225,7 +229,7 @@ class LockFile {
 			await stop.pause(Math.min((now() - beganAt) / 8, maxGrantPoll));
 		}
 		if (!this.#options.shared) {
-			this.token = await pools.requests.run("readToken", this.#fd, this.path);
+			this.token = await this.#file.run(pools.requests, "readToken", this.#file.fd, this.path);
 		}
 	}
 
@@ -236,14 +240,23 @@ class LockFile {
 			// checkHeld calls fsync(2), which would commit a value that is half written.
 			this.#poll = this.#check(this.#phase === "committing" ? "readByte" : "checkHeld");
 			await this.#poll;
+			if (await this.#isOutdatedLeader()) this.deposeIfLeader("the daemon was upgraded");
 			deadline.stop();
 			await sleep(lossPoll, undefined, { ref: false });
 		}
 	}
 
+	/**
+	 * No successor waits for a leader without a feed, and only a new open can change that. So once the
+	 * daemon has feeds, such a leader gives up its lock and campaigns again.
+	 */
+	async #isOutdatedLeader() {
+		return this.#options.isLeader && !this.reasonToStepDown && this.#feed.hasSuccessor();
+	}
+
 	/** @param {"checkHeld" | "readByte"} call */
 	#check(call) {
-		return pools.local.run(call, this.#fd).catch(() => this.noteLoss());
+		return this.#file.run(pools.local, call, this.#file.fd).catch(() => this.noteLoss());
 	}
 }
 

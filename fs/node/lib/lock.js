@@ -41,6 +41,7 @@ class Lock {
 		this.#grant = grant;
 		this.#isShared = shared;
 		this.value = grant.value;
+		this.valid = grant.isValid;
 		this.token = 0n;
 		if (!shared) this.#setToken(grant.token);
 		this.#stopListening = onAbort(signal, () => this.#controller.abort(signal?.reason));
@@ -92,6 +93,7 @@ class Lock {
 			throw this.#grant.isLost ? this.#loss : explain(error, this.#grant.path);
 		}
 		this.value = value;
+		this.valid = true;
 	}
 
 	async #close() {

@@ -30,6 +30,9 @@ const {
 // A daemon answers a try-lock within 5 s even in a partition, but not if it is frozen.
 const maxTryLockTime = 10_000; // ms
 
+// After a timeout, the keys that were already taken get this long to be released.
+const maxCleanupTime = 250; // ms
+
 /** @implements {api.Locks} */
 class Locks {
 	/** @type {LockSource} */
@@ -105,6 +108,40 @@ class Locks {
 		}
 	}
 
+	/** @param {api.Key} key */
+	locked(key) {
+		return this.#inspect(key, (path, stop) => this.#source.isLocked(path, stop));
+	}
+
+	/** @param {api.Key} key */
+	readValue(key) {
+		return this.#inspect(key, (path, stop) => this.#source.readValue(path, stop));
+	}
+
+	/**
+	 * Asks about a key, and gives up on a frozen daemon when a try-lock would.
+	 * @template T
+	 * @param {api.Key} key
+	 * @param {(path: string, stop: Cancellation) => Promise<T>} ask
+	 * @returns {Promise<T>}
+	 */
+	async #inspect(key, ask) {
+		const path = `${this.#source.path}/${keyName(key)}`;
+		const stop = new Cancellation();
+		const stopTimeout = startTimeout(maxTryLockTime, () => stop.cancel(systemError("EIO", path)));
+		try {
+			await this.#source.start();
+			return await new Promise((resolve, reject) => {
+				stop.onCancel(reject);
+				ask(path, stop).then(resolve, reject);
+			});
+		} catch (error) {
+			throw explain(error, path);
+		} finally {
+			stopTimeout();
+		}
+	}
+
 	/**
 	 * Waits for a leader's lock, through any outage.
 	 * @param {string} name
@@ -166,7 +203,11 @@ class Locks {
 			stop.throwIfCanceled();
 			return locks;
 		} catch (error) {
-			await Promise.allSettled(Array.from(locks.values(), (lock) => lock.release()));
+			const released = Promise.allSettled(Array.from(locks.values(), (lock) => lock.release()));
+			await new Promise((/** @type {(result: void) => void} */ resume) => {
+				void released.then(() => resume());
+				if (stop.isCanceled) cleanups.push(startTimeout(maxCleanupTime, resume));
+			});
 			throw explain(error, path);
 		} finally {
 			for (const cleanup of cleanups) cleanup();

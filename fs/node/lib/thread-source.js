@@ -43,15 +43,19 @@ function makeDirectory(path) {
 const threadSource = `"use strict";
 
 const fs = require("node:fs");
-const { dirname } = require("node:path");
+const { basename, dirname, join, relative } = require("node:path");
 const { parentPort, workerData } = require("node:worker_threads");
 
 const { isExiting, writerCount } = workerData;
 const buffer = Buffer.alloc(64 * 1024);
 const minIdleReadTime = 20; // ms
 
+// In Bun and Deno, each thread's clock starts at 0. Calls therefore carry the time at which they were
+// sent, and this thread advances its clock to that. It never gets ahead, so no lease looks too long.
+let clockOffset = 0;
+
 function now() {
-	return Number(process.hrtime.bigint()) / 1e6;
+	return Number(process.hrtime.bigint()) / 1e6 + clockOffset;
 }
 ${prepareSource}
 /**
@@ -106,8 +110,9 @@ function readToken(fd, path) {
 }
 
 /**
- * Replaces a value. That takes two calls, and a close between them would commit a mixture, so an
- * exiting process waits for writerCount to drop to 0.
+ * Replaces a value. This thread can be stopped between any two calls, and the close then commits
+ * what it has written. With the alias option "replace", the first call leaves a whole value. An older
+ * daemon needs the truncation too, so an exiting process waits for writerCount to drop to 0.
  * @param {number} fd
  * @param {Uint8Array} value
  */
@@ -115,7 +120,6 @@ function commit(fd, value) {
 	Atomics.add(writerCount, 0, 1);
 	try {
 		if (Atomics.load(isExiting, 0)) throw new Error("the process is exiting");
-		fs.ftruncateSync(fd, value.length);
 		writeOrDiscard(fd, value);
 	} finally {
 		Atomics.sub(writerCount, 0, 1);
@@ -134,6 +138,7 @@ function writeOrDiscard(fd, value) {
 		while (written < value.length) {
 			written += fs.writeSync(fd, value, written, value.length - written, written);
 		}
+		fs.ftruncateSync(fd, value.length);
 	} catch (error) {
 		try {
 			fs.ftruncateSync(fd, 2 ** 31 - 1);
@@ -161,6 +166,48 @@ function release(fd) {
 		// It is closed all the same.
 	}
 	return isIntact;
+}
+
+/**
+ * Reads a key's value without its lock.
+ * @param {string} path
+ */
+function peekValue(path) {
+	const fd = fs.openSync(path, "r");
+	try {
+		return readValue(fd);
+	} finally {
+		fs.closeSync(fd);
+	}
+}
+
+/**
+ * Reports whether a key has a holder. Node.js cannot read extended attributes, so it asks .lockfs.
+ * A mount of a subdirectory has none, which leaves only a try-lock.
+ * @param {string} path
+ */
+function isLocked(path) {
+	const directory = fs.realpathSync(dirname(path));
+	fs.readFileSync(directory + "/.lock"); // Without a lease, neither answer could be trusted.
+	const root = mountPointOf(directory);
+	if (fs.existsSync(root + "/.lockfs/held")) {
+		const listing = join(root, ".lockfs/held", relative(root, directory), basename(path));
+		return fs.readdirSync(listing).some((name) => /^(CR|CW|PR|PW|EX)@/.test(name));
+	}
+	try {
+		fs.closeSync(fs.openSync(path + "@ex,wait=0,nodlckwt", "r"));
+		return false;
+	} catch (/** @type {any} */ error) {
+		if (error.code !== "EAGAIN") throw error;
+		return true;
+	}
+}
+
+/** @param {string} path */
+function mountPointOf(path) {
+	const device = fs.statSync(path).dev;
+	while (path !== "/" && fs.statSync(dirname(path)).dev === device) path = dirname(path);
+	return path;
 }
 
 /**
@@ -193,7 +240,10 @@ function readFeed(path, shouldStop) {
 const calls = {
 	checkHeld,
 	commit,
+	exists: fs.existsSync,
+	isLocked,
 	open: fs.openSync,
+	peekValue,
 	ping() {},
 	prepare,
 	readByte,
@@ -204,7 +254,8 @@ const calls = {
 	release,
 };
 
-parentPort?.on("message", ([name, ...args]) => {
+parentPort?.on("message", ([sentAt, name, ...args]) => {
+	clockOffset += Math.max(sentAt - now(), 0);
 	for (;;) {
 		try {
 			parentPort?.postMessage({ result: calls[name]?.(...args) });

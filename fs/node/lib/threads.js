@@ -8,7 +8,9 @@
 const { setTimeout } = require("node:timers");
 const { isMainThread, Worker } = require("node:worker_threads");
 
+const { LockError, restoreError } = require("./errors.js");
 const { threadSource } = require("./thread-source.js");
+const { now } = require("./waiting.js");
 
 /** @import { Call, FeedReport } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
@@ -22,6 +24,24 @@ const { threadSource } = require("./thread-source.js");
  */
 
 const maxIdleTime = 30_000; // ms before a pool gives up an extra thread
+const startRetryTime = 30_000; // ms that a pool makes do, after a thread has failed to start
+
+/**
+ * Whether only the thread that opened a descriptor may use it. Deno's threads share no descriptors.
+ * And if the application runs in a Worker, its locks should end with that Worker. Node.js then closes
+ * each file as its opener stops (trackUnmanagedFds), while our other threads are still running.
+ */
+const areDescriptorsPerThread = !isMainThread || "deno" in process.versions;
+
+/** It has no errno, because that of its cause would be mistaken for an answer of the mount. */
+class ThreadError extends LockError {
+	/** @param {unknown} cause */
+	constructor(cause) {
+		const isCwdGone = /ENOENT.*cwd/.test(String(cause));
+		const problem = isCwdGone ? 'the working directory is gone; call process.chdir("/")' : cause;
+		super(`lockfs cannot start a thread: ${problem}`, { cause });
+	}
+}
 
 /** Returns a number that all threads can use through Atomics. */
 function sharedNumber() {
@@ -61,13 +81,13 @@ class Thread {
 		this.#worker = new Worker(threadSource, {
 			eval: true,
 			workerData: { isExiting, writerCount },
-			trackUnmanagedFds: !isMainThread, // See Descriptor.release.
+			trackUnmanagedFds: areDescriptorsPerThread,
 			// Leave out the application's loaders and tracing agents.
 			execArgv: [],
 			env: {},
 		});
 		this.#worker.on("message", (message) => this.#receive(message));
-		this.#worker.on("error", (error) => this.#fail(error));
+		this.#worker.on("error", (error) => this.#fail(new ThreadError(error)));
 		this.#worker.unref();
 		this.#idleTimer = setTimeout(() => this.#stopIfUnused(), maxIdleTime).unref();
 	}
@@ -79,7 +99,7 @@ class Thread {
 			return;
 		}
 		this.jobs.push(job);
-		this.#worker.postMessage(job.call);
+		this.#worker.postMessage([now(), ...job.call]);
 		this.#idleTimer.refresh();
 	}
 
@@ -90,7 +110,7 @@ class Thread {
 		} else if (report) {
 			this.jobs[0]?.onReport?.(report);
 		} else if (error) {
-			this.jobs.shift()?.reject(Object.assign(new Error(error.message), error));
+			this.jobs.shift()?.reject(restoreError(error));
 		} else {
 			this.jobs.shift()?.resolve(result, this);
 		}
@@ -107,7 +127,8 @@ class Thread {
 
 	#stopIfUnused() {
 		const [firstThread] = this.#pool.threads;
-		if (this === firstThread) return;
+		const canStop = !("bun" in process.versions); // Bun 1.3 can crash in terminate().
+		if (this === firstThread || !canStop) return;
 		if (this.jobs.length > 0 || this.descriptorCount > 0) {
 			this.#idleTimer.refresh();
 			return;
@@ -124,13 +145,17 @@ class Pool {
 	/** @type {Set<Job>} the jobs that no thread has room for */
 	#queue = new Set();
 	#limits;
+	#substitute;
+	#nextStartAt = -Infinity;
 
 	/**
 	 * A thread gets several jobs at a time, so that it need not wait for a busy event loop.
 	 * @param {{maxThreads: number, jobsPerThread: number}} limits
+	 * @param {Pool} [substitute] runs the jobs if this pool cannot start any thread
 	 */
-	constructor(limits) {
+	constructor(limits, substitute) {
 		this.#limits = limits;
+		this.#substitute = substitute;
 	}
 
 	/**
@@ -146,6 +171,10 @@ class Pool {
 	 * @param {Cancellation} [stop] drops the job, unless a thread has it already
 	 */
 	submit(job, stop) {
+		if (this.#substitute && this.threads.size === 0 && now() < this.#nextStartAt) {
+			this.#substitute.submit(job, stop);
+			return;
+		}
 		this.#queue.add(job);
 		this.dispatch();
 		if (!this.#queue.has(job)) return;
@@ -169,11 +198,19 @@ class Pool {
 	}
 
 	/**
-	 * Fails the queued jobs after a thread has failed, because there may be none left to run them.
+	 * Makes do without a thread that has failed, as all new ones do in a deleted working directory.
 	 * @param {unknown} error
 	 */
 	noteFailure(error) {
-		for (const job of this.#queue) job.reject(error);
+		const canShareThreads = this.#limits.maxThreads < Infinity; // A feed never frees its thread.
+		if (canShareThreads) {
+			this.#nextStartAt = now() + startRetryTime;
+			if (this.threads.size > 0) return;
+		}
+		for (const job of this.#queue) {
+			if (this.#substitute) this.#substitute.submit(job);
+			else job.reject(error);
+		}
 		this.#queue.clear();
 	}
 
@@ -189,22 +226,25 @@ class Pool {
 	#addThread() {
 		if (this.threads.size >= this.#limits.maxThreads) return;
 		const isOneStarting = [...this.threads].some((thread) => !thread.isReady);
-		if (isOneStarting) return;
+		const isMakingDo = this.threads.size > 0 && now() < this.#nextStartAt;
+		if (isOneStarting || isMakingDo) return;
 		try {
 			this.threads.add(new Thread(this));
 		} catch (error) {
-			this.noteFailure(error);
+			this.noteFailure(new ThreadError(error));
 		}
 	}
 }
 
+/** An open waits for the cluster to create the key's file, but never for a holder. */
+const requests = new Pool({ maxThreads: 8, jobsPerThread: 16 });
+
 // Calls that can block for different reasons get different threads.
 const pools = {
-	/** An open waits for the cluster to create the key's file, but never for a holder. */
-	requests: new Pool({ maxThreads: 8, jobsPerThread: 16 }),
+	requests,
 	/** Without a feed, a try-lock also waits for the holder's host, which may be silent. */
-	tryLocks: new Pool({ maxThreads: 8, jobsPerThread: 1 }),
-	commits: new Pool({ maxThreads: 4, jobsPerThread: 4 }),
+	tryLocks: new Pool({ maxThreads: 8, jobsPerThread: 1 }, requests),
+	commits: new Pool({ maxThreads: 4, jobsPerThread: 4 }, requests),
 	/** Checks and closes need only the local daemon. */
 	local: new Pool({ maxThreads: 1, jobsPerThread: Infinity }),
 	feeds: new Pool({ maxThreads: Infinity, jobsPerThread: 1 }),
@@ -255,22 +295,27 @@ class Descriptor {
 	}
 
 	/**
+	 * Makes a call on this descriptor, in the given pool if its threads may use it.
+	 * @param {Pool} pool
+	 * @param {Call} call
+	 * @returns {Promise<any>}
+	 */
+	run(pool, ...call) {
+		const runner = areDescriptorsPerThread ? this.#opener : pool;
+		return new Promise((resolve, reject) => runner.submit({ call, resolve, reject }));
+	}
+
+	/**
 	 * Closes the file, and reports whether its lock was intact until then.
-	 *
-	 * If the application runs in a Worker, its locks should end with that Worker. Node.js sees to that
-	 * (trackUnmanagedFds), provided that each file is closed by the thread that opened it.
 	 * @returns {Promise<boolean>}
 	 */
 	async release() {
-		const closer = isMainThread ? pools.local : this.#opener;
 		try {
-			return await new Promise((resolve, reject) => {
-				closer.submit({ call: ["release", this.fd], resolve, reject });
-			});
+			return await this.run(pools.local, "release", this.fd);
 		} finally {
 			this.#opener.descriptorCount--;
 		}
 	}
 }
 
-module.exports = { Descriptor, pools, sharedNumber, startThreads };
+module.exports = { Descriptor, pools, sharedNumber, startThreads, ThreadError };

@@ -17,6 +17,8 @@ export interface LockSource {
 	start(): Promise<unknown> | undefined;
 	/** Waits for a lock. Once canceled, it may take a while to reject, or may still succeed. */
 	request(path: string, options: RequestOptions, stop: Cancellation): Promise<Grant>;
+	isLocked(path: string, stop: Cancellation): Promise<boolean>;
+	readValue(path: string, stop: Cancellation): Promise<Buffer>;
 }
 
 /** A lock that a LockSource has granted. Calls to commit and close must not overlap. */
@@ -25,6 +27,8 @@ export interface Grant {
 	/** It is undefined if the daemon cannot tell. */
 	readonly token: bigint | undefined;
 	readonly value: Buffer;
+	/** Whether the value was valid at the grant, or undefined if the daemon cannot tell. */
+	readonly isValid: boolean | undefined;
 	readonly isLost: boolean;
 	/** Why a leader must stop although it still has its lock, or "". */
 	readonly reasonToStepDown: string;
@@ -44,7 +48,7 @@ export type Call =
 	| [name: "ping"]
 	| [name: "prepare", path: string, keepValues: boolean]
 	| [name: "readFeed", path: string, shouldStop: Int32Array]
-	| [name: "readFile", path: string]
+	| [name: "exists" | "isLocked" | "peekValue" | "readFile", path: string]
 	| [name: "readToken", fd: number, path: string];
 
 /** The result of one read of a feed, and when that read began. */
@@ -53,9 +57,15 @@ export interface FeedReport {
 	askedAt: number;
 }
 
+export interface ReportedGrant {
+	token: bigint;
+	valueSize: number;
+	isValid: boolean | undefined;
+}
+
 /** A request that a feed reports on. Any of these calls may be repeated. */
 export interface FeedMember {
-	noteGrant(token: bigint, valueSize: number): void;
+	noteGrant(grant: ReportedGrant): void;
 	noteFailure(errno: number): void;
 	noteLoss(): void;
 	/** The lease has run out without a word from the daemon. */

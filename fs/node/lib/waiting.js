@@ -8,7 +8,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const maxDelay = 2 ** 31 - 1; // ms; the limit of setTimeout
 const outagePause = 200; // ms between two attempts during an outage
 
-/** Returns the time in milliseconds, on a monotonic clock that all threads share. */
+/** Returns the time in milliseconds, on a monotonic clock that the package's threads follow. */
 function now() {
 	return Number(process.hrtime.bigint()) / 1e6;
 }

@@ -28,7 +28,7 @@ func TestNodeSuiteWithoutFeeds(t *testing.T) {
 	harness.NeedMounts(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
 	d.Start()
-	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/locks.test.mjs")
+	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/locks.test.mjs --old-daemon")
 }
 
 func TestNodeHearsOfGrantsAndLossesAcrossVersions(t *testing.T) {
@@ -136,4 +136,52 @@ func TestWriteWithReplaceStartsANewValue(t *testing.T) {
 	if got := shell.MustRun("cat $M/a; stat -c :%s $M/a"); got != "25:2\n" {
 		t.Errorf("value and size = %q, want 25:2", got)
 	}
+}
+
+func TestNodeOutlivesItsWorkingDirectory(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "node")
+	d := harness.Start(t, "lock")
+	for _, state := range []string{"warm", "cold"} {
+		d.MustRunScript(t, "mkdir $T/release && env -C $T/release node "+top+"/tests/e2e/apps/node/deleted-directory.mjs "+state)
+	}
+}
+
+// No successor would wait for a leader that was elected without a feed.
+func TestNodeLeaderOfRelease07CampaignsAgainAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
+	d.Start()
+	leader := startNode(t, d, "lead $M/leaders a")
+	leader.expect("ready", "leader")
+	d.SetProgram("")
+	d.TakeOver()
+	leader.expect("ready", "leader", "deposed: the daemon was upgraded", "leader")
+}
+
+// A container's mount of a subdirectory has no .lockfs.
+func TestNodeSeesHoldersThroughAMountOfASubdirectory(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "node")
+	shell := harness.Start(t, "lock").Shell(t)
+	shell.MustRun("mkdir $M/kept $T/kept; touch $M/kept/free; $BIN hold -q $M/kept/held")
+	command := "node " + top + "/tests/e2e/apps/node/client.mjs locked $T/kept held free missing"
+	out := shell.MustRun(`unshare --mount sh -c "mount --bind $M/kept $T/kept && ` + command + `"`)
+	if want := "ready\ntrue\nfalse\nfalse\n"; out != want {
+		t.Errorf("locked printed %q, want %q", out, want)
+	}
+}
+
+// TestNodeGetsALateFirstLock starts the package's threads a whole lease after the process. Under Bun
+// and Deno, their clocks then lag behind by that much.
+func TestNodeGetsALateFirstLock(t *testing.T) {
+	t.Parallel()
+	fixture.NeedPrograms(t, "node")
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Second}).Hosts[0]
+	program := t.TempDir() + "/late.mjs"
+	writeFile(t, program, `import { Locks } from "`+top+`/fs/node/lockfs.js";
+		await new Promise((resume) => setTimeout(resume, 6000));
+		await new Locks(process.env.M + "/orders").using("a", { timeout: 30000 }, () => {});`)
+	d.MustRunScript(t, "node "+program)
 }

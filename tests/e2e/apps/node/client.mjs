@@ -23,6 +23,10 @@ const commands = {
 		console.log("released");
 	},
 
+	async locked(locks, ...keys) {
+		for (const key of keys) console.log(String(await locks.locked(key)));
+	},
+
 	lead: (locks, key) =>
 		locks.lead(key, async ({ signal }) => {
 			console.log("leader");

@@ -24,6 +24,7 @@ import {
 process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
 
 const packagePath = fileURLToPath(new URL("../../../../fs/node", import.meta.url));
+const isOldDaemon = process.argv.includes("--old-daemon");
 
 async function eventually(condition) {
 	while (!condition()) await sleep(5); // The Go test has the time limit.
@@ -128,6 +129,32 @@ function contract(it) {
 				assert.ok(next.equals(each === keeper ? value : Buffer.alloc(0)));
 			}
 		}
+	});
+
+	it("a key can be inspected without its lock", async ({ locks, keeper }) => {
+		for (const each of [locks, keeper]) {
+			const inspect = async () => [await each.locked("a:1"), String(await each.readValue("a:1"))];
+			assert.deepEqual(await inspect(), [false, ""]);
+			await each.using("a:1", async ({ setValue }) => {
+				await setValue("me");
+				assert.deepEqual(await inspect(), [true, "me"]);
+			});
+			assert.ok(await each.using("a:1", { shared: true }, () => each.locked("a:1")));
+			assert.deepEqual(await inspect(), [false, each === keeper ? "me" : ""]);
+		}
+	});
+
+	it("a value is invalid from a loss until it is set", async ({ keeper, revokeKept, dir }) => {
+		const first = await keeper.acquire("a");
+		revokeKept("a");
+		await assert.rejects(first.release(), LostError);
+		await keeper.using("a", async (lock) => {
+			const expected = dir && isOldDaemon ? [undefined, undefined] : [true, false];
+			assert.deepEqual([first.valid, lock.valid], expected);
+			await lock.setValue("");
+			assert.equal(lock.valid, true);
+		});
+		assert.notEqual(await keeper.using("a", ({ valid }) => valid), false);
 	});
 
 	it("a TTL loses the lock", async ({ locks, dir }) => {
@@ -274,9 +301,11 @@ function contract(it) {
 contract((name, body) =>
 	test(`fake: ${name}`, () => {
 		const locks = new FakeLocks();
+		const keeper = new FakeLocks({ keepValues: true });
 		return body({
 			locks,
-			keeper: new FakeLocks({ keepValues: true }),
+			keeper,
+			revokeKept: (key) => keeper.revoke(key),
 			revoke: (key) => locks.revoke(key),
 		});
 	}),
@@ -302,6 +331,7 @@ const mounted = (name, body) =>
 			locks: new Locks(dir),
 			keeper: new Locks(`${top}/kept`, { keepValues: true }),
 			revoke,
+			revokeKept: (key) => revoke(`../../kept/${key}`),
 		});
 		await eventually(() => fs.readdirSync(dir).length === 0);
 	});
@@ -337,6 +367,7 @@ mounted("a failed commit keeps the old value", async ({ keeper }) => {
 mounted("a lazy directory is prepared by its first lock", async ({ dir }) => {
 	const nowhere = new Locks("/proc/no-mount", { lazy: true });
 	await assert.rejects(nowhere.acquire("a"), NotMountedError);
+	await assert.rejects(nowhere.locked("a"), NotMountedError);
 
 	const existing = `${dir}-existing`;
 	fs.mkdirSync(existing);
@@ -367,7 +398,11 @@ mounted("requests proceed while the event loop is blocked", async ({ locks, dir 
 	});
 });
 
-mounted("terminating a Worker releases its locks", async ({ locks, dir }) => {
+// Bun crashes when it terminates a Worker, and Deno hides a thread's descriptors from the test.
+const isNode = !process.versions.bun && !process.versions.deno;
+const inNode = isNode ? mounted : test.skip;
+
+inNode("terminating a Worker releases its locks", async ({ locks, dir }) => {
 	const source = `
 		const { parentPort, workerData } = require("node:worker_threads");
 		const locks = new (require(workerData.packagePath).Locks)(workerData.dir);
@@ -380,6 +415,16 @@ mounted("terminating a Worker releases its locks", async ({ locks, dir }) => {
 	await worker.terminate();
 	await locks.using("a", () => {});
 });
+
+inNode("a value's first write replaces it, as a terminated Worker needs", ({ locks, dir }) =>
+	locks.using("a", async ({ setValue }) => {
+		await setValue("1000000");
+		const fd = Number(descriptorsOf(`${dir}/a@`)[0]);
+		fs.writeSync(fd, "25", 0);
+		fs.fsyncSync(fd);
+		assert.equal(String(await locks.readValue("a")), isOldDaemon ? "2500000" : "25");
+	}),
+);
 
 test("no descriptor stays open on the mount", () =>
 	eventually(() => descriptorsOf(process.env.M).length === 0));
