@@ -2,16 +2,18 @@ package run
 
 import (
 	"fmt"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
 // The holders table lists commands that keep writing to a file while they hold a lock. The test
 // runs each one and then makes its host fail. $n is the name of both the file and the lock, and $M
-// is the mount point.
+// is the mount point. $TOP is the root of the repository.
 //
 // If `harm` is set, that script runs before the failure, to interfere with the command. $job is the
 // command's PID.
@@ -26,12 +28,17 @@ var holders = map[string]struct{ command, harm string }{
 	"reaper-stopped": {`$BIN run $M/$n setsid bash -c "$WRITER" $n`, `kill -STOP $(reaper_of $job)`},
 	"go-lost":        {command: `$C holder lost $M/$n $n`},
 	"go-context":     {command: `$C holder context $M/$n $n`},
+	"python":         {command: `PYTHONPATH=$TOP/fs/python python3 -B $TOP/tests/e2e/run/testdata/holder.py $M $n $n`},
+	"node":           {command: `node $TOP/tests/e2e/run/testdata/holder.mjs $M $n $n`},
 }
 
 // TestOldHolderIsDeadBeforeTheNextStarts checks that a holder on a failed host stops writing before
 // the next holder starts, for each kind of holder and each kind of failure.
 func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 	t.Parallel()
+	fixture.NeedPrograms(t, "python3", "node")
+	top, err := filepath.Abs("../../..")
+	fixture.Must(t, err)
 	for name, fault := range map[string]func(t *testing.T, c *harness.Cluster, host int){
 		"cut off":        func(_ *testing.T, c *harness.Cluster, host int) { c.Network.CutLink(host) },
 		"daemon stopped": func(t *testing.T, c *harness.Cluster, host int) { c.Hosts[host].Pause(t) },
@@ -42,6 +49,7 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 			c, s := harness.StartCluster(t, harness.ClusterOptions{TTL: 5 * time.Second, Network: name == "cut off"}), newSite(t)
 			hosts := c.OtherHosts(c.Leader())
 			old, next := s.shell(c.Hosts[hosts[0]]), s.shell(c.Hosts[hosts[1]])
+			old.MustRun("TOP=" + top)
 			for n, h := range holders {
 				old.MustRun(fmt.Sprintf("export n=%s; %s >$n.out 2>&1 & job=$!; await test -s $n\n%s", n, h.command, h.harm))
 			}
@@ -58,7 +66,7 @@ func TestOldHolderIsDeadBeforeTheNextStarts(t *testing.T) {
 			}
 
 			// The holders must report the loss without waiting for a stopped daemon.
-			next.MustRun(`for n in plain go-lost go-context; do await grep -q 'the lock was lost' $n.out; done`)
+			next.MustRun(`for n in plain go-lost go-context python node; do await grep -q 'the lock was lost' $n.out; done`)
 			if name != "daemon killed" {
 				mustContain(t, next.MustRun("cat plain.out"), "the session was not renewed in time; bash was terminated")
 			}
