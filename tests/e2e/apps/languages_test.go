@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	if top, err = filepath.Abs("../../.."); err != nil {
 		panic(err)
 	}
-	harness.Main(m, map[string]harness.Program{"client": runGoClient})
+	harness.Main(m, map[string]harness.Program{"client": runGoClient, "entry-points": runGoEntryPoints})
 }
 
 // A language is one of the client APIs under test. Its test program accepts these commands:
@@ -126,8 +126,8 @@ func TestPythonSuite(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
 	out := harness.Start(t, "lock").MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/test_locks.py -v")
-	// Errors in threads and callbacks are only logged.
-	if !strings.HasSuffix(out, "\nOK\n") || strings.Contains(out, "Traceback") {
+	// Errors in threads and callbacks are only logged. PyPy skips a test, and says so after the OK.
+	if !strings.Contains(out, "\n\nOK") || strings.Contains(out, "Traceback") {
 		t.Errorf("the Python suite failed or logged a traceback:\n%s", out)
 	}
 }
@@ -135,6 +135,10 @@ func TestPythonSuite(t *testing.T) {
 func TestNodeSuite(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
+	if runner := os.Getenv("LOCKFS_TEST_JS_RUNNER"); runner != "" { // see tests/system/runtimes
+		harness.Start(t, "lock").MustRunScript(t, runner+" "+top+"/tests/e2e/apps/node/locks.test.mjs")
+		return
+	}
 	out := harness.Start(t, "lock").MustRunScript(t, "node --test-reporter=tap "+top+"/tests/e2e/apps/node/locks.test.mjs")
 	if !strings.Contains(out, "\n# fail 0\n# cancelled 0\n# skipped 0\n") {
 		t.Errorf("the Node.js suite has failed, cancelled or skipped tests:\n%s", out)

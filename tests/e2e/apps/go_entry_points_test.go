@@ -1,0 +1,118 @@
+package apps
+
+import (
+	"context"
+	"errors"
+	"log"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/fs/client"
+)
+
+// runGoEntryPoints takes a lock in each of Go's ways at once; see [entryPoint].
+func runGoEntryPoints(args []string) int {
+	locks, err := client.OpenLocks(args[0], client.LocksOptions{KeepValues: true})
+	if err != nil {
+		log.Fatal(err)
+	}
+	var all sync.WaitGroup
+	for _, name := range args[3:] {
+		all.Go(goHolder{locks: locks, dir: args[0], logs: args[1], behavior: args[2], name: name}.run)
+	}
+	all.Wait()
+	return 0
+}
+
+type goHolder struct {
+	locks                     *client.Locks
+	dir, logs, behavior, name string
+}
+
+func (h goHolder) run() {
+	timeout := time.Hour
+	if h.behavior == "impatient" {
+		timeout = 5 * time.Second
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+
+	switch err := h.lockAndWork(ctx); {
+	case err == nil:
+		h.note("ended:ok")
+	case errors.Is(err, context.DeadlineExceeded):
+		h.note("ended:LockTimeoutError")
+	default:
+		h.note("ended:" + errorClass(err))
+	}
+}
+
+func (h goHolder) lockAndWork(ctx context.Context) error {
+	ctx, endCampaign := context.WithCancel(ctx)
+	defer endCampaign()
+	workOnKey := func(ctx context.Context, _ *client.KeyLock) error {
+		defer endCampaign()
+		return h.work(ctx)
+	}
+
+	var lock interface {
+		Context(context.Context) (context.Context, context.CancelFunc)
+		Unlock()
+	}
+	var err error
+	switch path := filepath.Join(h.dir, h.name); h.name {
+	case "go-key":
+		return h.locks.Do(ctx, h.name, client.LockOptions{}, workOnKey)
+	case "go-keys":
+		workOnSet := func(ctx context.Context, _ *client.LockSet) error { return h.work(ctx) }
+		return h.locks.DoAll(ctx, []string{"0-" + h.name, h.name}, client.LockOptions{}, workOnSet)
+	case "go-leader":
+		return h.locks.Lead(ctx, h.name, workOnKey)
+	case "go-campaign":
+		lock, err = client.Campaign(ctx, path, []byte("address"))
+	case "go-path":
+		lock, err = client.Lock(ctx, path, client.EX)
+	case "go-reentrant":
+		_, lock, err = client.LockReentrant(ctx, path, client.EX)
+	case "go-slot":
+		lock, err = client.LockSlot(ctx, path, 1)
+	}
+	if err != nil {
+		return err
+	}
+	defer lock.Unlock()
+	ctx, cancel := lock.Context(ctx)
+	defer cancel()
+	return h.work(ctx)
+}
+
+func (h goHolder) work(ctx context.Context) error {
+	if h.behavior == "forking" {
+		if err := exec.Command("sleep", "600").Start(); err != nil {
+			return err
+		}
+	}
+	h.note("held")
+	waitForFile(ctx, filepath.Join(h.logs, "finish"))
+	if ctx.Err() == nil {
+		return nil
+	}
+	h.note("told")
+	time.Sleep(500 * time.Millisecond)
+	h.note("stopped")
+	return context.Cause(ctx)
+}
+
+func (h goHolder) note(event string) {
+	file, err := os.OpenFile(filepath.Join(h.logs, h.name), os.O_WRONLY|os.O_APPEND, 0)
+	if err == nil {
+		_, err = file.WriteString(event + "\n")
+		file.Close()
+	}
+	if err != nil {
+		log.Fatal(err)
+	}
+}

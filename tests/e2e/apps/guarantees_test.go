@@ -1,0 +1,313 @@
+package apps
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+// An entryPoint is one way to take a lock. Each language has a program that runs all of its own:
+//
+//	PROGRAM DIR LOGS BEHAVIOR NAME…
+//
+// An entry point locks the key NAME, and works until the file LOGS/finish exists. It appends these
+// events to LOGS/NAME:
+//
+//	held          the work has begun
+//	told          the package has reported a loss
+//	stopped       the work has ended, half a second after that
+//	ended:CLASS   the call has returned, with "ok" or an error
+//
+// BEHAVIOR is "plain", "impatient" (give up after 5 s), "forking" (start a child under the lock), or
+// "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither).
+type entryPoint struct {
+	language, name string
+	isLeader       bool
+}
+
+var entryPoints = []entryPoint{
+	{language: "python", name: "python-key"},
+	{language: "python", name: "python-acquire"},
+	{language: "python", name: "python-keys"},
+	{language: "python", name: "python-leader", isLeader: true},
+	{language: "python", name: "asyncio-key"},
+	{language: "python", name: "asyncio-keys"},
+	{language: "python", name: "asyncio-leader", isLeader: true},
+	{language: "node", name: "node-key"},
+	{language: "node", name: "node-keys"},
+	{language: "node", name: "node-leader", isLeader: true},
+	{language: "go", name: "go-key"},
+	{language: "go", name: "go-keys"},
+	{language: "go", name: "go-leader", isLeader: true},
+	{language: "go", name: "go-campaign", isLeader: true},
+	{language: "go", name: "go-path"},
+	{language: "go", name: "go-reentrant"},
+	{language: "go", name: "go-slot"},
+}
+
+const guaranteeTTL = 10 * time.Second
+
+// A situation is something that happens to all entry points at once.
+type situation struct {
+	cluster harness.ClusterOptions
+	release *released.Version // the version that the holders' daemon starts with, if not this one
+	play    func(*stage)
+
+	// Each log must have these events in this order. The next holder writes "next".
+	holder, leader string
+}
+
+var situations = map[string]situation{
+	"frozen daemon": {
+		cluster: harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: guaranteeTTL},
+		play: func(s *stage) {
+			s.hold("plain")
+			s.daemon.Pause(s.t)
+			s.await("ended")
+		},
+		holder: "told next", leader: "told stopped next",
+	},
+	"partition": {
+		cluster: harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: guaranteeTTL, Network: true},
+		play: func(s *stage) {
+			s.hold("plain")
+			s.cluster.Network.CutLink(1)
+			s.await("ended")
+		},
+		holder: "told next", leader: "told stopped next",
+	},
+	"frozen daemon during the wait": {
+		play: func(s *stage) {
+			s.wait("impatient")
+			s.daemon.Pause(s.t)
+		},
+		holder: "ended:LockTimeoutError", leader: "ended",
+	},
+	"clean stop": {
+		cluster: harness.ClusterOptions{Hosts: 2, Voters: 1, Args: func(int, string) []string { return []string{"--drain", "2s"} }},
+		play: func(s *stage) {
+			s.hold("plain")
+			s.daemon.Terminate()
+		},
+		holder: "told ended:LostError", leader: "told stopped next",
+	},
+	"revocation": {
+		play: func(s *stage) {
+			s.hold("plain")
+			s.forEach("$BIN revoke $file")
+		},
+		holder: "told ended:LostError", leader: "told stopped next",
+	},
+	"upgrade": {
+		release: &released.Last,
+		play: func(s *stage) {
+			s.hold("plain")
+			s.upgrade()
+			s.finishAfter(2 * time.Second)
+		},
+		holder: "ended:ok", leader: "ended:ok",
+	},
+	"revocation after waiting through an upgrade": {
+		release: &released.V07,
+		play: func(s *stage) {
+			blocker := s.wait("plain")
+			s.upgrade()
+			blocker.Kill()
+			s.queueNextHolders()
+			s.forEach("$BIN revoke $file")
+		},
+		holder: "told ended:LostError", leader: "told stopped next",
+	},
+	"death after a fork": {
+		play: func(s *stage) {
+			s.hold("forking")
+			s.shell.MustRun("kill -KILL " + s.pids)
+		},
+		holder: "held next", leader: "held next",
+	},
+	"busy process": {
+		cluster: harness.ClusterOptions{TTL: guaranteeTTL},
+		play: func(s *stage) {
+			s.hold("busy")
+			s.finishAfter(guaranteeTTL * 3 / 2)
+		},
+		holder: "ended:ok", leader: "ended:ok",
+	},
+	"paused process": {
+		cluster: harness.ClusterOptions{TTL: guaranteeTTL},
+		play: func(s *stage) {
+			s.hold("plain")
+			s.shell.MustRun("kill -STOP " + s.pids)
+			time.Sleep(guaranteeTTL)
+			s.shell.MustRun("kill -CONT " + s.pids)
+			s.finishAfter(2 * time.Second)
+		},
+		holder: "ended:ok", leader: "ended:ok",
+	},
+}
+
+// TestGuarantees checks the table of that name in applications.md.
+func TestGuarantees(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3", "node")
+	for name, situation := range situations {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			s := newStage(t, situation)
+			defer s.daemon.Continue()
+			situation.play(s)
+			for _, e := range entryPoints {
+				want := situation.holder
+				if e.isLeader {
+					want = situation.leader
+				}
+				s.checkEvents(e, strings.Fields(want))
+			}
+		})
+	}
+}
+
+// A stage is the cluster and the programs of one situation.
+type stage struct {
+	t       *testing.T
+	cluster *harness.Cluster
+	daemon  *harness.Daemon // the last host, on which the entry points run
+	shell   *harness.Shell  // on the first host
+	logs    string
+	pids    string // separated by spaces
+}
+
+func newStage(t *testing.T, situation situation) *stage {
+	t.Helper()
+	harness.NeedMounts(t)
+	s := &stage{t: t, logs: t.TempDir()}
+	if situation.release != nil {
+		s.daemon = harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: situation.release.BuildProgram(t)})
+		s.daemon.Start()
+		s.shell = s.daemon.Shell(t)
+	} else {
+		options := situation.cluster
+		options.Hosts = max(options.Hosts, 1)
+		s.cluster = harness.StartCluster(t, options)
+		s.daemon = s.cluster.Hosts[options.Hosts-1]
+		s.shell = s.cluster.Hosts[0].Shell(t)
+	}
+	s.shell.MustRun("mkdir -p $M/kept/go-slot")
+	s.forEach(": >$log")
+	return s
+}
+
+// variables returns a script that sets $file to an entry point's lock file, and $log to its log.
+func (s *stage) variables(e entryPoint) string {
+	file := "$M/kept/" + e.name
+	if e.name == "go-slot" {
+		file += "/1"
+	}
+	return fmt.Sprintf("file=%s; log=%s/%s; ", file, s.logs, e.name)
+}
+
+func (s *stage) forEach(command string) {
+	s.t.Helper()
+	for _, e := range entryPoints {
+		s.shell.MustRun(s.variables(e) + command)
+	}
+}
+
+func (s *stage) start(behavior string) {
+	shell := s.daemon.Shell(s.t)
+	for language, command := range map[string]string{
+		"python": python() + " -W ignore " + top + "/tests/e2e/apps/python/entry_points.py",
+		"node":   "node " + top + "/tests/e2e/apps/node/entry-points.mjs",
+		"go":     "$C entry-points",
+	} {
+		command += fmt.Sprintf(" $M/kept %s %s", s.logs, behavior)
+		for _, e := range entryPoints {
+			if e.language == language {
+				command += " " + e.name
+			}
+		}
+		s.pids += shell.MustRun(fmt.Sprintf("%s >>%s/output 2>&1 & printf '%%s ' $!", command, s.logs))
+	}
+	s.t.Cleanup(func() {
+		if output := readFile(s.t, s.logs+"/output"); output != "" {
+			s.t.Errorf("the programs printed:\n%s", output)
+		}
+	})
+}
+
+// hold makes each entry point a holder, with another process waiting behind it.
+func (s *stage) hold(behavior string) {
+	s.start(behavior)
+	s.queueNextHolders()
+}
+
+// wait makes each entry point wait for a lock that the returned shell holds.
+func (s *stage) wait(behavior string) *harness.Shell {
+	blocker := s.daemon.Shell(s.t)
+	for _, e := range entryPoints {
+		blocker.MustRun(s.variables(e) + "exec {fd}<$file@ex,create")
+	}
+	s.start(behavior)
+	s.awaitWaiters()
+	return blocker
+}
+
+func (s *stage) queueNextHolders() {
+	s.await("held")
+	s.shell.MustRun("sync $M")
+	s.forEach("flock $file sh -c 'echo next >>$0' $log >/dev/null 2>&1 &")
+	s.awaitWaiters()
+}
+
+func (s *stage) awaitWaiters() {
+	for _, e := range entryPoints {
+		s.shell.WaitUntil(s.variables(e) + `[ "$(getfattr --only-values -n user.lockfs.waiters $file 2>/dev/null)" = 1 ] || grep -q ended $log`)
+	}
+}
+
+func (s *stage) upgrade() {
+	s.daemon.SetProgram("")
+	s.daemon.TakeOver()
+}
+
+// finishAfter gives the packages some time to report a false loss, and then ends the work.
+func (s *stage) finishAfter(d time.Duration) {
+	time.Sleep(d)
+	writeFile(s.t, s.logs+"/finish", "")
+}
+
+func (s *stage) await(event string) {
+	for _, e := range entryPoints {
+		s.awaitEvent(e, event)
+	}
+}
+
+// awaitEvent returns an entry point's log as soon as it has the event, with whatever class.
+func (s *stage) awaitEvent(e entryPoint, event string) (log string) {
+	s.t.Helper()
+	kind, _, _ := strings.Cut(event, ":")
+	harness.WaitUntil(s.t, 2*time.Minute, e.name+" logs "+kind, func() (string, bool) {
+		log = readFile(s.t, s.logs+"/"+e.name)
+		return log, strings.Contains(log, kind)
+	})
+	return log
+}
+
+func (s *stage) checkEvents(e entryPoint, want []string) {
+	s.t.Helper()
+	var log string
+	var positions []int
+	for _, event := range want {
+		log = s.awaitEvent(e, event)
+		positions = append(positions, strings.Index(log, event))
+	}
+	hasFalseLoss := strings.Contains(log, "told") && !slices.Contains(want, "told")
+	if hasFalseLoss || slices.Contains(positions, -1) || !slices.IsSorted(positions) {
+		s.t.Errorf("%s logged %q, want %q in that order, and no other loss", e.name, strings.Fields(log), want)
+	}
+}

@@ -1,0 +1,54 @@
+// Takes a lock in each of Node's ways at once; see entryPoint in guarantees_test.go.
+import { spawn } from "node:child_process";
+import { appendFileSync, existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Locks } from "../../../../fs/node/lockfs.js";
+
+const [directory, logs, behavior, ...names] = process.argv.slice(2);
+const locks = new Locks(directory, { keepValues: true });
+const timeout = behavior === "impatient" ? 5000 : undefined;
+const timeToStop = 500;
+let heldCount = 0;
+
+/** @type {(key: string, event: string) => void} */
+const note = (key, event) => appendFileSync(`${logs}/${key}`, `${event}\n`);
+
+/** @type {(key: string, signal: AbortSignal) => Promise<void>} */
+async function work(key, signal) {
+	if (behavior === "forking") spawn("sleep", ["600"]);
+	note(key, "held");
+	heldCount++;
+	if (behavior === "busy" && heldCount === names.length) {
+		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 12_000);
+	}
+	while (!signal.aborted) {
+		if (existsSync(`${logs}/finish`)) return;
+		await sleep(200, undefined, { signal }).catch(() => {});
+	}
+	note(key, "told");
+	await sleep(timeToStop);
+	note(key, "stopped");
+}
+
+/** @type {Record<string, (key: string) => Promise<void>>} */
+const entryPoints = {
+	"node-key": (key) => locks.using(key, { timeout }, ({ signal }) => work(key, signal)),
+	"node-keys": (key) =>
+		locks.usingAll([`0-${key}`, key], { timeout }, ({ signal }) => work(key, signal)),
+	"node-leader": (key) => {
+		const campaign = new AbortController();
+		if (timeout) setTimeout(() => campaign.abort(), timeout);
+		return locks.lead(key, { signal: campaign.signal }, async ({ signal }) => {
+			await work(key, signal);
+			campaign.abort();
+		});
+	},
+};
+
+for (const name of names) {
+	entryPoints[name](name).then(
+		() => note(name, "ended:ok"),
+		(error) => note(name, `ended:${error.name}`),
+	);
+}

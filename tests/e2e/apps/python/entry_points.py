@@ -1,0 +1,141 @@
+"""Takes a lock in each of Python's ways at once; see entryPoint in guarantees_test.go."""
+
+from __future__ import annotations
+
+import asyncio
+import ctypes
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import lockfs
+
+locks = lockfs.Locks(sys.argv[1], keep_values=True)
+logs = Path(sys.argv[2])
+behavior = sys.argv[3]
+timeout = 5 if behavior == "impatient" else None
+TIME_TO_STOP = 0.5
+
+
+def note(key: str, event: str) -> None:
+    with (logs / key).open("a") as log:
+        log.write(f"{event}\n")
+
+
+def begin(key: str) -> None:
+    if behavior == "forking" and os.fork() == 0:
+        time.sleep(600)
+        os._exit(0)
+    note(key, "held")
+
+
+def is_finished() -> bool:
+    return (logs / "finish").exists()
+
+
+def work(key: str, lost: threading.Event) -> None:
+    begin(key)
+    while not lost.wait(0.2):
+        if is_finished():
+            return
+    note(key, "told")
+    time.sleep(TIME_TO_STOP)
+    note(key, "stopped")
+
+
+async def async_work(key: str) -> None:
+    begin(key)
+    try:
+        while not is_finished():  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+    except asyncio.CancelledError:
+        note(key, "told")
+        await asyncio.sleep(TIME_TO_STOP)
+        note(key, "stopped")
+        raise
+
+
+def python_key(key: str) -> None:
+    with locks.lock(key, timeout=timeout) as lock:
+        work(key, lock.lost)
+
+
+def python_acquire(key: str) -> None:
+    request = locks.lock(key, timeout=timeout)
+    work(key, request.acquire().lost)
+    request.release()
+
+
+def python_keys(key: str) -> None:
+    count = 100 if behavior == "busy" else 1
+    with locks.lock_all([*range(count), key], timeout=timeout) as held:
+        work(key, held.lost)
+
+
+def python_leader(key: str) -> None:
+    stop = threading.Event()
+    if timeout:
+        threading.Timer(timeout, stop.set).start()
+
+    def serve_one_term(lock: lockfs.Lock) -> None:
+        work(key, lock.lost)
+        stop.set()
+
+    locks.lead(key, serve_one_term, stop=stop)
+
+
+async def asyncio_key(key: str) -> None:
+    async with locks.lock(key, timeout=timeout):
+        await async_work(key)
+
+
+async def asyncio_keys(key: str) -> None:
+    async with locks.lock_all([f"0-{key}", key], timeout=timeout):
+        await async_work(key)
+
+
+async def asyncio_leader(key: str) -> None:
+    async def serve_one_term(_: lockfs.Lock) -> None:
+        try:
+            await async_work(key)
+        except asyncio.CancelledError:
+            asyncio.get_running_loop().call_soon(campaign.cancel)
+
+    campaign = asyncio.create_task(locks.alead(key, serve_one_term))
+    await asyncio.wait_for(campaign, timeout)
+
+
+def run(key: str, entry_point: Callable[[str], object]) -> None:
+    try:
+        result = entry_point(key)
+        if asyncio.iscoroutine(result):
+            asyncio.run(result)
+        note(key, "ended:ok")
+    except (Exception, asyncio.CancelledError) as error:
+        note(key, f"ended:{type(error).__name__}")
+
+
+def keep_the_gil(seconds: int) -> None:
+    """Act like a series of long C calls, such as json.loads, without using the CPU."""
+    is_cpython = sys.implementation.name == "cpython"  # PyPy cannot keep the GIL in a C call.
+    library = ctypes.PyDLL(None) if is_cpython else ctypes.CDLL(None)
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        library.usleep(100_000)
+
+
+threads = [
+    threading.Thread(target=run, args=(name, globals()[name.replace("-", "_")]))
+    for name in sys.argv[4:]
+]
+for thread in threads:
+    thread.start()
+if behavior == "busy":
+    while not all((logs / name).read_text() for name in sys.argv[4:]):
+        time.sleep(0.01)
+    keep_the_gil(15)
+for thread in threads:
+    thread.join()
