@@ -155,6 +155,10 @@ test-workers: ## cycle 200 transient hosts through 20 names; each must get a loc
 test-servers: ## run the Python package in gunicorn, uWSGI and Celery through a reload, a restart and a partition; needs root
 	@tests/system/servers/run.sh
 
+.PHONY: test-runtimes
+test-runtimes: ## test the packages under the oldest and newest Python, PyPy, the newest Node.js, Bun and Deno; needs root and micromamba
+	@tests/system/runtimes/run.sh
+
 .PHONY: test-lvm
 test-lvm: ## test the shared LVM recipe with Debian's lvmlockd on three hosts and a loop device; needs root
 	@tests/system/lvm/run.sh
