@@ -70,12 +70,16 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 	}
 
 	r := ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: taskOf(ctx), TTL: ttl}
-	var limit time.Duration
-	if r.Flags&ioc.NoQueue != 0 {
-		limit = maxAnswerTime
-	}
-	l, err := lockUnlessFrozen(ctx, limit, r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
+	l, err := lockUnlessFrozen(ctx, answerLimit(r.Flags), r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
 	return l, pathError("lock", path, err, requestErrors)
+}
+
+// answerLimit returns the limit to pass to callUnlessFrozen for a request with the given flags.
+func answerLimit(flags ioc.Flags) time.Duration {
+	if flags&ioc.NoQueue == 0 {
+		return 0
+	}
+	return maxAnswerTime
 }
 
 // lockUnlessFrozen is callUnlessFrozen for a lock request. It never gives up on a persistent one,

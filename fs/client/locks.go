@@ -195,7 +195,7 @@ func (l *KeyLock) Token() uint64 {
 // the key's last lock is released.
 func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
 
-// Valid returns false if an earlier holder died or lost the lock in the middle of its work, and
+// Valid returns false if an earlier holder was killed, was revoked or lost its host, and
 // nobody has set the value since. Like the value, that mark outlasts the key's last lock only with
 // LocksOptions.KeepValues. Valid also returns false once this lock is lost or released.
 func (l *KeyLock) Valid() bool { return l.held.readValidity() }

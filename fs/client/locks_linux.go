@@ -76,7 +76,7 @@ var directoryErrors = map[unix.Errno]error{
 	unix.ENOLCK: errNoLocks, unix.EINVAL: ErrOldDaemon, unix.EOPNOTSUPP: errNoLockView,
 	unix.EACCES:    errors.New("this user cannot create or write the directory; check its owner and mode"),
 	unix.EPERM:     errors.New("only the directory's owner can make it ephemeral; chown it"),
-	unix.ENOTEMPTY: errors.New("it has files to keep; use a new directory, or set KeepValues"),
+	unix.ENOTEMPTY: errors.New("it has files to keep; delete unused ones, use a new directory, or set KeepValues"),
 	unix.EEXIST:    errors.New("it is ephemeral and cannot keep values; use a new directory"),
 }
 

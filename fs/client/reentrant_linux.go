@@ -52,7 +52,7 @@ func LockReentrant(ctx context.Context, path string, mode Mode, flags ...ioc.Fla
 			}
 			return outer.enter(ctx, mode, joinFlags(flags))
 		}
-		leave, err := callUnlessFrozen(ctx, 0, join, func(leave func()) {
+		leave, err := callUnlessFrozen(ctx, answerLimit(joinFlags(flags)), join, func(leave func()) {
 			if leave != nil {
 				leave()
 			}

@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -65,7 +66,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 
 	name, all := dir, joinFlags(flags)
 	dir, err := awaitQuorum(ctx, all, func() (string, error) {
-		return callUnlessCanceled(ctx, func() (string, error) { return openSemaphore(name, n) }, func(string) {})
+		return callUnlessFrozen(ctx, answerLimit(all), func() (string, error) { return openSemaphore(name, n) }, ignore)
 	})
 	if err != nil {
 		return nil, pathError("lock slot", name, err, connectionErrors)
@@ -79,7 +80,8 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 			l, err = lockPersistentSlot(ctx, dir, all)
 		default:
 			ctx := withTask(ctx)
-			l, err = lockUnlessFrozen(ctx, 0, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all) })
+			limit := time.Duration(n) * answerLimit(all) // a try-lock may try every slot
+			l, err = lockUnlessFrozen(ctx, limit, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all) })
 		}
 		return l, err
 	})

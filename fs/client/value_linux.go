@@ -41,11 +41,13 @@ func (l *HeldLock) Valid() bool { return l.lastGrant().valid }
 
 // readValidity implements heldKey. A key's grant does not tell, which saves each lock a call.
 func (l *HeldLock) readValidity() bool {
-	done, err := l.use()
-	if err != nil {
-		return false
-	}
-	defer done()
-	info, err := retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
+	info, err := callUnlessFrozen(l.lostCtx, l.lease.SessionTTL, func() (ioc.Info, error) {
+		done, err := l.use()
+		if err != nil {
+			return ioc.Info{}, err
+		}
+		defer done()
+		return retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
+	}, ignore)
 	return err == nil && info.State == ioc.Held && info.Valid
 }

@@ -3,6 +3,7 @@ package apps
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log"
 	"os"
 	"os/exec"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/fs/client"
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 // runGoEntryPoints takes a lock in each of Go's ways at once; see [entryPoint].
@@ -115,4 +117,40 @@ func (h goHolder) note(event string) {
 	if err != nil {
 		log.Fatal(err)
 	}
+}
+
+// runGoTryLocks waits for the file START, and then makes each call that waits for no holder. It
+// prints those that do not fail with ErrDisconnected.
+//
+// Arguments: DIR START
+func runGoTryLocks(args []string) int {
+	dir := args[0]
+	locks, locksErr := client.OpenLocks(dir, client.LocksOptions{KeepValues: true})
+	ctx, _, outerErr := client.LockReentrant(context.Background(), dir+"/outer", client.EX)
+	if err := errors.Join(locksErr, outerErr); err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("ready")
+	waitForFile(ctx, args[1])
+
+	var all sync.WaitGroup
+	for name, call := range map[string]func() (any, error){
+		"Lock":     func() (any, error) { return locks.Lock(ctx, "a", client.LockOptions{Try: true}) },
+		"Locked":   func() (any, error) { return locks.Locked(ctx, "a") },
+		"TryLock":  func() (any, error) { return client.TryLock(dir+"/b", client.EX) },
+		"LockSlot": func() (any, error) { return client.LockSlot(ctx, dir+"/slots", 2, ioc.NoQueue) },
+		"LockReentrant": func() (any, error) {
+			_, l, err := client.LockReentrant(ctx, dir+"/c", client.EX, ioc.NoQueue)
+			return l, err
+		},
+	} {
+		all.Go(func() {
+			if _, err := call(); !errors.Is(err, client.ErrDisconnected) {
+				fmt.Println(name, err)
+			}
+		})
+	}
+	all.Wait()
+	fmt.Println("done")
+	return 0
 }

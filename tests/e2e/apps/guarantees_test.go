@@ -172,6 +172,23 @@ func TestGuarantees(t *testing.T) {
 	}
 }
 
+func TestTryLocksGiveUpOnAFrozenDaemon(t *testing.T) {
+	t.Parallel()
+	d, dir := harness.Start(t, "lock"), t.TempDir()
+	byKey := startClients(t, d, "lock $M/orders $L 0 "+dir+"/frozen /")
+	inGo := clients{t: t, logs: map[string]string{"go": dir + "/log"}}
+	writeFile(t, dir+"/log", "")
+	d.Shell(t).MustRun(fmt.Sprintf("$C try-locks $M/kept %s/frozen >>%[1]s/log 2>&1 &", dir))
+	byKey.expect("ready")
+	inGo.expect("ready")
+
+	d.Pause(t)
+	defer d.Continue()
+	writeFile(t, dir+"/frozen", "")
+	byKey.expect("ready", "DisconnectedError")
+	inGo.expect("ready", "done")
+}
+
 // A stage is the cluster and the programs of one situation.
 type stage struct {
 	t       *testing.T

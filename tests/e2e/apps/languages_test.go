@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	if top, err = filepath.Abs("../../.."); err != nil {
 		panic(err)
 	}
-	harness.Main(m, map[string]harness.Program{"client": runGoClient, "entry-points": runGoEntryPoints})
+	harness.Main(m, map[string]harness.Program{"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks})
 }
 
 // A language is one of the client APIs under test. Its test program accepts these commands:
