@@ -36,7 +36,7 @@ export interface Lock {
 	/** The key's value, which nobody else can change while the lock is held. */
 	readonly value: Buffer;
 	/**
-	 * False if an earlier holder died or lost the lock in the middle of its work, and nobody has set
+	 * False if an earlier holder was killed, was revoked or lost its host, and nobody has set
 	 * the value since. It is undefined if the daemon is older than 0.9.
 	 */
 	readonly valid: boolean | undefined;

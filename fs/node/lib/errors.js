@@ -44,7 +44,10 @@ const directoryErrors = {
 	ENOTSUP: [NotMountedError, noMount],
 	EINVAL: [LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"],
 	EPERM: [LockError, "only the directory's owner can make it ephemeral; chown it"],
-	ENOTEMPTY: [LockError, "it has files to keep; use a new directory, or keepValues: true"],
+	ENOTEMPTY: [
+		LockError,
+		"it has files to keep; delete unused ones, use a new directory, or keepValues: true",
+	],
 	EEXIST: [LockError, "it is ephemeral and cannot keep values; use a new directory"],
 };
 

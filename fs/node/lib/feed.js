@@ -25,6 +25,7 @@ const leaseIsEnding = "this host's lease is about to expire";
 
 /** @type {Map<number, Feed>} the feed for new requests, by the device number of its mount */
 const currentFeeds = new Map();
+let lastIdleFeedEnded = Promise.resolve();
 
 class Feed {
 	id = randomInt(1, 2 ** 48);
@@ -34,6 +35,7 @@ class Feed {
 	#device;
 	#directory;
 	#opened;
+	#onEnd = () => {};
 	#shouldStop = sharedNumber();
 	#lastTag = 0;
 	/** @type {Map<number, FeedMember>} */
@@ -118,17 +120,10 @@ class Feed {
 		const probe = `${this.#directory}/.lock@nl,async,replace,feed=${this.id},tag=1`;
 		this.canReplace = await pools.requests.run("exists", probe);
 		try {
-			await new Promise((resolve, reject) => {
-				pools.feeds.submit({
-					call: ["readFeed", path, this.#shouldStop],
-					onReport: (report) => {
-						if (!this.isOpen) resolve(undefined);
-						this.isOpen = true;
-						this.#receive(report);
-					},
-					resolve: () => this.#end(),
-					reject: (error) => (this.isOpen ? this.#end() : reject(error)),
-				});
+			await this.#startReading(path).catch(async (error) => {
+				if (!(error instanceof ThreadError)) throw error;
+				await lastIdleFeedEnded; // That frees a thread.
+				await this.#startReading(path);
 			});
 		} catch (error) {
 			const isUnsupported = codeOf(error) === "EINVAL" || error instanceof ThreadError;
@@ -137,10 +132,30 @@ class Feed {
 		this.#idleTimer = setTimeout(() => this.#closeIfUnused(), maxIdleTime).unref();
 	}
 
+	/** @param {string} path */
+	#startReading(path) {
+		return new Promise((resolve, reject) => {
+			pools.feeds.submit({
+				call: ["readFeed", path, this.#shouldStop],
+				onReport: (report) => {
+					if (!this.isOpen) resolve(undefined);
+					this.isOpen = true;
+					this.#receive(report);
+				},
+				resolve: () => this.#end(),
+				reject: (error) => (this.isOpen ? this.#end() : reject(error)),
+			});
+		});
+	}
+
 	#closeIfUnused() {
 		if (this.#members.size > 0) return;
 		this.retire();
 		Atomics.store(this.#shouldStop, 0, 1);
+		if (!this.isOpen) return;
+		lastIdleFeedEnded = new Promise((resolve) => {
+			this.#onEnd = resolve;
+		});
 	}
 
 	#end() {
@@ -149,6 +164,7 @@ class Feed {
 		this.#deadline.stop();
 		this.#leaderDeadline.stop();
 		this.#members.forEach((member) => member.noteFeedEnd());
+		this.#onEnd();
 	}
 
 	/** @param {FeedReport} report */
