@@ -45,6 +45,9 @@ class File(Protocol):
     def commit(self, value: bytes) -> None:
         """Replace the value atomically."""
 
+    def invalidate(self) -> None:
+        """Mark the value invalid, which needs an exclusive lock."""
+
     def is_held(self) -> bool: ...
 
     def release(self) -> bool:

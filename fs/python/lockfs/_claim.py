@@ -13,7 +13,9 @@ import sys
 import threading
 import time
 from collections import deque
+from contextlib import suppress
 from functools import partial
+from typing import NoReturn
 
 from ._backend import LOST, Directory, File, Grant, Options
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
@@ -64,7 +66,7 @@ class Claim:
         self.lost = Event()
         self.closed = Event()
         self.is_released = False
-        self.is_stopped = False  # lost is set only because the application has asked to stop
+        self.is_holder_dying = False  # The release then marks the values invalid.
         self.grants: dict[str, Grant] = {}
 
         self._directory = directory
@@ -76,12 +78,16 @@ class Claim:
         self._loss_message = f"{paths[0]}: {LOST}"
         self._commits: deque[Commit] = deque()
         self._should_end = False
+        self._is_stopped = False  # lost is set only because the application has asked to stop
         self._has_news = False
 
         self._mutex = new_mutex()
         self._files: dict[str, File] = {}
         self._current_path = paths[0]
         self._opens = 0  # of the current path
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a lock cannot be copied to another process; pass the Locks and the key")
 
     # The application's thread calls these methods. None of them blocks.
 
@@ -131,6 +137,9 @@ class Claim:
         elif not self.closed.is_set():
             pools.get().releases.submit(self._run)
 
+    def is_lost(self) -> bool:
+        return self.lost.is_set() and not self._is_stopped
+
     def loss_error(self) -> LostError:
         return LostError(self._loss_message)
 
@@ -140,8 +149,9 @@ class Claim:
         pools.get().holders.submit(self._run)
 
     def on_loss(self, path: str, reason: str) -> None:
-        if self.lost.is_set() or self.is_released:
+        if self.is_lost() or self.is_released:
             return
+        self._is_stopped = False
         self._loss_message = f"{path}: {reason}"
         self.lost.set()
         self.on_answer()  # It may be waiting for a later key.
@@ -154,7 +164,7 @@ class Claim:
             if self._should_end:
                 return
             sleep(_STOP_POLL)
-        self.is_stopped = not self.lost.is_set()
+        self._is_stopped = not self.lost.is_set()
         self._error = self.loss_error()
         self.lost.set()
         self.answered.set()
@@ -251,6 +261,9 @@ class Claim:
 
     def _release_all(self) -> None:
         for path, file in reversed(self._files.items()):
+            if self.is_holder_dying and not self._options.shared:
+                with suppress(OSError):  # The release reports a loss.
+                    file.invalidate()
             if not file.release():
                 self.on_loss(path, LOST)
         self.is_released = True

@@ -52,7 +52,10 @@ DIRECTORY_ERRORS: _Meanings = {
     errno.EOPNOTSUPP: _NO_MOUNT,
     errno.EINVAL: (LockError, "the lockfs daemon is too old; upgrade it to 0.7 or later"),
     errno.EPERM: (LockError, "only the directory's owner can make it ephemeral; chown it"),
-    errno.ENOTEMPTY: (LockError, "it has files to keep; use a new directory, or keep_values=True"),
+    errno.ENOTEMPTY: (
+        LockError,
+        "it has files to keep; delete unused ones, use a new directory, or keep_values=True",
+    ),
     errno.EEXIST: (LockError, "it is ephemeral and cannot keep values; use a new directory"),
 }
 

@@ -105,6 +105,11 @@ class FakeFile:
             self._directory.values[self.path] = value
             self._directory.invalid_paths.discard(self.path)
 
+    def invalidate(self) -> None:
+        with self._directory.mutex:
+            if self.is_held():
+                self._directory.invalid_paths.add(self.path)
+
     def is_held(self) -> bool:
         return self in self._directory.queues.get(self.path, [])
 

@@ -23,6 +23,7 @@ if sys.platform != "win32":  # FakeLocks must work there too.
 _TOKEN = 0xC0104C03
 _VALUE_SET = 0xFFC04C07
 _INFO = 0xE0004C08
+_INVALID = 0xC0104C0C
 _LEASE = 0xC0284C0F
 _RELEASE = 0xC0104C11
 
@@ -63,13 +64,9 @@ class Lease(NamedTuple):
         return self.deadline <= self.asked_at
 
     @property
-    def expiry(self) -> float:
-        return self.asked_at + self.left
-
-    @property
     def deadline(self) -> float:
         """When to tell a holder, so that it has a fifth of the session TTL to stop."""
-        return self.expiry - self.session_ttl / 5
+        return self.asked_at + self.left - self.session_ttl / 5
 
 
 def read_token(fd: int) -> int:
@@ -87,6 +84,10 @@ def read_token_and_validity(fd: int) -> tuple[int, bool]:
     if state != _STATE_HELD:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
     return token, bool(valid)
+
+
+def invalidate(fd: int) -> None:
+    _call(fd, _INVALID, bytes(_TOKEN_STRUCT.size))
 
 
 def release(fd: int) -> None:

@@ -111,7 +111,7 @@ class Locks:
         restart, and calls work again when it is elected.
 
         Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
-        through lock.lost.
+        through lock.lost. It returns work's result, or None if the lock was really lost.
         """
         if stop is not None and not hasattr(stop, "is_set"):
             raise TypeError(f"stop must be None or a threading.Event, not {stop!r}")
@@ -121,7 +121,7 @@ class Locks:
                 with self._campaign(key, stop) as lock:
                     return work(lock)
             except _OUTAGE_ERRORS:
-                if lock and not lock.lost.is_set():
+                if lock and not lock._claim.is_lost():
                     raise  # The error is about another lock, which work took.
             time.sleep(OUTAGE_PAUSE)
         return None

@@ -163,6 +163,9 @@ class MountedFile:
             with suppress(InterruptedError):
                 return _ioctl.set_value(self._fd, value)
 
+    def invalidate(self) -> None:
+        _ioctl.invalidate(self._fd)
+
     def is_held(self) -> bool:
         try:
             _ioctl.read_token(self._fd)
@@ -219,10 +222,11 @@ class MountedFile:
         if lease is None:
             return
         may_be_frozen = silence >= min(_MAX_SILENCE, lease.session_ttl / 5)
-        is_last_tick = _ioctl.now() + TICK > lease.expiry - lease.session_ttl / 40
+        # This ignores the time since the reading, in which the lease may have been renewed.
+        is_running_out = lease.is_ending and lease.left < lease.session_ttl / 40 + 2 * TICK
         if may_be_frozen and _ioctl.now() > lease.deadline:
             self._listener.on_loss(self._path, f"{LOST}, because the daemon does not answer")
-        elif lease.is_ending and is_last_tick:
+        elif is_running_out:
             # The daemon's own report takes a call for each lock, too slow for a busy process.
             self._listener.on_loss(self._path, f"{LOST}, because {_NO_CLUSTER}")
 

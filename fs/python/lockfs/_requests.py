@@ -44,7 +44,7 @@ class Lock:
 
     @property
     def valid(self) -> bool:
-        """False if an earlier holder died or lost the lock in mid-work, until a value is set."""
+        """False if an earlier holder was killed, revoked or lost its host, until a value is set."""
         return self._claim.grants[self._path].is_valid
 
     def set_value(self, value: bytes) -> None:
@@ -52,14 +52,14 @@ class Lock:
 
         After an exception, the key has either its old value or the new one.
         """
-        commit = self._claim.commit(self._path, bytes(memoryview(value)))
+        commit = self._claim.commit(self._path, _to_bytes(value))
         commit.done.wait()
         if commit.error:
             raise commit.error
 
     async def aset_value(self, value: bytes) -> None:
         """Like set_value, without blocking the event loop."""
-        commit = self._claim.commit(self._path, bytes(memoryview(value)))
+        commit = self._claim.commit(self._path, _to_bytes(value))
         await commit.done.wait_async()
         if commit.error:
             raise commit.error
@@ -191,6 +191,7 @@ class _Request(ABC, Generic[_Held]):
             raise
 
     def _give_up(self, error: BaseException | None) -> None:
+        self._claim.is_holder_dying = _is_fatal(error)
         self._end()
         while not self._claim.closed.wait(_CLEANUP_WAIT):
             if self._is_outcome_known():
@@ -198,6 +199,7 @@ class _Request(ABC, Generic[_Held]):
         self._raise_if_lost(error)
 
     async def _give_up_async(self, error: BaseException | None) -> None:
+        self._claim.is_holder_dying = _is_fatal(error)
         self._end()
         while not await self._claim.closed.wait_async(_CLEANUP_WAIT):
             if self._is_outcome_known():
@@ -231,7 +233,7 @@ class _Request(ABC, Generic[_Held]):
 
     def _raise_if_lost(self, error: BaseException | None) -> None:
         is_exiting = error is not None and not isinstance(error, Exception)  # Ctrl-C, for example
-        if self._claim.lost.is_set() and not is_exiting and not self._claim.is_stopped:
+        if self._claim.is_lost() and not is_exiting:
             raise self._claim.loss_error() from error
 
 
@@ -278,3 +280,18 @@ class _BlockCanceler:
     def _cancel(self) -> None:
         if self._task and not self._has_canceled:
             self._has_canceled = self._task.cancel()
+
+
+def _is_fatal(error: BaseException | None) -> bool:
+    """Recognize a kill that a signal handler has turned into an exception, as gunicorn's does."""
+    if isinstance(error, SystemExit):
+        return error.code not in (None, 0)
+    return isinstance(error, KeyboardInterrupt)
+
+
+def _to_bytes(value: bytes) -> bytes:
+    try:
+        return bytes(memoryview(value))
+    except TypeError:
+        kind = type(value).__name__
+        raise TypeError(f"a value must be bytes, not {kind}; use str(value).encode()") from None

@@ -195,6 +195,17 @@ class Contract:
         self.assertTrue(lock.valid)
         successor.release()
 
+    def test_only_a_fatal_exception_marks_the_value(self) -> None:
+        locks = self.make_locks(keep_values=True)
+        validity = []
+        for error in (SystemExit(1), KeyboardInterrupt(), SystemExit(0), KeyError()):
+            with self.assertRaises(type(error)), locks.lock("a") as lock:
+                lock.set_value(b"begun")
+                raise error
+            with locks.lock("a") as lock:
+                validity.append(lock.valid)
+        self.assertEqual(validity, [False, False, True, True])
+
     def test_stop_ends_a_campaign(self) -> None:
         stop = threading.Event()
         with self.locks.lock("a"), ThreadPoolExecutor(1) as pool:
@@ -214,6 +225,27 @@ class Contract:
 
         self.assertTrue(self.locks.lead("a", work, stop=stop))
         eventually(lambda: is_free(self.locks, "a"))
+
+    def test_stop_hides_no_loss(self) -> None:
+        stop = threading.Event()
+
+        def lose_another_lock(lock: lockfs.Lock) -> None:
+            stop.set()
+            lock.lost.wait()
+            with self.locks.lock("b"):
+                self.revoke("b")
+
+        def lose_own_lock(lock: lockfs.Lock) -> str:
+            stop.set()
+            lock.lost.wait()
+            self.revoke("a")
+            self.assertRaises(lockfs.LostError, lock.set_value, b"stale")
+            return "done"
+
+        with self.assertRaisesRegex(lockfs.LostError, "b: "):
+            self.locks.lead("a", lose_another_lock, stop=stop)
+        stop.clear()
+        self.assertIsNone(self.locks.lead("a", lose_own_lock, stop=stop))
 
     def test_each_key_of_a_set_has_its_own_lock(self):
         with self.locks.lock_all(["b:1", 7, "7"]) as locks:
