@@ -124,8 +124,8 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 	return h.checkRequest(mode, 0)
 }
 
-// flockPlain implements the standard flock(2) semantics, in which changing the mode releases the
-// old lock before requesting the new one.
+// flockPlain implements the standard flock(2) semantics. Changing from shared to exclusive releases
+// the old lock before requesting the new one. The opposite change lets no waiting writer in.
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	// Writes made through a memory mapping must be committed while the write lock is still held. If
 	// that commit fails, lost records the error.
@@ -149,6 +149,12 @@ func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 		return lockd.ErrLost // until LOCK_UN, so that the program notices the loss
 	case held == r.Mode:
 		return nil
+	case held.Covers(r.Mode):
+		h.lentLoan().endAndAwaitCommit(c)
+		err := h.fs.host.Convert(c, &h.lock, r)
+		h.noteGrant()
+		h.dropBlockingNotices()
+		return err
 	case held != queue.None:
 		h.lentLoan().endAndAwaitCommit(c)
 		h.fs.host.Release(&h.lock)
