@@ -24,6 +24,10 @@ const (
 	// long enough for a free slot to be granted. The delay avoids needless requests, each of which
 	// may create a slot's file or recall another host's cached lock.
 	groupInterval = 10 * time.Millisecond
+	// serialTryTime is how long a try-lock requests one slot at a time. With several requests it could
+	// briefly hold several slots, and another try-lock would fail although there are enough. The limit
+	// keeps a large semaphore, or one with unresponsive holders, from taking long to refuse.
+	serialTryTime = time.Second
 )
 
 // slotSearch is the state of one call's search for a free slot.
@@ -54,18 +58,32 @@ type slotRequest struct {
 
 // run returns the lock of the first slot that is granted. It starts by requesting one slot that
 // appears to be free. Another host may have taken that slot, so it continues with more free slots,
-// in groups that double in size. Finally, it requests the slots that are known to be held.
+// in groups that double in size. Finally, it requests the slots that are known to be held. A
+// try-lock starts more slowly; see serialTryTime.
 func (s *slotSearch) run(ctx context.Context) (*HeldLock, error) {
 	renewal := time.NewTicker(queuePlaceTTL / 3)
 	defer renewal.Stop()
 	next := time.NewTimer(0)
 	defer next.Stop()
 
+	isSerial := s.flags&ioc.NoQueue != 0
+	if isSerial {
+		next.Reset(serialTryTime)
+	}
+
 	for group := 1; ; {
+		var tryNext <-chan time.Time
+		if isSerial && len(s.pending) == 0 {
+			tryNext = time.After(0)
+		}
+
 		var l *HeldLock
 		var err error
 		select {
+		case <-tryNext:
+			l, err = s.requestNext(ctx)
 		case <-next.C:
+			isSerial = false
 			l, err = s.requestGroup(ctx, group)
 			group *= 2
 			if len(s.freeSlots)+len(s.busySlots) > 0 {
@@ -106,6 +124,14 @@ func (s *slotSearch) checkSize() error {
 		return errResized
 	}
 	return err
+}
+
+// requestNext requests one more slot, preferably one that appears to be free.
+func (s *slotSearch) requestNext(ctx context.Context) (*HeldLock, error) {
+	if len(s.freeSlots) == 0 && len(s.busySlots) > 0 {
+		s.freeSlots, s.busySlots = s.busySlots[:1], s.busySlots[1:]
+	}
+	return s.requestGroup(ctx, 1)
 }
 
 // requestGroup requests the next group of slots. The group consists of up to size slots that appear
