@@ -374,6 +374,8 @@ func (j *periodicJob) notStartedError(err error) error {
 		return waiting.Error("run", j.path, unix.ETIMEDOUT)
 	case isBusy(err):
 		return waiting.Error("run", j.path, err)
+	case waiting.Limit > 0:
+		return j.options.explainShutdown(j.path, err)
 	}
 	return err
 }

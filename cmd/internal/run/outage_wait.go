@@ -47,7 +47,7 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 		}
 		switch isOver := o.waitFlags.NoWait || (o.waitFlags.Limit > 0 && time.Since(commandStart) >= o.waitFlags.Limit); {
 		case isOver && !isCutOff(err), patience < 0:
-			return err
+			return o.explainShutdown(path, err)
 		case isOver && o.commandName == "hold" && errors.Is(err, unix.EIO): // hold has an exit code for this
 			return &exit.Error{Path: path, What: cmp.Or(fault, control.NoResponseReason), Do: "see lockfs status", Code: exit.Lost}
 		case isOver:
@@ -67,6 +67,19 @@ func (o *options) retryThroughOutage(path string, attempt func() error) error {
 			return err
 		}
 	}
+}
+
+// explainShutdown returns the error for a wait that ran out during an outage. A daemon that is
+// shutting down answers ENOLCK, which would otherwise be reported as a refusal.
+func (o *options) explainShutdown(path string, err error) error {
+	if !errors.Is(err, unix.ENOLCK) {
+		return err
+	}
+	if state := hostState(path); state != "draining" && state != "" {
+		return err
+	}
+	return &exit.Error{Op: o.commandName, Path: path, What: "not granted in time, because its daemon is shutting down",
+		Do: "try again when it has restarted, or on another host", Code: exit.Unavailable}
 }
 
 // mayHaveLeftOrphan reports whether a failed request for a persistent lock may have left an orphan,

@@ -267,6 +267,27 @@ func TestCommandDoesNotWaitForStoppingDaemon(t *testing.T) {
 	}
 }
 
+// TestWaitThatRunsOutDuringADrain checks that the exit code is that of a missing daemon, and not
+// that of a refusal.
+func TestWaitThatRunsOutDuringADrain(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: func(int, string) []string { return []string{"--drain", "10m"} }})
+	d := c.Hosts[0]
+	sh := d.Shell(t)
+	sh.MustRun("$BIN run --slots 1 $M/pool true; exec 8<>$M/pool/1 9<>$M/busy")
+	var requests []request
+	for _, command := range []string{
+		"run -w 10 $M/busy true", "hold -w 10 $M/busy", "run -w 10 --once-per 1d $M/busy true", "run -w 10 --slots 1 $M/pool true",
+	} {
+		requests = append(requests, request{command, unavailable, d.Shell(t).Start("$BIN " + command)})
+	}
+	sh.WaitUntil("test $(find $M/.lockfs/waiting -type f | wc -l) = 4")
+	d.Terminate()
+	for _, r := range requests {
+		r.check(t)
+	}
+}
+
 // TestUnreachableProgramIsNoOutage runs a command whose executable is on a dead mount, under a lock
 // from a healthy mount. `lockfs run` must not mistake the resulting error for an outage of the
 // healthy daemon.
