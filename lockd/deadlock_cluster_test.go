@@ -400,10 +400,10 @@ func TestDeadlockAfterRequestingThreadHasEnded(t *testing.T) {
 //   - Process 2 waits for /a in EX.
 //   - Process 3 holds /b, and waits for /a in PR, behind process 2.
 //
-// The test omits the case with processes 1 and 2 on one host and process 3 on another. There, a
-// recall would soon get process 3 its lock anyway.
+// With processes 1 and 2 on one host and process 3 on another, the state cannot see the cycle. The
+// table of process 3 must then stop holding it back.
 func TestReaderOvertakesToBreakACycle(t *testing.T) {
-	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}} {
+	for _, on := range [][3]int{{0, 0, 0}, {0, 1, 2}, {0, 1, 1}, {0, 1, 0}, {0, 0, 1}} {
 		t.Run(fmt.Sprint(on), func(t *testing.T) {
 			hosts(t, 3, func(m *many) {
 				a, b := m.make("/a"), m.make("/b")

@@ -22,6 +22,7 @@ type reloadState struct {
 	waitsByThread   map[uint32][]*WaitHandover // the waits not yet replayed, by thread
 	replayedWaiters []*Lock                    // replayed requests that had to wait
 	async           []asyncImport
+	needsReorder    bool // see FinishImport
 }
 
 func newReloadState(waits []WaitHandover) *reloadState {
@@ -140,12 +141,19 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 
 // FinishImport replays the asynchronous requests, oldest first. It must be called after the last
 // ImportLock, because until then the locks that block them may be missing from the table.
+//
+// Blocking requests are replayed later, but may be older. If there are both kinds, nothing that
+// waits is granted until FinishReload has restored their order.
 func (h *Host) FinishImport() {
 	h.mu.Lock()
 	defer h.unlock()
 
 	list := h.reload.async
 	h.reload.async = nil
+	if len(list) > 0 && len(h.reload.waits) > 0 {
+		h.reload.needsReorder = true
+		h.table.SetPaused(true)
+	}
 	slices.SortStableFunc(list, func(a, b asyncImport) int { return cmp.Compare(a.request.Since, b.request.Since) })
 	for _, x := range list {
 		l, a := x.lock, x.request
@@ -153,6 +161,7 @@ func (h *Host) FinishImport() {
 		w.ignoresDeadlockWait, w.expectsLocalFS = a.IgnoresDeadlockWait, a.ExpectsDisk
 		l.async, l.wait = true, w
 		h.startWait(l, a.Since)
+		h.reporter.resumeReport(&w.report, &WaitHandover{Since: a.Since, ReportID: a.ReportID})
 		if !a.End.IsZero() {
 			h.setWaitTimeout(l, w, max(1, time.Until(a.End)))
 		}
@@ -161,6 +170,7 @@ func (h *Host) FinishImport() {
 			h.table.Convert(&l.entry, a.Mode, a.Flags, table.OwnLocks{})
 		} else {
 			h.table.Request(&l.entry, a.Mode, a.Flags, table.OwnLocks{})
+			l.entry.Since = a.Since
 		}
 		h.reload.replayedWaiters = append(h.reload.replayedWaiters, l)
 	}
@@ -291,6 +301,10 @@ func (h *Host) FinishReload() {
 
 	v := h.View()
 	h.reporter.withdrawUnclaimed(v)
+	if t.needsReorder {
+		h.table.Reorder(oldestFirst(t.replayedWaiters))
+		h.table.SetPaused(false)
+	}
 	h.table.FinishReload(v)
 	h.collectTableOutput()
 
@@ -301,6 +315,18 @@ func (h *Host) FinishReload() {
 		}
 	}
 	h.deadlocks.restore(v)
+}
+
+// oldestFirst returns the table entries of the locks that wait for a holder, in order of arrival.
+func oldestFirst(locks []*Lock) (entries []*table.Lock) {
+	waiting := slices.DeleteFunc(slices.Clone(locks), func(l *Lock) bool {
+		return l.wait == nil || table.NeverWaitsForHolder(l.wait.mode, l.entry.Flags)
+	})
+	slices.SortStableFunc(waiting, func(a, b *Lock) int { return cmp.Compare(a.wait.report.since, b.wait.report.since) })
+	for _, l := range waiting {
+		entries = append(entries, &l.entry)
+	}
+	return entries
 }
 
 // StartProposing starts the host's background goroutines after a reload. The log must be ready to

@@ -13,7 +13,7 @@ import (
 )
 
 // withRemoteLocks appends to infos the waits that other hosts have reported for a resource and, if
-// withHeld is set, their held locks. Waits are in queue order as far as that is known.
+// withHeld is set, their held locks. Waits are grouped by host, in queue order.
 func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []LockInfo {
 	v := h.View()
 	own := h.Session()
@@ -33,10 +33,11 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for _, r := range held {
 		infos = append(infos, h.reportedLockInfo(v, r))
 	}
-	sortWaits(v, waits)
+	slices.SortStableFunc(waits, compareQueuePositions)
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
 		info.Place = i + 1
+		info.turn = r.TurnAt(ino)
 		info.findBlockers = func() (blockedBy, inherits []notice.ProcessIdentity) {
 			return reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
 		}
@@ -94,29 +95,32 @@ func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
 	return r.Session != own && r.Kind != state.ReportRange && !isReleased(v, r)
 }
 
-// sortWaits sorts waits by resource, then by their host's position in the state's queue, and then
-// by their position in that host's queue.
-func sortWaits(v *state.View, waits []*state.Report) {
-	type key struct{ ino, session uint64 }
-	places := make(map[key]int)
-	for _, r := range waits {
-		if _, ok := places[key{r.Ino, r.Session}]; ok {
-			continue
+// compareQueuePositions orders the waits for one resource by host, and then by their position on
+// that host. Those that are still queued at a directory above the resource come last.
+func compareQueuePositions(a, b *state.Report) int {
+	position := func(r *state.Report) (group int, rank int64) {
+		switch {
+		case r.WaitsAt != r.Ino:
+			return 2, r.Since
+		case r.AmongConversions:
+			return 0, r.Rank
 		}
-		places[key{r.Ino, r.Session}] = 0 // its host may have no request in the state
-		for x := range v.HostLocks(r.Ino) {
-			places[key{r.Ino, x.Session}] = x.Place
-		}
+		return 1, r.Rank
 	}
+	groupA, rankA := position(a)
+	groupB, rankB := position(b)
+	return cmp.Or(cmp.Compare(a.Session, b.Session), cmp.Compare(groupA, groupB), cmp.Compare(rankA, rankB))
+}
 
-	first := func(r *state.Report) int {
-		if r.AmongConversions {
-			return 0
+// sortByTurn merges the queues of several hosts into the order in which they will be served. The
+// requests must be grouped by host, in queue order. As in the table, a request takes the turn of an
+// earlier one that is queued behind it.
+func sortByTurn(requests []LockInfo) {
+	for i := len(requests) - 1; i > 0; i-- {
+		ahead, behind := &requests[i-1], &requests[i]
+		if ahead.session == behind.session && behind.turn.Before(ahead.turn) {
+			ahead.turn = behind.turn
 		}
-		return 1
 	}
-	slices.SortStableFunc(waits, func(a, b *state.Report) int {
-		return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(places[key{a.Ino, a.Session}], places[key{b.Ino, b.Session}]),
-			cmp.Compare(first(a), first(b)), cmp.Compare(a.Rank, b.Rank))
-	})
+	slices.SortStableFunc(requests, func(a, b LockInfo) int { return a.turn.Compare(b.turn) })
 }

@@ -64,7 +64,7 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 // running, another one follows when it finishes.
 func (h *Host) startOwnLockSearch(l *Lock) {
 	w := l.wait
-	if w == nil || h.phase == phaseClosed || l.entry.PID == 0 {
+	if w == nil || w.isKeyPaused || h.phase == phaseClosed || l.entry.PID == 0 {
 		return
 	}
 	w.needsAnotherSearch = true
@@ -85,6 +85,7 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 		if isComplete && isWaiting() {
 			h.table.SetOwnLocks(&l.entry, own)
 			h.collectTableOutput()
+			h.scheduleSharedOvertake(l)
 		}
 		w.needsLongSearch = !isComplete
 	}

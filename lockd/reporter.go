@@ -1,5 +1,5 @@
-// This file reports the locks and waits of local processes to the cluster, for listings and
-// deadlock detection.
+// This file reports the locks and waits of local processes to the cluster, for listings, for
+// deadlock detection, and to order the requests of all hosts.
 //
 //	granted ──► unreported ──┬─ released within 50 ms: never reported
 //	                         └─ 50 ms ──► reported ── released ──► the report is withdrawn
@@ -73,6 +73,7 @@ type reporter struct {
 	checkedAt     int64
 	withdrawn     []*statepb.ReportKey // obsolete reports waiting to be withdrawn
 	withdrawalSeq uint64               // sequence number of the last command with withdrawals
+	hasEndedWaits bool                 // withdrawn may include the report of a lock request
 	// reportCost is the estimated size of the recently queued reports. When it reaches
 	// maxReportCost, reporting pauses and the count restarts from 0; see reportSeq.
 	reportCost int
@@ -131,8 +132,43 @@ func (rp *reporter) removeWait(t *waitReport) {
 		return
 	}
 	rp.withdraw(t.ino(), t.id)
+	rp.hasEndedWaits = rp.hasEndedWaits || t.lock != nil
 	delete(rp.waitsByID, t.id)
 	t.id = 0
+}
+
+// WaitID implements table.Reports.
+func (rp *reporter) WaitID(l *table.Lock) uint64 {
+	if w := l.User.(*Lock).wait; w != nil {
+		return w.report.id
+	}
+	return 0
+}
+
+// FindWait implements table.Reports.
+func (rp *reporter) FindWait(id uint64) *table.Lock {
+	if t := rp.waitsByID[id]; t != nil && t.lock != nil {
+		return &t.lock.entry
+	}
+	return nil
+}
+
+// withdrawEndedWaits queues the withdrawal of finished waits without the usual delay. It must
+// precede the release of a host lock, or the next host would give way to a wait that is over. A
+// crowd's withdrawals are left to their batches.
+func (rp *reporter) withdrawEndedWaits() {
+	if rp.hasEndedWaits && len(rp.withdrawn) <= maxWithdrawals {
+		rp.queueReports(rp.takeWithdrawals(), nil)
+	}
+}
+
+// takeWithdrawals removes and returns the next batch of obsolete reports.
+func (rp *reporter) takeWithdrawals() []*statepb.ReportKey {
+	n := min(len(rp.withdrawn), maxWithdrawals)
+	batch := rp.withdrawn[:n:n]
+	rp.withdrawn = rp.withdrawn[n:]
+	rp.hasEndedWaits = rp.hasEndedWaits && len(rp.withdrawn) > 0
+	return batch
 }
 
 // waitLists returns the list of reported waits, followed by each user's list of unreported ones.
@@ -208,10 +244,12 @@ func (rp *reporter) sendDueReports() (more bool) {
 		return false
 	}
 
-	withdrawn, list := rp.takeDue()
-	rp.isSending, rp.unsent = len(withdrawn)+len(list) > 0, list
+	mayWithdraw := rp.proposer.hasResult(rp.withdrawalSeq)
+	list := rp.takeDue()
+	hasWork := len(list) > 0 || (mayWithdraw && len(rp.withdrawn) > 0)
+	rp.isSending, rp.unsent = hasWork, list
 	rp.unlock()
-	if len(withdrawn)+len(list) == 0 {
+	if !hasWork {
 		return false
 	}
 
@@ -221,15 +259,18 @@ func (rp *reporter) sendDueReports() (more bool) {
 	rp.mu.Lock()
 	rp.isSending, rp.unsent = false, nil
 	if rp.session.id() == session {
+		var withdrawn []*statepb.ReportKey
+		if mayWithdraw {
+			withdrawn = rp.takeWithdrawals()
+		}
 		rp.queueReports(withdrawn, list)
 	}
 	rp.unlock()
 	return true
 }
 
-// takeDue returns the next batch of work: the keys of obsolete reports to remove from the state,
-// and the reports to send.
-func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentReport) {
+// takeDue returns the next batch of reports to send.
+func (rp *reporter) takeDue() (list []unsentReport) {
 	rp.mu.AssertHeld()
 	now := rp.cfg.Now()
 	before := now - int64(reportAfter)
@@ -238,16 +279,11 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 	}
 	base := rp.bootWallTime()
 
-	if rp.proposer.hasResult(rp.withdrawalSeq) {
-		n := min(len(rp.withdrawn), maxWithdrawals)
-		withdrawn, rp.withdrawn = rp.withdrawn[:n:n], rp.withdrawn[n:]
-	}
-
 	// After a grant to many requests, withdraw their waits before reporting their locks. Otherwise
 	// every host would search for deadlocks between the new locks and the obsolete waits.
 	mustWithdrawFirst := len(rp.withdrawn) > maxWithdrawals && !rp.isUrgent
 	if !rp.proposer.hasResult(rp.reportSeq) || mustWithdrawFirst {
-		return withdrawn, nil
+		return nil
 	}
 
 	due := rp.locks.takeOlder(before, before+int64(reportAfter-reportTogetherAfter))
@@ -265,7 +301,7 @@ func (rp *reporter) takeDue() (withdrawn []*statepb.ReportKey, list []unsentRepo
 		list = append(list, rp.newWaitReport(t, base))
 	}
 	rp.isUrgent = rp.isUrgent && (len(list) >= maxOutdatedWaits)
-	return withdrawn, list
+	return list
 }
 
 // findOutdatedWaits returns up to maxOutdatedWaits waits whose reports are out of date. It scans

@@ -42,7 +42,8 @@ func OrphanLock(p *state.PersistentLock) StateLock {
 
 // BlockersOf yields the locks and earlier requests that block a reported request, orphan locks
 // first. A process can appear several times. The search below a directory is bounded, and can miss
-// some blockers; see [state.View.Blockers].
+// some blockers; see [state.View.Blockers]. Other hosts' requests appear only if nothing else
+// explains the wait.
 func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 	if rangeWait, ok := findRangeWait(v, w); ok {
 		return conflictingRanges(v, w.Ino, rangeWait)
@@ -52,13 +53,25 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 		needed = needed.Intent()
 	}
 	return func(yield func(StateLock) bool) {
+		isBlocked := false
 		for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
+			isBlocked = true
 			if !yield(OrphanLock(p)) {
 				return
 			}
 		}
 		for r := range v.Blockers(w) {
+			isBlocked = true
 			if !yield(ReportedLock(v, r)) {
+				return
+			}
+		}
+		if isBlocked {
+			return
+		}
+		for mode, r := range v.FirstWaits(w.WaitsAt) {
+			isEarlier := r.Session != w.Session && r.TurnAt(w.WaitsAt).Before(w.TurnAt(w.WaitsAt))
+			if isEarlier && !queue.Compatible(mode, needed) && !yield(ReportedLock(v, r)) {
 				return
 			}
 		}

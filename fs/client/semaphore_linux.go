@@ -46,8 +46,8 @@ const (
 //
 // The first caller creates the directory and sets its number of slots; a call with a different n
 // gets a [SlotCountError]. A call that is already waiting adapts if the number is changed. Waiters
-// on one host are served in order of arrival. Hosts take turns, and each may serve a few of its
-// waiters in one turn. If ctx is done first, the request leaves nothing behind.
+// on all hosts are served in order of arrival. If ctx is done first, the request leaves nothing
+// behind.
 //
 // With ioc.Persistent, the lock survives a reboot. A host can have only one persistent lock in the
 // directory. If it already has one, LockSlot adopts that lock, after waiting for any local process

@@ -19,6 +19,7 @@ type reportTree struct {
 	otherLocks *btree.BTreeG[*Report]
 
 	waits *btree.BTreeG[waitByMode] // reports of kind ReportWait; see View.WaitsBlockedBy
+	turns *btree.BTreeG[waitByTurn] // all waits; see View.FirstWaits
 }
 
 func (r *Report) key() ReportKey { return r.ReportKey }
@@ -66,12 +67,17 @@ func (v *View) WaitsBlockedBy(ino, session uint64, held queue.Mode) iter.Seq2[qu
 
 func newReportTree() reportTree {
 	less := func(a, b *Report) bool { return a.compare(b.ReportKey) < 0 }
-	return reportTree{keyedTree: newKeyedTree(less), otherLocks: btree.NewG(ordered.Degree, less), waits: btree.NewG(ordered.Degree, waitByMode.less)}
+	return reportTree{
+		keyedTree:  newKeyedTree(less),
+		otherLocks: btree.NewG(ordered.Degree, less),
+		waits:      btree.NewG(ordered.Degree, waitByMode.less),
+		turns:      btree.NewG(ordered.Degree, waitByTurn.less),
+	}
 }
 
 // Copy returns a read-only copy in O(1) time.
 func (t *reportTree) Copy() reportTree {
-	return reportTree{keyedTree: t.keyedTree.Copy(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone()}
+	return reportTree{keyedTree: t.keyedTree.Copy(), otherLocks: t.otherLocks.Clone(), waits: t.waits.Clone(), turns: t.turns.Clone()}
 }
 
 // Set stores a report, replacing any with the same key.
@@ -79,6 +85,12 @@ func (t *reportTree) Set(r *Report) {
 	t.unlistWait(r.ReportKey)
 	if r.Kind == ReportWait {
 		t.waits.ReplaceOrInsert(r.byMode())
+	}
+	if r.IsWait() {
+		t.turns.ReplaceOrInsert(r.byTurn(r.Ino))
+		if r.WaitsAt != r.Ino {
+			t.turns.ReplaceOrInsert(r.byTurn(r.WaitsAt))
+		}
 	}
 	switch other := t.keyedTree.Set(r); {
 	case other == nil:
@@ -99,13 +111,19 @@ func (t *reportTree) Delete(k ReportKey) *Report {
 	return old
 }
 
-// unlistWait removes the report with key k from the t.waits index, if it is there.
+// unlistWait removes the report with key k from the indexes of waits, if it is there.
 func (t *reportTree) unlistWait(k ReportKey) {
-	if t.waits.Len() == 0 {
+	if t.turns.Len() == 0 {
 		return
 	}
-	if r := t.Get(k); r != nil && r.Kind == ReportWait {
-		t.waits.Delete(r.byMode())
+	r := t.Get(k)
+	if r == nil || !r.IsWait() {
+		return
+	}
+	t.waits.Delete(r.byMode())
+	t.turns.Delete(r.byTurn(r.Ino))
+	if r.WaitsAt != r.Ino {
+		t.turns.Delete(r.byTurn(r.WaitsAt))
 	}
 }
 

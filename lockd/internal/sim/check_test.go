@@ -25,6 +25,7 @@ func (s *sim) checkStep() {
 		}
 		h.checkBlockingNotices()
 	}
+	s.checkProgress()
 	if s.grantsSinceCheck {
 		s.grantsSinceCheck = false
 		s.checkExclusion()
@@ -232,7 +233,7 @@ func (s *sim) checkNoWaits() {
 // traceReports logs the reports and suspicions.
 func (s *sim) traceReports() {
 	for r := range s.raft.view.AllReports() {
-		s.tracef("report %+v", *r)
+		s.tracef("report of %s since entry %d: %v", s.raft.view.HostOf(r.Session), r.FirstIndex, r.ToProto())
 	}
 	for _, x := range s.raft.view.Suspicions() {
 		s.tracef("suspicion %+v", *x)

@@ -33,6 +33,9 @@
 //   - A keyed lock never expires before its holder's deadline, unless it is revoked by force, and
 //     keeps its token when it is reclaimed. A hold never expires early.
 //   - A holder that blocks a request has had a blocking notice since its last grant.
+//   - No request overtakes an earlier one that its host has listed, unless an exception applies.
+//     Some seeds have a second run without faults or exceptions, in which no lock may stay unused
+//     while requests wait for it (order_test.go).
 //   - The fencing tokens of a resource increase.
 //   - A lock holder sees the newest value, even after an abandoned commit. At the end, each
 //     acknowledged commit appears in the value exactly once.

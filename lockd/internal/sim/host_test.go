@@ -137,7 +137,12 @@ func (h *host) start() {
 }
 
 func (h *host) newTable() {
+	var reports table.Reports
+	if !h.ignoresOrder() {
+		reports = h
+	}
 	h.table = table.New(table.Config{
+		Reports:    reports,
 		MaxGrants:  []uint8{0, 0, 1, 2, 0}[h.s.seed%5],
 		IsReserved: func(ino uint64) bool { return ino%3 == 0 }, // any answer must be safe
 		Tree:       h, CohortSize: h.s.cfg.cohort, MaxIdle: h.s.cfg.idleMax, IdleTimeout: 500 * time.Millisecond,
@@ -256,6 +261,9 @@ func (h *host) flush() {
 	h.needsCheck = h.needsCheck || h.table.HasOutput()
 	for h.table.HasOutput() {
 		out := h.table.TakeOutput()
+		if len(out.Proposals) > 0 {
+			h.withdrawEndedWaits()
+		}
 		for _, cmd := range out.Proposals {
 			h.s.tracef("%s: proposes %v", h.name, cmd)
 			h.propose(cmd, nil)

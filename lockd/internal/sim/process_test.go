@@ -43,6 +43,7 @@ type lock struct {
 	writer       *writer            // nil: the holder is not registered with the guard
 	job          *job               // of a keyed lock
 	onGrant      func()             // set if the daemon itself, not a process, requested the lock
+	earlierWaits []state.ReportKey  // see noteEarlierWaits
 }
 
 func (k *lock) String() string { return fmt.Sprintf("p%d:%s", k.proc.owner, k.name) }
@@ -75,6 +76,8 @@ func (p *proc) takeStep() {
 	p.h.needsCheck = true
 	p.locks = slices.DeleteFunc(p.locks, func(k *lock) bool { return k.ended })
 	switch orphans := orphanLocks(p.h.view); {
+	case s.cfg.isOrderly:
+		p.takeOrderlyStep()
 	case len(orphans) > 0 && p.h.session != 0 && s.chance(0.5):
 		p.endOrphanLock(orphans)
 	case s.hasFences() && s.chance(0.05):
@@ -186,11 +189,15 @@ func (p *proc) requestLock() {
 }
 
 func (p *proc) requestLockOf(n *state.Node) {
+	mode := modes[p.h.s.rng.IntN(len(modes))]
+	p.requestLockWith(n, mode, p.h.s.randomFlags(queue.None, mode)|p.h.randomPersistence())
+}
+
+func (p *proc) requestLockWith(n *state.Node, mode queue.Mode, flags queue.Flags) {
 	h := p.h
 	k := &lock{proc: p, name: n.Name}
 	k.Ino, k.PID, k.UID, k.User, k.OutlivesName = n.Ino, uint32(p.owner), p.uid(), k, p.isPosix
-	mode := modes[h.s.rng.IntN(len(modes))]
-	flags := h.s.randomFlags(queue.None, mode) | h.randomPersistence()
+	k.noteEarlierWaits(flags)
 	if h.table.TryRequest(&k.Lock, mode, flags) {
 		h.s.Cached++
 		h.s.tracef("%s: %v has %v from the cache, token %d.%d", h.name, k, mode, k.Token>>20, k.Token&(1<<20-1))
@@ -400,6 +407,7 @@ func (k *lock) handleEvent(e table.Event) {
 	h := k.proc.h
 	switch e.Kind {
 	case table.Persisting:
+		k.checkOrder()
 		k.checkPause()
 	case table.Granted:
 		k.checkPause()
@@ -453,7 +461,7 @@ func (k *lock) handleEvent(e table.Event) {
 	}
 }
 
-// checkGrant checks the token and the value after a grant.
+// checkGrant checks the order, the token and the value after a grant.
 func (k *lock) checkGrant() {
 	s := k.proc.h.s
 	s.Grants++
@@ -463,6 +471,7 @@ func (k *lock) checkGrant() {
 		k.slotPath = v.Path(k.Ino)
 	}
 	k.startWriting()
+	k.checkOrder()
 	s.checkToken(k)
 	s.checkValue(k)
 }

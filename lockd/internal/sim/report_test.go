@@ -81,6 +81,21 @@ func (h *host) sendReports() {
 	}
 }
 
+// withdrawEndedWaits withdraws the reports of the waits whose processes have seen them end.
+func (h *host) withdrawEndedWaits() {
+	op := new(statepb.Report)
+	h.reported = slices.DeleteFunc(h.reported, func(x *reportedItem) bool {
+		if x.requestCount == 0 || x.lock.proc.waitingLock == x.lock {
+			return false
+		}
+		op.Gone = append(op.Gone, &statepb.ReportKey{Ino: x.lock.Ino, Id: x.id})
+		return true
+	})
+	if len(op.Gone) > 0 {
+		h.propose(&statepb.Command{Op: &statepb.Command_Report{Report: op}}, nil)
+	}
+}
+
 func (h *host) hasMoved(x *reportedItem) bool {
 	first, rank := h.table.Place(&x.lock.Lock)
 	return x.lock.WaitsAt() != x.waitsAt || first != x.amongConversions || rank != x.rank

@@ -19,7 +19,7 @@ func TestSim(t *testing.T) {
 		if err != nil {
 			t.Fatalf("LOCKFS_SIM_SEED: %v", err)
 		}
-		runSeed(t, seed, true)
+		runSeed(t, seed, true, new(counts))
 		return
 	}
 	n := uint64(seeds)
@@ -41,11 +41,10 @@ func TestSim(t *testing.T) {
 		if os.Getenv("LOCKFS_SIM_PROGRESS") != "" {
 			fmt.Fprintln(os.Stderr, "seed", seed)
 		}
-		s := runSeed(t, seed, false)
+		runSeed(t, seed, false, &total)
 		if t.Failed() {
 			return
 		}
-		total.add(&s.counts)
 	}
 	t.Logf("%d seeds: %s", n, total.String())
 	if n >= seeds {
@@ -53,9 +52,24 @@ func TestSim(t *testing.T) {
 	}
 }
 
-func runSeed(t *testing.T, seed uint64, verbose bool) *sim {
-	s := newSim(seed)
-	s.verbose = verbose
+// runSeed makes a run with faults, and for about a quarter of the seeds an orderly run too.
+func runSeed(t *testing.T, seed uint64, verbose bool, total *counts) {
+	runs := []*sim{newSim(seed)}
+	if seed%11 < 3 { // no other choice depends on this remainder
+		orderly := newSim(seed)
+		orderly.cfg.makeOrderly()
+		runs = append(runs, orderly)
+	}
+	for _, s := range runs {
+		s.verbose = verbose
+		runSim(t, s)
+		total.add(&s.counts)
+	}
+}
+
+func runSim(t *testing.T, s *sim) {
+	seed := s.seed
+	s.tracef("seed %d: %+v", seed, s.cfg)
 	defer func() {
 		if p := recover(); p != nil {
 			failed, ok := p.(failure)
@@ -70,7 +84,6 @@ func runSeed(t *testing.T, seed uint64, verbose bool) *sim {
 		}
 	}()
 	s.run()
-	return s
 }
 
 // failure is the value with which the simulation panics when an invariant is broken.
@@ -106,6 +119,8 @@ func (s *sim) tracef(format string, args ...any) {
 type counts struct {
 	Events, Entries, Grants, Cached, Waits, Refused, Lost, Deadlocks, Cancels, Commits, GivenUp, Removals, Moves, Replaced int
 	SharedUnlinked, KeptUnlinked, MadeAgain, Removable, Links, LinkRemovals                                                int
+
+	InOrder, OutOfOrder int // see checkOrder
 
 	Left, LeftLate, Adopted, Reclaimed, TimedOut int // persistent locks
 

@@ -45,10 +45,12 @@ type sim struct {
 	entriesSinceCheck int  // entries since the last check of the host locks
 	grantsSinceCheck  bool // a lock was granted since the last check
 	procCount         int
+	idleSince         int64 // see checkProgress
 }
 
 // config holds the parameters of a run, which are derived from the seed.
 type config struct {
+	isOrderly              bool // see makeOrderly
 	hosts, procs, files    int
 	voters                 int     // the first this many hosts are voters
 	slow                   float64 // rate per second at which a relay becomes slow
@@ -122,7 +124,6 @@ func newSim(seed uint64) *sim {
 		s.cfg.hosts, s.cfg.voters, s.cfg.procs = 4+s.rng.IntN(4), int(pick(1, 1, 2, 3)), min(s.cfg.procs, 2)
 		s.cfg.slow = pick(0, 0.2, 0.5)
 	}
-	s.tracef("seed %d: %+v", seed, s.cfg)
 	return s
 }
 

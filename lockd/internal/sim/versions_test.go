@@ -13,7 +13,7 @@ import (
 // startVersions either starts the cluster at the newest format level, or schedules the level to be
 // raised gradually during the run.
 func (s *sim) startVersions() {
-	if s.seed%4 < 2 {
+	if s.seed%4 < 2 || s.cfg.isOrderly {
 		s.raft.commitCommand(raiseCommand(state.NewestLevel))
 		return
 	}
@@ -24,6 +24,9 @@ func (s *sim) startVersions() {
 func (h *host) chooseProgram() {
 	s := h.s
 	h.reads = state.NewestLevel
+	if s.cfg.isOrderly {
+		return
+	}
 	if s.seed%4 == 2 || (s.seed%4 == 3 && s.versions.IntN(2) == 0) {
 		h.reads = state.FirstLevel
 		s.schedule(int64(s.versions.ExpFloat64()*float64(s.cfg.length))/4, h.upgrade)

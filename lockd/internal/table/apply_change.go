@@ -33,12 +33,16 @@ func (t *Table) ApplyChange(c state.Change) {
 				t.notifyOfRecall(r, c.Wanted, requesterOf(&c))
 			}
 		}
+		if c.Kind == state.CommandDone {
+			t.recheckHeldBack() // the withdrawal of a report has no change of its own
+		}
 		return
 	}
 
 	switch c.Kind {
 	case state.CommandDone:
 		t.applyResult(c)
+		t.recheckHeldBack()
 	case state.HostGranted:
 		t.applyHostGranted(c)
 	case state.ValueCommitted:

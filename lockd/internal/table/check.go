@@ -291,6 +291,9 @@ func (c *checker) checkHead(r *resource) {
 	}
 	switch {
 	case t.isPausedAt(head.Holder, r), r.isDeferred:
+	case r.q.IsHeldBack(head.Holder):
+		isListed := slices.Contains(t.heldBack, heldBackRequest{head.Holder, head.Holder.waiting})
+		c.require(isListed, "inode %d: a request is held back, and nothing would check it again", r.ino)
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.pendingRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:

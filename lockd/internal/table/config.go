@@ -25,6 +25,7 @@ type Tree interface {
 // the default.
 type Config struct {
 	Tree           Tree
+	Reports        Reports      // if nil, requests are not ordered across hosts
 	WriteCounts    *WriteCounts // updated by the table; may be nil
 	MaxLocks       int          // locks held and waiting; default 1<<20
 	MaxWaiters     int          // locks waiting; default 1<<16

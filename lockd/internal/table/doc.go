@@ -19,6 +19,7 @@
 //     that can wait.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every
 //     change.
+//   - turns.go orders the requests of different hosts.
 //   - cached_lock_release.go decides when the host gives up a lock that it has cached.
 //   - Table.ApplyChange (apply_change.go) receives the decisions of the cluster.
 //   - Table.assignToken (token.go) generates fencing tokens.
@@ -62,11 +63,12 @@
 // recalled when it blocks another host. An idle host lock is released immediately, and one in use
 // as soon as the modes in use stop conflicting with the recall. Until then the host may make up to
 // Config.CohortSize more local grants, within Config.CohortTime. After that it also gives up any
-// modes that are not in use, unless a local request is waiting for one.
+// modes that are not in use, unless a local request is waiting for one. Once another host
+// has reported a wait, the order of the requests overrides these limits; see turns.go.
 //
 // Two kinds of request do not have to wait for their host's next turn: those that are compatible
-// with the recall, and those of existing holders, which may convert or take more locks below a
-// directory. Together they can starve the other host's request.
+// with the recall and all earlier requests, and those of existing holders, which may convert or
+// take more locks below a directory. Together they can starve the other host's request.
 //
 // A try-lock on another host needs a response. The table either releases the lock or proposes InUse
 // at the next Tick. It waits that long because a close may still be on its way from the kernel.
@@ -97,7 +99,8 @@
 //
 // # Duties of the caller
 //
-//   - Set Session and Seq of the proposed commands in place, and send them in order.
+//   - Set Session and Seq of the proposed commands in place, and send them in order. Withdraw the
+//     reports of finished waits first.
 //   - Pass every change of every applied entry to ApplyChange, in order. Config.Tree must reflect
 //     the whole entry before its first change is passed.
 //   - Call Tick every 10 ms or so, and before any other input if the clock is past

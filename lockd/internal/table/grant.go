@@ -17,6 +17,9 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: TryRequest of inode %d: the lock is in use", l.Ino))
 	}
+	if t.hasRivalOnPath(l, r, mode) {
+		return false
+	}
 
 	intent := mode.Intent()
 	if intent != queue.None && !t.takeIntents(l, r, intent) {

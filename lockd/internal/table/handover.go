@@ -1,6 +1,8 @@
 package table
 
 import (
+	"slices"
+
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -189,10 +191,37 @@ func (l *Lock) Export() HeldLockHandover {
 	return HeldLockHandover{Mode: l.Mode, Flags: l.Flags, Since: l.Since, Token: l.Token, PersistentID: l.persistentID, IsLeaving: l.isBecomingOrphan}
 }
 
+// Reorder queues the given waiting requests again, in that order. It is for requests that could not
+// be replayed in their original order. The table must be paused.
+func (t *Table) Reorder(locks []*Lock) {
+	modes := make([]queue.Mode, len(locks))
+	for i, l := range slices.Backward(locks) {
+		if l.IsWaiting() {
+			modes[i] = l.waiting.mainMode
+			t.withdrawRequest(l)
+			t.processChanges()
+		}
+	}
+	for i, l := range locks {
+		if modes[i] != queue.None {
+			t.startRequest(l, modes[i], l.Flags, OwnLocks{}, l.IsHeld())
+			t.processChanges()
+		}
+	}
+}
+
 // FinishReload resumes normal operation after ImportSession. The caller must first have replayed
 // every waiting request.
 func (t *Table) FinishReload(v *state.View) {
 	t.isReloading = false
+	// A replayed request counts as new until the caller has restored its report.
+	for _, x := range t.heldBack {
+		if x.isCurrent() {
+			t.noteGrants(x.wait.resource, x.wait.resource.q.Readmit(x.lock))
+		}
+	}
+	t.advancePassedLocks()
+
 	for r := t.allResources.First(); r != nil; r = r.links.Next() {
 		for c := range v.Recalls(r.ino, t.session) {
 			t.applyRecall(c)

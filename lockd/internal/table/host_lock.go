@@ -62,6 +62,7 @@ func (h *hostLock) isRaiseQueued() bool { return h.raiseMode != queue.None && h.
 func (t *Table) reconcileHostLock(r *resource) {
 	t.deferQueueIfBatchIsFull(r)
 	n := len(t.passedLocks)
+	t.extendCohort(r)
 	r.q.YieldTo(r.recall.dueMode())
 	t.noteGrants(r, r.q.SetCeiling(t.ceilingOf(r)))
 	if len(t.passedLocks) > n {
@@ -69,6 +70,10 @@ func (t *Table) reconcileHostLock(r *resource) {
 		return
 	}
 
+	if t.passTurn(r) {
+		t.markDirty(r)
+		return
+	}
 	if t.session == 0 {
 		return
 	}

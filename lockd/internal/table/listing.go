@@ -133,6 +133,23 @@ func (t *Table) useOf(r *resource) ResourceUse {
 	return ResourceUse{Ino: r.ino, IsHeld: r.q.HolderCount() > 0, HasWaiters: t.firstWaitingFor[r.ino] != nil}
 }
 
+// IsRequested reports whether a request on any host waits for a lock on the directory itself, in a
+// mode that conflicts with intents.
+func (t *Table) IsRequested(dir uint64) bool {
+	if r := t.resources[dir]; r != nil && r.q.WantedCount(queue.PR)+r.q.WantedCount(queue.PW)+r.q.WantedCount(queue.EX) > 0 {
+		return true
+	}
+	if !t.hasReportedWaits() {
+		return false
+	}
+	for mode := range t.cfg.Reports.View().FirstWaits(dir) {
+		if !queue.Compatible(mode, queue.CW) {
+			return true
+		}
+	}
+	return false
+}
+
 // Place returns a waiting request's position in its current queue. Conversions are granted before
 // new requests, and have the first result set to true. Among requests of the same kind, a lower
 // rank is granted earlier.

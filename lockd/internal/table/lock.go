@@ -51,6 +51,7 @@ type waitState struct {
 	ownLocks        []*Lock               // other locks of the same owner, as far as the caller knows
 	processIndex    *ProcessIndex         // further locks of the same owner; may be nil
 	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
+	holdBack        *holdBack             // nil: it has never been held back for another host
 	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
 	prevSame        *Lock                 // circular list of the requests for the same Ino, by rank

@@ -102,7 +102,7 @@ func (t *Table) PotentialConflictsAmong(l *Lock, mode queue.Mode, waiting iter.S
 // contestedResource returns the resource at which l competes with other local locks, or nil if
 // there is none. For a waiting request, that is the resource where l is queued. For a new request,
 // contestedResource searches from the root down to l's resource, and returns the first one for
-// which isContested is true.
+// which isContested is true, or that is in use while another host has an earlier request.
 func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	if l.waitResource() != nil {
 		return l.waitResource()
@@ -124,7 +124,11 @@ func (t *Table) contestedResource(l *Lock, mode queue.Mode) *resource {
 	probe := *l
 	probe.resource, probe.Wanted = r, mode
 	for _, s := range t.requestPath(&probe) {
-		if s.isContested(l, mode) {
+		needed := mode
+		if s.ino != l.Ino {
+			needed = mode.Intent()
+		}
+		if s.isContested(l, mode) || (!s.q.Empty() && t.hasRival(l, s, needed)) {
 			return s
 		}
 	}
@@ -296,4 +300,15 @@ func (t *Table) removeFromOwnLocks(o *Lock) {
 		t.removeOwnLock(l, o)
 		t.updateQueuedExemptions(l)
 	}
+}
+
+// CanShareOwnLock reports whether l is a new request that only other requests block, because its
+// process already holds the resource in the same shared mode or a stronger one.
+func (l *Lock) CanShareOwnLock() bool {
+	if l.waitResource() != l.resource || !l.IsWaiting() || l.IsHeld() || l.isTryLock() {
+		return false
+	}
+	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
+		return o.resource == l.resource && o.Mode.Covers(l.Wanted) && queue.Compatible(o.Mode, l.Wanted)
+	})
 }

@@ -131,14 +131,14 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	i := 0
 	if from != nil {
 		i = slices.Index(path, from) + 1
-		t.countGrant(from, l.modeAt(from))
+		t.countPassage(l, from)
 	}
 	for ; i < len(path); i++ {
 		if !t.requestAt(l, path[i]) {
 			t.startWaiting(l, path[i], from != nil)
 			return
 		}
-		t.countGrant(path[i], l.modeAt(path[i]))
+		t.countPassage(l, path[i])
 	}
 	t.completeRequest(l)
 }
@@ -157,6 +157,7 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	req.Flags = l.Flags & queue.TableRequestMask
 	req.Paused = t.isPausedAt(l, r)
 	req.CountsAsConversion = l.waiting.mayOvertake
+	req.HoldBack = func() bool { return t.holdBackForRival(l, r) }
 
 	if r != l.resource {
 		req.Intent = true

@@ -118,27 +118,33 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 			}
 		}
 	}
-	return t.retreatAll(r, nil, blocking)
+	return !t.delayRetreat(r) && t.retreatAll(r, nil, blocking)
 }
 
 // retreatAll makes requests that are waiting in r's subtree give up their intents and wait in r's
 // queue instead. It reports whether any request moved.
 //
 // blocking[0] selects the requests with a CR intent on r, and blocking[1] those with a CW intent.
-// Some requests are exempt; see wouldRetreat.
+// Later requests on, above or below their resources go with them, so that they stay in order. Some
+// requests are exempt; see wouldRetreat.
 func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool {
 	if blocking == [2]bool{} {
 		return false
 	}
 
 	var retreating []*Lock
+	wanted := make(subtreeSet)
 	for _, request := range t.waitsWithIntentAt(r) {
 		n := request.intentsAt(r)
 		hasBlockingCR := blocking[0] && n[0] > 0
 		hasBlockingCW := blocking[1] && n[1] > 0
-		if t.wouldRetreat(request, r, conversion) && (hasBlockingCR || hasBlockingCW) {
+		if t.wouldRetreat(request, r, conversion) && (hasBlockingCR || hasBlockingCW || wanted.overlaps(request.resource)) {
+			wanted.add(request.resource)
 			retreating = append(retreating, request)
 		}
+	}
+	if len(retreating) == 0 {
+		return false
 	}
 	// Stop grants below r, so that one request's retreat does not grant another that is about to
 	// retreat. reconcileHostLock restores the ceilings.
@@ -153,11 +159,31 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 		t.retreatTo(request, r)
 	}
 	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
-	// Each request is inserted at the head, so insert the oldest last.
+	// Each request is inserted at the head, so insert the oldest last, and grant nothing until then.
+	r.q.SetCeiling(queue.None)
 	for _, request := range retreating {
 		t.waitAfterRetreat(request, r)
 	}
-	return len(retreating) > 0
+	return true
+}
+
+// A subtreeSet maps the root of each of its subtrees to true, and their other ancestors to false.
+type subtreeSet map[*resource]bool
+
+func (s subtreeSet) add(root *resource) {
+	s[root] = true
+	for a := root.parent; a != nil && !s[a]; a = a.parent {
+		s[a] = false
+	}
+}
+
+// overlaps reports whether r is in or above one of the subtrees.
+func (s subtreeSet) overlaps(r *resource) bool {
+	_, found := s[r]
+	for a := r.parent; a != nil && !found; a = a.parent {
+		found = s[a]
+	}
+	return found
 }
 
 // retreatTo takes a request out of the queue where it waits, and releases its intents at and below
@@ -199,10 +225,8 @@ func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace
 	req := queue.Request[*Lock]{Holder: request, Mode: request.modeAt(r), Intent: true, Flags: queue.HeadQue}
-	if out, _ := r.q.Request(req); out == queue.Granted {
-		t.passedLocks = append(t.passedLocks, passedLock{request, r})
-		return
-	}
+	req.HoldBack = func() bool { return t.holdBackForRival(request, r) }
+	r.q.Request(req) // it waits, because retreatAll has lowered the ceiling
 	if request.isTryLock() && t.isBlockedHere(request, r) {
 		t.refuseRequest(request, Busy)
 		return

@@ -78,8 +78,9 @@ type host struct {
 
 type namedLock struct {
 	Lock
-	name string
-	host *host
+	name   string
+	host   *host
+	waitID uint64 // set by the command report-wait
 }
 
 func (n *namedLock) owner() string { o, _, _ := strings.Cut(n.name, "."); return o }
@@ -104,6 +105,26 @@ func (w *world) Ephemeral(ino uint64) bool {
 }
 
 func (w *world) HasAskInUse() bool { return w.view.HasAskInUse() }
+
+func (w *world) View() *state.View { return w.view }
+
+func (w *world) WaitID(l *Lock) uint64 {
+	for _, n := range w.locks {
+		if &n.Lock == l {
+			return n.waitID
+		}
+	}
+	return 0
+}
+
+func (w *world) FindWait(id uint64) *Lock {
+	for _, n := range w.locks {
+		if n.waitID == id {
+			return &n.Lock
+		}
+	}
+	return nil
+}
 
 func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format, args...) }
 
@@ -440,6 +461,16 @@ func (w *world) runCommand(cmd string, args []string) {
 		h.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
 			Ino: ino, At: ino, Id: w.index, Kind: uint32(state.ReportWait), Mode: uint32(mode),
 		}}}}})
+	case "report-wait": // LOCK
+		n := w.locks[args[0]]
+		n.waitID = w.index
+		n.host.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
+			Ino: n.Ino, At: n.WaitsAt(), Id: n.waitID, Kind: uint32(state.ReportWait), Mode: uint32(n.Wanted),
+		}}}}})
+	case "withdraw-wait": // LOCK
+		n := w.locks[args[0]]
+		gone := []*statepb.ReportKey{{Ino: n.Ino, Id: n.waitID}}
+		n.host.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Gone: gone}}})
 	case "restored":
 		w.host(args[0]).table.RestoreView(w.view)
 	case "valid": // PATH…
@@ -465,7 +496,7 @@ func (w *world) runCommand(cmd string, args []string) {
 // newHost implements the script command "host NAME [cohort=N] [idlemax=N] [idlefor=D] [rarefor=D]
 // [writefor=D] [maxlocks=N] [maxwaiters=N] [maxgrants=N]". Idle locks stay for an hour by default.
 func (w *world) newHost(args []string) {
-	cfg := Config{Tree: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
+	cfg := Config{Tree: w, Reports: w, IdleTimeout: time.Hour, ShortIdleTimeout: time.Hour}
 	cfg.IsReserved = func(ino uint64) bool { return ino == w.reservedIno }
 	for _, a := range args[1:] {
 		key, val, _ := strings.Cut(a, "=")

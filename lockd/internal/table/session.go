@@ -96,6 +96,7 @@ func (t *Table) discardResources() {
 	t.idleCount = 0
 	t.pendingCommands = nil
 	t.passedLocks = nil
+	t.heldBack = nil
 	t.deferredQueues = nil
 	t.dirtyResources = nil
 	t.recalledResources = nil

@@ -47,6 +47,9 @@ type Table struct {
 	// conversion is not counted if its lock already has an intent.
 	waitIntents map[*resource][2]int
 
+	heldBack  []heldBackRequest // see turns.go; may include requests that have moved on
+	outOfTurn *resource         // set during grantOutOfTurn
+
 	lastPersistentID uint32
 	pendingOrphans   []*Lock                   // see MakeOrphan
 	blockedOrphans   map[orphanBlocker][]*Lock // locks that cannot become orphans yet

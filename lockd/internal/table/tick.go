@@ -18,6 +18,7 @@ func (t *Table) Tick(now int64) {
 		t.lowerUnusedModes()
 	}
 	t.processChanges()
+	t.recheckHeldBack()
 	t.GrantDeferred()
 }
 
