@@ -84,6 +84,9 @@ func (h *Host) finishWait(l *Lock, err error) {
 	if w.timeout != nil {
 		w.timeout.Stop()
 	}
+	if w.overtake != nil {
+		w.overtake.Stop()
+	}
 	h.reporter.removeWait(&w.report)
 	h.threads.removeWait(w.tid)
 

@@ -14,20 +14,35 @@ import (
 )
 
 // sharedOvertakeDelay is how long a request for a second shared lock stays behind a writer.
-const sharedOvertakeDelay = time.Second
+// chainedOvertakeDelay applies if the process's other locks have skipped the queue themselves. It is
+// much longer, or threads with overlapping locks would let each other in forever.
+const (
+	sharedOvertakeDelay  = time.Second
+	chainedOvertakeDelay = time.Minute
+)
 
 // scheduleSharedOvertake lets l's blocking request skip the queue after a delay, if its process
 // still holds a shared lock on the same resource by then.
 func (h *Host) scheduleSharedOvertake(l *Lock) {
 	w := l.wait
-	if w == nil || l.async || w.flags&queue.NoDlckWt != 0 || !l.entry.CanShareOwnLock() {
+	if w == nil || w.overtake != nil || l.async || w.flags&queue.NoDlckWt != 0 || !l.entry.CanShareOwnLock(0) {
 		return
 	}
-	h.runAfter(sharedOvertakeDelay, func() {
-		h.lockAndUpdateTime()
+	ignored := queue.HeadQue // LetOvertake sets this flag
+	w.overtake = time.AfterFunc(sharedOvertakeDelay, func() {
+		h.mu.Lock()
 		defer h.unlock()
-		if h.phase.isActive() && w.isPendingOn(l) && l.entry.CanShareOwnLock() {
+		if !h.phase.isActive() {
+			return
+		}
+		h.updateTime()
+		switch {
+		case !w.isPendingOn(l):
+		case l.entry.CanShareOwnLock(ignored):
 			h.table.LetOvertake(&l.entry)
+		case ignored != 0:
+			ignored = 0
+			w.overtake.Reset(chainedOvertakeDelay)
 		}
 	})
 }

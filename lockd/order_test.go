@@ -107,6 +107,30 @@ func TestSecondSharedLockOfARunningProcessPassesAWriter(t *testing.T) {
 	}
 }
 
+func TestOverlappingSharedLocksDoNotStarveAWriter(t *testing.T) {
+	hosts(t, 2, func(m *many) {
+		ino := m.make("/a")
+		m.procs[0].set(func(p *processes) { p.busy[1] = true })
+		var server sync.WaitGroup
+		defer server.Wait()
+		for range 4 {
+			server.Go(func() {
+				for range 20 {
+					var l lockd.Lock
+					if err := m.h.Lock(call(1), &l, lockd.Request{Ino: ino, Mode: queue.PR}); err != nil {
+						t.Error(err)
+					}
+					time.Sleep(2 * time.Second)
+					m.h.Release(&l)
+				}
+			})
+			time.Sleep(700 * time.Millisecond)
+		}
+		writer := m.requestFrom(1, 2, lockd.Request{Ino: ino, Mode: queue.EX, Wait: 10 * time.Second})
+		m.hosts[1].Release(writer.mustEnd(nil).l)
+	})
+}
+
 func TestKeysDoNotStarveTheirDirectory(t *testing.T) {
 	for _, holdTime := range []time.Duration{700 * time.Millisecond, 7 * time.Second} {
 		for host := range 2 {

@@ -303,12 +303,14 @@ func (t *Table) removeFromOwnLocks(o *Lock) {
 }
 
 // CanShareOwnLock reports whether l is a new request that only other requests block, because its
-// process already holds the resource in the same shared mode or a stronger one.
-func (l *Lock) CanShareOwnLock() bool {
+// process already holds the resource in the same shared mode or a stronger one. Locks with any of
+// the ignored flags do not count.
+func (l *Lock) CanShareOwnLock(ignored queue.Flags) bool {
 	if l.waitResource() != l.resource || !l.IsWaiting() || l.IsHeld() || l.isTryLock() {
 		return false
 	}
 	return slices.ContainsFunc(l.ownLocks(), func(o *Lock) bool {
-		return o.resource == l.resource && o.Mode.Covers(l.Wanted) && queue.Compatible(o.Mode, l.Wanted)
+		isShared := o.Mode.Covers(l.Wanted) && queue.Compatible(o.Mode, l.Wanted)
+		return o.resource == l.resource && isShared && o.Flags&ignored == 0
 	})
 }

@@ -281,7 +281,11 @@ func (x heldBackRequest) isCurrent() bool {
 // limitHoldBack ends the wait of a held-back request if it must not continue.
 func (t *Table) limitHoldBack(l *Lock, r *resource) {
 	if l.isTryLock() {
-		t.refuseRequest(l, Busy)
+		// Without a host lock to explain it, the rival's report may be about to be withdrawn.
+		// Config.TryLockTimeout limits the wait for that.
+		if t.isRivalHostHolding(l, r) {
+			t.refuseRequest(l, Busy)
+		}
 		return
 	}
 	h := l.waiting.holdBack
@@ -295,4 +299,17 @@ func (t *Table) limitHoldBack(l *Lock, r *resource) {
 	}
 	h.since = t.now
 	h.passes = 0
+}
+
+// isRivalHostHolding reports whether another host that has a request in conflict with l's at r
+// also has a host lock there.
+func (t *Table) isRivalHostHolding(l *Lock, r *resource) bool {
+	v := t.cfg.Reports.View()
+	for needed, w := range v.FirstWaits(r.ino) {
+		isRival := w.Session != t.session && !queue.Compatible(needed, l.modeAt(r))
+		if isRival && v.HostLock(r.ino, w.Session) > queue.NL {
+			return true
+		}
+	}
+	return false
 }
