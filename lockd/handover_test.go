@@ -123,6 +123,7 @@ func TestReloadKeepsLocksAndWaits(t *testing.T) {
 		token := heldA.Token()
 		waitsHere := r.request(2, lockd.Request{Ino: a, Mode: queue.EX}).mustWait()
 		waitsForB := r.request(3, lockd.Request{Ino: b, Mode: queue.PW}).mustWait()
+		time.Sleep(200 * time.Millisecond) // simultaneous requests of two hosts have no order
 		waitsThere := r.callAsync(8, new(lockd.Lock), func(c *lockd.Call, l *lockd.Lock) error {
 			return other.Lock(c, l, lockd.Request{Ino: b, Mode: queue.EX})
 		}).mustWait()
