@@ -125,17 +125,20 @@ func TestQuarantineLastsUntilAMajorityDecides(t *testing.T) {
 	}
 }
 
-func TestQuarantinedLeaderWaitsForTheOtherLeaseToEnd(t *testing.T) {
+func TestReloadOfTheLeaderDoesNotEndAQuarantine(t *testing.T) {
 	simulateComparison(t, 0, func(s *simulation, leader *simHost, followers []*simHost) {
-		successor := followers[0]
+		wrong := followers[0]
 		followers[1].kill()
-		s.corruptState(successor)
+		s.corruptState(wrong)
 		s.pause(3 * s.options.ttl)
 
-		must(t, leader.node().replica.raft.LeadershipTransferToServer(transferTimeout, successor.id))
-		s.within(4*s.options.ttl, "a lease on the new leader", func() bool { return successor.daemon.currentSession() != 0 })
-		if leader.daemon.currentSession() != 0 {
-			s.fail("two hosts with different states have leases")
+		signal(leader.daemon.takeOver)
+		s.pause(3 * s.options.ttl)
+		if leader.daemon.wasQuarantined.Load() || leader.daemon.currentSession() == 0 || wrong.daemon.currentSession() != 0 {
+			s.fail("the hosts have swapped sides")
+		}
+		if got := s.leader(); got != leader {
+			s.fail("the leader is %v, want %s", got, leader)
 		}
 	})
 }

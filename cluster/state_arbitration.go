@@ -21,6 +21,8 @@ import (
 //   - If a majority agree with it, it continues.
 //   - Otherwise, it goes into quarantine if it differs from the leader. It proposes and renews
 //     nothing, so its lease ends, but it keeps voting and polls again.
+//   - An election does not swap the sides. If the leader is itself in quarantine, so are the hosts
+//     that agree with it, and it hands the leadership back.
 //
 // A healthy cluster cannot stop, because only two different digests of one checkpoint have any
 // effect. A host that is silent, lacks the checkpoint or runs an older version abstains. And a host
@@ -38,7 +40,8 @@ const (
 
 // ErrQuarantined explains why a host in quarantine grants no locks.
 var ErrQuarantined = errors.New("this host grants no locks, because its state differs from the leader's and no majority of the voters " +
-	"agrees with either; start the voters that are down, or remove this host with lockfs leave and rejoin it with lockfs join --reset")
+	"agrees with either; start the voters that are down, or keep this host running, remove it with lockfs leave --force NAME " +
+	"on the leader, and rejoin it with lockfs join --reset")
 
 // quarantineObserver is implemented by a Host whose locks can outlast its lease.
 type quarantineObserver interface {
@@ -106,8 +109,9 @@ func (a *stateArbiter) handleDispute(follower raft.ServerID, own *checkpointDige
 
 // A digestVote is one voter's response to a poll. The sum is empty if the voter abstains.
 type digestVote struct {
-	voter raft.ServerID
-	sum   string
+	voter         raft.ServerID
+	sum           string
+	isQuarantined bool
 }
 
 // pollVoters asks all voters for their digests of one checkpoint, and acts on the result. It decides
@@ -130,34 +134,40 @@ func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest) {
 		// The request outlives the poll, so that the leader hears of a dispute even if the other
 		// voters decide it first.
 		request := &clusterpb.DigestRequest{Index: own.index, IsDisputed: id == leader && a.differsFrom(leader)}
-		go func() { votes <- digestVote{id, a.fetchDigest(context.WithoutCancel(ctx), id, request, own)} }()
+		go func() { votes <- a.fetchVote(context.WithoutCancel(ctx), id, request, own) }()
 	}
 	if !own.await(ctx) {
 		return
 	}
 	a.pollPause.Store(int64(pollPauseFactor * own.cost))
 
-	majority, sums := countVotes(ctx, votes, len(voters))
-	for id, sum := range sums {
-		a.noteComparison(id, own.index, sum != own.sum)
+	majority, received := countVotes(ctx, votes, len(voters))
+	for id, vote := range received {
+		a.noteComparison(id, own.index, vote.sum != own.sum)
 	}
+	agreesWithLeader := received[leader].sum == own.sum
 	switch {
 	case majority == own.sum:
 		a.endQuarantine()
 	case majority != "":
 		a.stopAsOutvoted(own.index)
 	case ctx.Err() != nil:
+	case received[leader].isQuarantined:
+		if agreesWithLeader {
+			a.startQuarantine(own.index)
+			a.yieldLeadership(received)
+		}
+	case agreesWithLeader:
+		a.endQuarantine()
 	case a.differsFrom(leader):
 		a.startQuarantine(own.index)
-	case sums[leader] == own.sum && !a.isNewLeader():
-		a.endQuarantine()
 	}
 }
 
 // countVotes receives votes until a majority of the voters agree, all have responded or ctx is done.
-// It returns the majority's digest, or "" if there is none, and the digests that it has received.
-func countVotes(ctx context.Context, votes <-chan digestVote, voters int) (majority string, sums map[raft.ServerID]string) {
-	sums = map[raft.ServerID]string{}
+// It returns the majority's digest, or "" if there is none, and the votes other than abstentions.
+func countVotes(ctx context.Context, votes <-chan digestVote, voters int) (majority string, received map[raft.ServerID]digestVote) {
+	received = map[raft.ServerID]digestVote{}
 	counts := map[string]int{}
 	for range voters {
 		select {
@@ -165,45 +175,49 @@ func countVotes(ctx context.Context, votes <-chan digestVote, voters int) (major
 			if vote.sum == "" {
 				continue
 			}
-			sums[vote.voter] = vote.sum
+			received[vote.voter] = vote
 			counts[vote.sum]++
 			if counts[vote.sum] > voters/2 {
-				return vote.sum, sums
+				return vote.sum, received
 			}
 		case <-ctx.Done():
-			return "", sums
+			return "", received
 		}
 	}
-	return "", sums
+	return "", received
 }
 
-// fetchDigest returns a voter's counterpart of this host's own digest, or "" if the voter abstains.
-func (a *stateArbiter) fetchDigest(ctx context.Context, voter raft.ServerID, request *clusterpb.DigestRequest, own *checkpointDigest) string {
+// fetchVote asks a voter for its counterpart of this host's own digest.
+func (a *stateArbiter) fetchVote(ctx context.Context, voter raft.ServerID, request *clusterpb.DigestRequest, own *checkpointDigest) digestVote {
 	if string(voter) == a.id() {
 		<-own.done
-		return own.sum
+		return digestVote{voter: voter, sum: own.sum, isQuarantined: a.isQuarantined.Load()}
 	}
 	ctx, cancel := withDigestTimeout(ctx, own)
 	defer cancel()
 	c, err := a.roster.connect(ctx, string(voter))
 	if err != nil {
-		return ""
+		return digestVote{}
 	}
 	defer c.Close()
 	answer, err := clusterpb.NewClusterClient(c).Digest(ctx, request)
 	if err != nil {
-		return ""
+		return digestVote{}
 	}
-	return string(answer.Sum)
+	return digestVote{voter: voter, sum: string(answer.Sum), isQuarantined: answer.IsQuarantined}
 }
 
-// isNewLeader reports whether this host was elected so recently that the hosts that agreed with the
-// previous leader may still have leases. They need time to notice the mismatch, and then up to a TTL.
-func (a *stateArbiter) isNewLeader() bool {
-	if l, _ := a.replica.leadership.get(); l != nil {
-		return time.Since(l.startedAt) < 2*longestTTL(a.replica.view())
+// yieldLeadership transfers any leadership to a voter that is not in quarantine. A leader's snapshots
+// would spread its state, and could give it a majority.
+func (a *stateArbiter) yieldLeadership(votes map[raft.ServerID]digestVote) {
+	if !a.replica.isLeading() {
+		return
 	}
-	return a.replica.raft.State() == raft.Leader
+	successors := slices.DeleteFunc(a.roster.servingVoters(), func(id raft.ServerID) bool {
+		vote, hasVoted := votes[id]
+		return !hasVoted || vote.isQuarantined
+	})
+	a.leadershipManager.yieldTo(successors, "it is in quarantine")
 }
 
 func (a *stateArbiter) stopAsOutvoted(index uint64) {
