@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"sync"
 
@@ -16,8 +15,8 @@ import (
 // admit the new host nor remove the old one, so it stays down for good. This typically happens when
 // someone repeats the command with which a second host first joined.
 
-// checkReset refuses to reset an intact voter that would rejoin its own cluster, if that cluster may
-// have no quorum without it. The data directory must be locked.
+// checkReset refuses to reset an intact voter that would rejoin its own cluster, unless that cluster
+// has removed it. The data directory must be locked.
 func (c Config) checkReset() error {
 	if len(c.Join) == 0 {
 		return nil
@@ -27,8 +26,7 @@ func (c Config) checkReset() error {
 		return nil
 	}
 	isForOtherCluster := c.ClusterID != "" && c.ClusterID != was.Identity.Cluster
-	joinedPeers := countPeers(c.Join, was.Peers)
-	if isForOtherCluster || joinedPeers == 0 {
+	if isForOtherCluster || !mayNamePeer(c.Join, was.Peers) {
 		return nil
 	}
 
@@ -39,16 +37,15 @@ func (c Config) checkReset() error {
 	defer port.Close()
 	hosts, isReplaced := askFormerCluster(port, was)
 
-	const advice = "; start this host without --reset; to reset it anyway, then run lockfs leave on it first, " +
+	const advice = "; start this host without --reset; if it must become a new host, remove it with lockfs leave first, " +
 		"or move its data directory away if you are abandoning that cluster"
 	switch {
-	case hosts != nil && needsVote(port, hosts, was.Identity.Host):
-		return &kindError{ErrRefused, "this host has already joined the cluster of --join, which would lose its quorum for good " +
-			"if --reset discarded this host's vote" + advice}
-	// If --join names other addresses too, such as this host's own, all hosts may be starting afresh.
-	case hosts == nil && !isReplaced && joinedPeers == len(c.Join):
-		return &kindError{ErrRefused, "this host has already joined the cluster of --join, which does not respond, and may need " +
+	case isStoppedVoter(port, hosts, was.Identity.Host):
+		return &kindError{ErrRefused, "this host is already a voter in the cluster of --join, which may need " +
 			"the vote that --reset would discard" + advice}
+	case hosts == nil && !isReplaced:
+		return &kindError{ErrRefused, "this host has already joined the cluster of --join, which cannot be reached with these settings, " +
+			"and may need the vote that --reset would discard" + advice}
 	}
 	return nil
 }
@@ -63,18 +60,18 @@ func readIntactMember(dir string) *storage.Contents {
 	return was
 }
 
-// countPeers returns how many of the join addresses resolve to one of the peers' gossip addresses.
-func countPeers(join, peers []string) (count int) {
+// mayNamePeer reports whether a join address resolves to one of the peers' gossip addresses, or does
+// not resolve at all.
+func mayNamePeer(join, peers []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
 	for _, address := range join {
 		resolved, err := gossip.Resolve(ctx, address)
-		mayBePeer := err != nil
-		if mayBePeer || slices.ContainsFunc(resolved, func(a string) bool { return slices.Contains(peers, a) }) {
-			count++
+		if err != nil || slices.ContainsFunc(resolved, func(a string) bool { return slices.Contains(peers, a) }) {
+			return true
 		}
 	}
-	return count
+	return false
 }
 
 // askFormerCluster returns the newest list of hosts that any of the stored voters and spares has, or
@@ -89,7 +86,7 @@ func askFormerCluster(port *wire.Port, was *storage.Contents) (newest *clusterpb
 		calls.Go(func() {
 			c, err := port.Connect(ctx, address)
 			if err != nil {
-				_, isStranger[i] = errors.AsType[*wire.RefusedError](err)
+				isStranger[i] = wire.IsRefusal(err, wire.OtherCluster)
 				return
 			}
 			defer c.Close()
@@ -107,20 +104,13 @@ func askFormerCluster(port *wire.Port, was *storage.Contents) (newest *clusterpb
 	return newest, slices.Contains(isStranger, true)
 }
 
-// needsVote reports whether the host with the given ID is a voter, and the running voters are no
-// majority. That host counts as running if this machine is merely a clone of it.
-func needsVote(port *wire.Port, hosts *clusterpb.HostsAnswer, id string) bool {
-	isVoter := false
-	voters, running := 0, 0
-	for _, h := range hosts.Hosts {
-		if h.Suffrage != clusterpb.Suffrage_VOTER {
-			continue
-		}
-		isVoter = isVoter || h.Host == id
-		voters++
-		if isRunningAt(context.Background(), port, h.Host, h.Address) {
-			running++
+// isStoppedVoter reports whether the host with the given ID is a voter that is not running. If it is
+// running, this machine is merely a clone of it.
+func isStoppedVoter(port *wire.Port, hosts *clusterpb.HostsAnswer, id string) bool {
+	for _, h := range hosts.GetHosts() {
+		if h.Host == id && h.Suffrage == clusterpb.Suffrage_VOTER {
+			return !isRunningAt(context.Background(), port, h.Host, h.Address)
 		}
 	}
-	return isVoter && running <= voters/2
+	return false
 }

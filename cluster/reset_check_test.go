@@ -24,6 +24,10 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 		{"the other voter runs", func(_, _ *gossiper) {}, true},
 		{"the other voter is down", func(a, _ *gossiper) { a.stop() }, true},
 		{"the other voter has restarted", func(a, _ *gossiper) { a.stop(); a.start() }, true},
+		{"all hosts are listed and down", func(a, b *gossiper) {
+			a.stop()
+			b.config.Join = append(b.config.Join, b.config.Gossip)
+		}, true},
 		{"damaged", overwrite("lockfs.db"), false},
 		{"diverged", overwrite(storage.DivergedName), false},
 		{"for a cluster of its own", func(_, b *gossiper) { b.config.Join = nil }, false},
@@ -32,11 +36,12 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 			a.config.Reset = true
 			a.start().ready()
 		}, false},
-		{"two other voters run", func(a, b *gossiper) {
+		{"removed in its absence", func(a, b *gossiper) {
 			b.start().ready()
 			a.all.host("c", a).start().ready()
 			a.are("a:voter b:voter c:voter")
 			b.stop()
+			must(a.all.t, a.RemoveHost(a.all.t.Context(), "b", true))
 		}, false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
