@@ -30,6 +30,9 @@ func readPasted(terminal *os.File, prompts io.Writer) (text []byte, err error) {
 		var line []byte
 		line, err = lines.ReadBytes('\n')
 		hint.Stop()
+		if invitationStart.Match(line) { // the user has started over
+			text = nil
+		}
 		text = append(text, line...)
 	}
 

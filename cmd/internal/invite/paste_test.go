@@ -36,11 +36,12 @@ func TestPastedInvitationLeavesNothingForTheShell(t *testing.T) {
 	line := mustLine(t, want)
 	inChecksum := len(line) - 3
 	for name, pasted := range map[string]string{
-		"whole":               line + "\n",
-		"wrapped":             line[:10] + "\n" + line[10:inChecksum] + "\n" + line[inChecksum:] + "\n",
-		"with CRLF":           line[:72] + "\r\n" + line[72:] + "\r\n",
-		"after an empty line": "\n" + line + "\n",
-		"within a mail":       "Here it is:\n\n" + line + "\n\nRegards\n",
+		"whole":                 line + "\n",
+		"wrapped":               line[:10] + "\n" + line[10:inChecksum] + "\n" + line[inChecksum:] + "\n",
+		"with CRLF":             line[:72] + "\r\n" + line[72:] + "\r\n",
+		"after an empty line":   "\n" + line + "\n",
+		"at the second attempt": line[:72] + "\n" + line + "\n",
+		"within a mail":         "Here it is:\n\n" + line + "\n\nRegards\n",
 	} {
 		keyboard, terminal := openTerminal(t)
 		if _, err := keyboard.WriteString(pasted); err != nil {
