@@ -42,7 +42,7 @@ voters:
     requests:
       cpu: 100m
       memory: 128Mi
-  podAnnotations: {}
+  podAnnotations: {} # values must be strings, so use --set-string
   priorityClassName: lockfs # the chart creates this class, which never preempts other pods
   nodeSelector:
     kubernetes.io/os: linux
@@ -57,7 +57,7 @@ agents:
     requests:
       cpu: 100m
       memory: 128Mi
-  podAnnotations: {}
+  podAnnotations: {} # values must be strings, so use --set-string
   priorityClassName: lockfs # system-node-critical makes room on a full node, by evicting other pods
   nodeSelector:
     kubernetes.io/os: linux

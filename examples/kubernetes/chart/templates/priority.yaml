@@ -9,7 +9,7 @@ metadata:
   name: lockfs
   labels:
     {{- include "lockfs.labels" "priority" | nindent 4 }}
-description: lockfs daemons are scheduled first and evicted last, but never preempt other pods.
+description: lockfs daemons take priority over applications, but never preempt them.
 value: 1000000000
 preemptionPolicy: Never
 {{- end }}
