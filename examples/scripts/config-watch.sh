@@ -10,10 +10,11 @@ trap 'rm -rf "$work"' EXIT
 
 program() { # MOUNT NAME: loads the file when it starts and whenever it changes
 	mkfifo "$work/$2.changes"
-	inotifywait -m -e modify "$1/app.conf" >"$work/$2.changes" 2>&1 & watch=$!
+	# Watch the directory, because an editor or sed -i replaces the file.
+	inotifywait -m -e modify -e moved_to "$1" >"$work/$2.changes" 2>&1 & watch=$!
 	while read -r change; do
 		case $change in
-		*established* | *MODIFY*) load "$@" ;;             # the first load waits until the watch is active
+		*established* | *" app.conf") load "$@" ;;         # the first load waits until the watch is active
 		*) continue ;;
 		esac
 		! grep -q '^version=last' "$work/$2" || break
