@@ -122,6 +122,13 @@ func lockBitOf(n *state.Node) uint64 {
 // GetAttr handles stat(2). The kernel is not allowed to cache the size of an uncommitted value,
 // because that value may still be discarded.
 func (f *FS) GetAttr(_ <-chan struct{}, in *fuse.GetAttrIn, out *fuse.AttrOut) fuse.Status {
+	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
+		if h, ok := f.handles.get(in.Fh()).(*handle); ok {
+			if st := h.prepareSeekToEnd(&in.InHeader); st != fuse.OK {
+				return st
+			}
+		}
+	}
 	st := f.replyAttr(in, out)
 	if st == fuse.OK && out.Timeout() == 0 {
 		f.showCallersSize(in, &out.Attr)

@@ -28,6 +28,7 @@ type loan struct {
 	borrower *handle
 
 	isEnded   atomic.Bool
+	hasFailed atomic.Bool   // the borrower has marked the value
 	isClosing atomic.Bool   // the borrower's RELEASE has arrived
 	closed    chan struct{} // closed once the borrower's final commit is over
 }
@@ -77,13 +78,14 @@ func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
 	return 0
 }
 
-// restoreLoan reconnects a borrower to the lock with the given token after a reload. A borrower is
+// restoreLoan reconnects a borrower to its lock after a reload. A borrower is
 // handed over as lost, and stays lost if that lock is gone.
-func (h *handle) restoreLoan(token uint64) {
+func (h *handle) restoreLoan(x *HandleHandover) {
 	lender, ok := h.fs.host.WriterListener(h.ino).(*handle)
-	if ok && lender.lock.Token() == token {
+	if ok && lender.lock.Token() == x.BorrowedToken {
 		h.fs.host.Release(&h.lock) // clears the loss
 		lender.lendTo(h)
+		h.borrowedLoan().hasFailed.Store(x.HasFailedLoan)
 		h.settleImportedBuffer()
 	}
 }
@@ -181,7 +183,17 @@ func (l *loan) end() {
 	l.lender.mu.Lock()
 	defer l.lender.mu.Unlock()
 	if l.lender.work.lent == l {
+		l.reportFailure()
 		l.lender.work.lent = nil
+	}
+}
+
+// reportFailure tells the lender's write buffer if the borrower has failed. The caller must hold
+// the lender's mutex. It accepts a nil loan.
+func (l *loan) reportFailure() {
+	if l != nil && l.hasFailed.Load() {
+		l.lender.work.writeBuffer.CancelTruncation()
+		l.lender.settleBuffer()
 	}
 }
 

@@ -35,6 +35,7 @@ func (h *handle) commitExclusively(c *lockd.Call) (done func(), errno syscall.Er
 	w := h.ensureWork()
 	done = h.startCommit()
 
+	w.lent.reportFailure()
 	buffer := &w.writeBuffer
 	if buffer.State() == writebuffer.Failed {
 		return done, buffer.Failure()
@@ -171,7 +172,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 }
 
 // replaceValue commits a complete new value on behalf of an ioctl, replacing any buffered writes.
-// If it fails, the caller is told, and the write buffer stays as it was.
+// If it fails, the caller is told, and the buffered writes stay.
 func (h *handle) replaceValue(c *lockd.Call, value []byte) syscall.Errno {
 	if errno := h.fs.dropSetIDBits(c, h.ino); errno != 0 {
 		return errno

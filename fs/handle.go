@@ -59,6 +59,7 @@ type handleFlags uint8
 
 const (
 	openedSync     handleFlags = 1 << iota // with O_SYNC
+	openedAppend                           // with O_APPEND
 	openedEmpty                            // like a marker file; see empty_markers.go
 	grantIsSettled                         // see settleRead
 	writesReplace                          // a write at offset 0 starts a new value
@@ -66,10 +67,14 @@ const (
 
 // handleFlagsOf returns the flags that follow from the open(2) flags alone.
 func handleFlagsOf(flags uint32) handleFlags {
+	var result handleFlags
 	if flags&syscall.O_SYNC != 0 {
-		return openedSync
+		result |= openedSync
 	}
-	return 0
+	if flags&syscall.O_APPEND != 0 {
+		result |= openedAppend
+	}
+	return result
 }
 
 func (h *handle) hasFlag(flag handleFlags) bool {

@@ -109,7 +109,7 @@ type FeedHandover struct{ ID uint64 }
 // HandleHandover is the exported state of a handle, that is, an open file in the tree.
 type HandleHandover struct {
 	Node, Ino uint64
-	Flags     uint32 // open(2) flags; only O_SYNC is used
+	Flags     uint32 // open(2) flags; only O_SYNC and O_APPEND are used
 	Thread    uint32
 	Opened    time.Duration
 	Rights    uint8 // a permission.Set
@@ -126,7 +126,9 @@ type HandleHandover struct {
 	ReadsNewest bool   // set instead of Reading if that equals the current value
 	ReadTo      uint64
 	ReadLength  uint64 // of the READ that ended at ReadTo
-	IsMapped    bool
+
+	MayShareSize  bool // see sizeSharing
+	HasSharedSize bool
 
 	InvalidatesAtClose bool
 	WritesReplace      bool
@@ -134,6 +136,7 @@ type HandleHandover struct {
 	// BorrowedToken identifies the lock that a handle of name@pw,held can still write under. Such a
 	// handle always has Lock.Lost set, so that version 0.7 fails its writes.
 	BorrowedToken uint64
+	HasFailedLoan bool // see loan.hasFailed
 
 	Notices        []notice.Handover
 	DroppedNotices uint64

@@ -54,7 +54,7 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 	}
 	limit := h.writeLimit()
 	if int64(v.Size) > int64(limit.Size) {
-		return limit.Errno
+		return h.refuseValue(limit.Errno)
 	}
 
 	value, isComplete, errno := h.addPiece(c, v)
@@ -66,13 +66,22 @@ func (h *handle) ioctlValueSet(c *lockd.Call, payload, reply []byte) syscall.Err
 
 	c.Origin = nil // the kernel emits no inotify event for an ioctl(2)
 	if errno := h.replaceValue(c, value); errno != 0 {
-		return errno
+		return h.refuseValue(errno)
 	}
 	if n, generation := h.currentValue(); n != nil {
 		v.Generation, v.Valid = generation, !n.Invalid
 	}
 	v.Encode(reply)
 	return 0
+}
+
+// refuseValue tells the write buffer that a new value was not stored, and returns errno.
+func (h *handle) refuseValue(errno syscall.Errno) syscall.Errno {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.ensureWork().writeBuffer.CancelTruncation()
+	h.settleBuffer()
+	return errno
 }
 
 // ioctlInvalid marks the value invalid.

@@ -3,6 +3,7 @@ package fs
 import (
 	"errors"
 	"syscall"
+	"time"
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -198,14 +199,19 @@ func (f *FS) Rmdir(_ <-chan struct{}, h *fuse.InHeader, name string) fuse.Status
 	return st
 }
 
+// maxBusyWait limits the wait for a commit, because the kernel keeps the directory locked meanwhile.
+const maxBusyWait = 5 * time.Second
+
 // retryBusy runs an operation, and retries it after EBUSY if one of the named files might not
-// really be in use. A file can falsely appear busy for either of these reasons:
+// really be in use. A file can falsely appear busy for any of these reasons:
 //
+//   - Its last descriptor has been closed, but the commit or the mark of its value is not applied yet.
 //   - A descriptor on another mount has been closed, but its RELEASE has not been handled yet. The
 //     kernel does not order requests across mounts.
 //   - This host holds an NL lock on the file to keep its name in the dlmfs view, although no local
 //     program is using the file.
 func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() fuse.Status) fuse.Status {
+	hadPendingOps := f.hostMounts.pendingOps.AllDone() != nil
 	st := operation()
 	if st != fuse.Status(syscall.EBUSY) {
 		return st
@@ -217,7 +223,12 @@ func (f *FS) retryBusy(h *fuse.InHeader, names []inotify.Name, operation func() 
 			files = append(files, n.Ino)
 		}
 	}
-	if f.awaitOtherMounts(f.call(h, nil), files...) {
+	if f.awaitOtherMounts(f.call(h, nil), files...) || hadPendingOps {
+		for _, ino := range files {
+			waitWithin(maxBusyWait, nil, func(stop <-chan struct{}) fuse.Status {
+				return f.await(h, stop, f.hostMounts.pendingOps.DoneOf(ino))
+			})
+		}
 		st = operation()
 	}
 

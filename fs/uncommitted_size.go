@@ -15,18 +15,18 @@ import (
 // else. stat(2) returns what the daemon replies, so each caller gets its own. But the kernel also
 // keeps one size for all processes (see kernel_size.go), and takes it from any reply:
 //
-//   - It normally has the writer's size. Shrinking that would drop the writer's mapped pages.
+//   - It normally has the writer's size.
 //   - While the file is also open elsewhere, it has at least the committed size, because sendfile(2)
-//     and copy_file_range(2) would otherwise cut a reader's copy short.
-//   - lseek(2) asks for the size and then uses the kernel's, so that reply has the caller's size.
-//     Another reply can come in between; see isMisplacedWrite.
+//     and copy_file_range(2) would otherwise cut a reader's copy short. A reader's lseek(2) sets it
+//     to the committed size.
+//   - A writer that depends on it pins it, because a reader must never damage the value. That is a
+//     writer that appends, seeks to the end, maps the file, or extends it as if to map it.
 
 // sizeSharing records how a writer and the readers have used the kernel's size.
 type sizeSharing struct {
-	isMapped     bool // the writer may have a mapping, so the kernel must keep its size
-	isShared     bool // the kernel has been given the committed size instead of the writer's
-	hasSoughtEnd bool // the writer has used SEEK_END since its last write
-	isClosing    bool // the last close is committing, so the writer's size is everyone's
+	isPinned  bool // the kernel must keep the writer's size
+	isShared  bool // the kernel has been given the committed size instead of the writer's
+	isClosing bool // the last close is committing, so the writer's size is everyone's
 }
 
 // writingHandles records the handles that have uncommitted writes to each resource: the holder of
@@ -70,13 +70,9 @@ func (h *handle) trackUncommittedSize(hasDroppedWrites bool) {
 	w := h.work
 	isWriting := w.writeBuffer.IsPending() && h.hasWriteLock()
 	h.fs.writingHandles.set(h, isWriting)
-	if isWriting {
-		return
-	}
-	if hasDroppedWrites || w.sizeSharing.isShared {
+	if !isWriting && (hasDroppedWrites || w.sizeSharing.isShared) {
 		h.refreshSize()
 	}
-	w.sizeSharing = sizeSharing{isMapped: w.sizeSharing.isMapped}
 }
 
 // uncommittedSize is a snapshot of a writer's size.
@@ -93,6 +89,7 @@ func (f *FS) uncommittedSizeOf(node, ino uint64) (size uncommittedSize, ok bool)
 		h.mu.Lock()
 		value, isPending := h.work.uncommittedValue()
 		size = uncommittedSize{h.work.sizeSharing, h, uint64(len(value))}
+		size.isPinned = size.isPinned || h.flags&openedAppend != 0
 		ok = isPending && h.hasWriteLock() && (h.nodeID() == node || size.isClosing)
 		h.mu.Unlock()
 		if ok {
@@ -117,7 +114,7 @@ func (f *FS) kernelSize(node uint64, n *state.Node) uint64 {
 	if !isUncommitted {
 		return f.rules.shownSize(len(n.Value))
 	}
-	if u.isMapped || u.isClosing || f.openNodes.Count(n.Ino) == 1 {
+	if u.isPinned || u.isClosing || f.openNodes.Count(n.Ino) == 1 {
 		return u.bytes
 	}
 	size := max(u.bytes, uint64(len(n.Value)))
@@ -137,16 +134,13 @@ func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 		return
 	}
 
-	isWriter, mustKeepKernelSize := false, u.isMapped
+	isWriter, mustKeepKernelSize := false, u.isPinned
 	if in.Flags()&fuse.FUSE_GETATTR_FH != 0 {
 		isWriter = f.handles.get(in.Fh()) == openFile(u.writer)
-		if isWriter {
-			u.writer.noteSeekToEnd()
-		}
 	} else {
 		f.park(&in.InHeader)
 		call := process.StatCallOf(in.Pid)
-		if call == process.NoStat || (call == process.UnknownCall && u.isMapped) {
+		if call == process.NoStat || (call == process.UnknownCall && u.isPinned) {
 			return
 		}
 		isWriter = call == process.StatOfWriter || (call != process.StatOfReader && u.writer.isHolder(in.Pid))
@@ -167,26 +161,40 @@ func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 	setAttrSize(attr, size)
 }
 
-func (h *handle) noteSeekToEnd() {
+// prepareSeekToEnd is called for the GETATTR of an lseek(2). The kernel then seeks by its own size,
+// and ignores the reply if another process's has come in between. So for a writer, the kernel's size
+// must be right before the reply.
+func (h *handle) prepareSeekToEnd(in *fuse.InHeader) fuse.Status {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.work.sizeSharing.hasSoughtEnd = true
-}
+	if !h.hasWriteLock() || h.fs.rules.truncate != truncateInBuffer {
+		return fuse.OK
+	}
+	sharing := &h.ensureWork().sizeSharing
+	if !sharing.isPinned && h.work.writeBuffer.IsPending() {
+		// This voids the replies that are still on their way. It fails only after unmounting.
+		_ = h.fs.kernel.InvalInode(h.nodeID(), -1, 0)
+	}
+	sharing.isPinned = true
+	if !sharing.isShared {
+		return fuse.OK
+	}
 
-// isMisplacedWrite reports whether a write was aimed at the end of the buffer with lseek(2), but
-// got the committed size as its offset because of a reader's request. The caller must hold mu.
-func (h *handle) isMisplacedWrite(off uint64, committed []byte) bool {
-	size := &h.work.sizeSharing
-	isAtRisk := size.hasSoughtEnd && size.isShared
-	size.hasSoughtEnd = false
-	value, _ := h.work.uncommittedValue()
-	return isAtRisk && off == uint64(len(committed)) && off != uint64(len(value))
+	h.mu.Unlock()
+	h.fs.park(in)
+	isRefreshed := h.fs.staleSizes.RefreshNow(h.nodeID())
+	h.mu.Lock()
+	if !isRefreshed {
+		return fuse.EIO
+	}
+	sharing.isShared = false
+	return fuse.OK
 }
 
 // prepareSizeForReader is called by OPEN, because a reader may go straight to sendfile(2).
 func (h *handle) prepareSizeForReader() {
 	u, isUncommitted := h.fs.uncommittedSizeOf(h.nodeID(), h.ino)
-	if !isUncommitted || u.writer == h {
+	if !isUncommitted || u.isPinned || u.writer == h {
 		return
 	}
 	if n := h.currentNode(); n != nil && u.bytes < uint64(len(n.Value)) {

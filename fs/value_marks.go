@@ -22,6 +22,9 @@ func (h *handle) settleBuffer() (marked <-chan struct{}) {
 	lock, reason := h.writeLock()
 	if isMarkDue {
 		marked = h.startMark(lock)
+		if h.work.borrowed != nil {
+			h.work.borrowed.hasFailed.Store(true)
+		}
 	}
 	h.fs.host.SetInvalidatesOnLoss(lock, reason, buffer.IsPending())
 	return marked

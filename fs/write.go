@@ -66,8 +66,6 @@ func (h *handle) write(cancel <-chan struct{}, in *fuse.WriteIn, data []byte) (u
 			return buffer.Rewrite(e, data)
 		case off == 0 && h.fs.rules.truncate == ignoreTruncate:
 			buffer.Restart() // this view has no other way to start a new value
-		case h.isMisplacedWrite(off, e.Current.Value):
-			return buffer.Refuse(writer, syscall.EIO)
 		}
 		return buffer.Write(e, data, off)
 	})
@@ -189,6 +187,9 @@ func (h *handle) resize(cancel <-chan struct{}, in *fuse.SetAttrIn) fuse.Status 
 	}
 	writer := writebuffer.Writer{Owner: resizeOwner(in), IsMapping: in.Valid&fuse.FATTR_LOCKOWNER == 0}
 	return h.editBuffer(&in.InHeader, cancel, writer, func(buffer *writebuffer.Buffer, e writebuffer.Edit) syscall.Errno {
+		if in.Size > uint64(len(e.Current.Value)) {
+			h.work.sizeSharing.isPinned = true
+		}
 		return buffer.Resize(e, in.Size)
 	})
 }

@@ -70,7 +70,8 @@ func (s *suspension) limitBacklog(giveUp context.CancelCauseFunc) {
 }
 
 // addToBacklog defers a request if necessary, and reports whether it did. The isOwn parameter says
-// whether the request comes from one of the daemon's own threads.
+// whether the request comes from one of the daemon's own threads. Suspend serves those, because a
+// handler that it waits for may depend on them.
 //
 // While Suspend is running, its current stage determines which requests are deferred. After Resume,
 // new requests are deferred until the backlog is empty, so that they do not overtake older ones.
@@ -79,7 +80,7 @@ func (s *suspension) addToBacklog(r Request, isOwn bool) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case isUrgent(request), isOwn && s.stage == serveShort:
+	case isUrgent(request), isOwn && s.stage != serveAll:
 		return false
 	case s.stage == serveAll && len(s.backlog) == 0, s.stage == serveShort && !mayWaitLong(request):
 		return false

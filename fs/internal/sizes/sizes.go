@@ -36,6 +36,9 @@ type StaleSet struct {
 	thread *thread.Thread // makes the system calls
 	stop   <-chan struct{}
 
+	urgentMu     sync.Mutex    // serializes RefreshNow
+	urgentThread atomic.Uint32 // the thread of RefreshNow, or 0
+
 	dueCount      atomic.Int64 // length of due, plus one during a round
 	deferredCount atomic.Int64 // length of deferred
 
@@ -64,8 +67,10 @@ func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string
 // being refreshed.
 func (s *StaleSet) IsDue() bool { return s.thread != nil && s.dueCount.Load() != 0 }
 
-// IsThread reports whether a thread ID belongs to the thread that refreshes sizes.
-func (s *StaleSet) IsThread(thread uint32) bool { return s.thread != nil && s.thread.ID() == thread }
+// IsThread reports whether a thread ID belongs to a thread that refreshes sizes.
+func (s *StaleSet) IsThread(thread uint32) bool {
+	return s.thread != nil && thread != 0 && (s.thread.ID() == thread || s.urgentThread.Load() == thread)
+}
 
 // Add records that the kernel's cached size of a file may be stale. isOpen reports whether the file
 // is open on this mount.
@@ -195,6 +200,50 @@ func (s *StaleSet) update(nodes map[uint64]struct{}) {
 			_ = unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &st)
 		}
 	}
+}
+
+// maxAttempts limits how often RefreshNow competes with the stat(2) calls of other processes.
+const maxAttempts = 10_000
+
+// RefreshNow refreshes one file's size for a request during which the kernel holds the inode lock.
+// A round would wait for that lock, so RefreshNow repeats statx(2) on a thread of its own. It returns
+// false if the kernel has accepted none of the replies. Like a round, it does nothing if the daemon
+// cannot reach the file.
+func (s *StaleSet) RefreshNow(node uint64) (ok bool) {
+	if s.thread == nil {
+		return true
+	}
+	s.urgentMu.Lock()
+	defer s.urgentMu.Unlock()
+
+	caller, err := thread.New()
+	if err != nil {
+		return false
+	}
+	defer caller.Close()
+	s.urgentThread.Store(caller.ID())
+	defer s.urgentThread.Store(0)
+	caller.Do(func() { ok = s.statUntilAccepted(s.pathOf(node)) })
+	return ok
+}
+
+func (s *StaleSet) statUntilAccepted(path string) bool {
+	root, ok := s.mount.OpenRoot()
+	if !ok {
+		return true
+	}
+	defer unix.Close(root)
+	for range maxAttempts {
+		var replied, cached unix.Statx_t
+		err := errors.Join(
+			unix.Statx(root, path, unix.AT_STATX_FORCE_SYNC, unix.STATX_SIZE, &replied),
+			unix.Statx(root, path, unix.AT_STATX_DONT_SYNC, unix.STATX_SIZE, &cached),
+		)
+		if err != nil || cached.Size == replied.Size {
+			return true
+		}
+	}
+	return false
 }
 
 // Export returns the node IDs of all files whose cached size may be stale. After a reload, the new

@@ -17,7 +17,7 @@
 //	                    │ ▲
 //	  refusal, kill,    │ └───────────── new value ────────────┐
 //	  failed commit     ▼                                      │
-//	                  Failed ───── its writers close ────► Discarded
+//	                  Failed ────── a writer closes ─────► Discarded
 package writebuffer
 
 import (
@@ -38,7 +38,7 @@ const (
 	// descriptor was last closed by a killed process, or it has not been closed at all: the kernel
 	// sends only RELEASE when it abandons an open.
 	Unconfirmed
-	Discarded // writes were dropped, and no writer is left to tell
+	Discarded // like Failed, but the lock can be converted or unlocked again
 )
 
 // Buffer holds one open file's uncommitted writes. The zero value is in state None.
@@ -233,11 +233,16 @@ func (b *Buffer) NoteReplacement() { *b = Buffer{} }
 // Supersede records that the same holder has committed a value through another descriptor. That is
 // no failure, but later writes cannot continue the ones that it has replaced.
 func (b *Buffer) Supersede() {
-	switch {
-	case b.IsOnlyTruncated():
-		*b = Buffer{}
-	case b.state == Dirty:
+	if b.IsPending() {
 		*b = Buffer{state: Discarded}
+	}
+}
+
+// CancelTruncation records that the holder has failed to store a value in some other way. The
+// truncation by `9>FILE` only made room for that value, and must not be committed in its place.
+func (b *Buffer) CancelTruncation() {
+	if b.IsOnlyTruncated() {
+		b.Abandon()
 	}
 }
 
@@ -256,12 +261,13 @@ func (b *Buffer) Close(owner uint64, isLastChance bool) (commits bool) {
 
 // FinishClose returns the result of a process's close(2).
 func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
-	if b.state != Failed || !b.hasWriter(owner) {
+	if b.IsPending() || !b.hasWriter(owner) {
 		return 0
 	}
 	errno := b.failure
 	b.removeWriter(owner)
-	b.Fail(errno)
+	b.state = Discarded
+	b.failure = syscall.EIO
 	return errno
 }
 
@@ -271,7 +277,10 @@ func (b *Buffer) Kill(owner uint64, isHolder bool) {
 	switch {
 	case isHolder || b.hasWriter(owner):
 		b.Abandon()
-		_ = b.FinishClose(owner) // nobody is there to get the error
+		b.removeWriter(owner)
+		if b.state == Failed {
+			b.state = Discarded
+		}
 		b.isMarkDue = true
 	case b.state == Truncated:
 		b.state = Unconfirmed

@@ -58,14 +58,14 @@ func TestTransitions(t *testing.T) {
 		{"truncate kill write", Discarded, true},
 		{"write commit kill", None, true},
 		{"write child-kill", Dirty, false},
-		{"write child-write child-kill", Failed, true},
+		{"write child-write child-kill", Discarded, true},
 		{"write child-write child-kill close write", Discarded, true},
 		{"overflow write", Failed, false},
 		{"write overflow commit", Failed, true},
 		{"overflow close resize-1", Discarded, false},
 		{"overflow close resize-0", Dirty, false},
 		{"overflow resize-0", Dirty, false},
-		{"truncate supersede", None, false},
+		{"truncate supersede", Discarded, false},
 		{"write supersede write", Discarded, false},
 	} {
 		var b Buffer

@@ -31,15 +31,17 @@ const (
 
 // openFile is an open file description.
 type openFile struct {
-	opener   int
-	canRead  bool
-	isAppend bool
-	lock     lockState
-	lender   *openFile // set for NAME@pw,held
-	offset   int
-	draft    *draft
-	hasGap   bool // a write was discarded or refused, and no new value has been started
-	lastRead readWindow
+	opener    int
+	canRead   bool
+	isAppend  bool
+	lock      lockState
+	lender    *openFile // set for NAME@pw,held
+	offset    int
+	draft     *draft
+	hasGap    bool // a write was discarded or refused, and no new value has been started
+	hasFailed bool // it has marked the value
+	usesEnd   bool // it has appended to, sought or moved the end of the file
+	lastRead  readWindow
 }
 
 // draft is a value that a writer is putting together.
@@ -126,6 +128,7 @@ func (m *model) truncate(d descriptor, size int) (isAccepted bool) {
 	if size == 0 && d.lock == exclusive {
 		d.hasGap = false
 	}
+	d.usesEnd = d.usesEnd || size > len(m.value)
 	next := m.edit(d)
 	if next == nil {
 		return false
@@ -140,7 +143,7 @@ func (m *model) set(f *openFile, text string) (isAccepted bool) {
 		return false
 	}
 	f.hasGap = false
-	f.draft = &draft{base: m.value, text: text}
+	f.draft = &draft{base: m.value, text: text, writers: []int{f.opener}}
 	return m.commit(f)
 }
 
@@ -156,12 +159,30 @@ func (m *model) discard(f *openFile) {
 	if f.draft != nil {
 		f.draft = nil
 		f.hasGap = true
+		f.hasFailed = true
 		m.isValid = false
 	}
 }
 
+// cancelTruncation keeps a lender's truncation from taking the place of its borrower's lost value.
+func (m *model) cancelTruncation(borrower *openFile) {
+	if d := borrower.lender.draft; borrower.hasFailed && d != nil && len(d.writers) == 0 {
+		m.discard(borrower.lender)
+	}
+}
+
+// mayCutCopies reports whether sendfile(2) without a lock may go by a writer's smaller size.
+func (m *model) mayCutCopies() bool {
+	return slices.ContainsFunc(m.descriptors, func(d descriptor) bool {
+		return d.usesEnd && len(m.contents(d.openFile)) < len(m.value)
+	})
+}
+
 // commit stores f's draft, if it has one. It returns false if the draft is lost instead.
 func (m *model) commit(f *openFile) bool {
+	if borrower := m.borrower(f); borrower != nil {
+		m.cancelTruncation(borrower)
+	}
 	switch {
 	case f.draft == nil:
 		return true
@@ -177,7 +198,7 @@ func (m *model) commit(f *openFile) bool {
 	f.draft = nil
 
 	if f.lender != nil && f.lender.draft != nil {
-		f.lender.hasGap = len(f.lender.draft.writers) > 0
+		f.lender.hasGap = true
 		f.lender.draft = nil
 	}
 	return true
@@ -187,6 +208,9 @@ func (m *model) commit(f *openFile) bool {
 func (m *model) setLock(f *openFile, next lockState) {
 	if next != exclusive {
 		m.discard(f)
+		if f.lender != nil && f.lock == exclusive {
+			m.cancelTruncation(f)
+		}
 		if borrower := m.borrower(f); borrower != nil {
 			m.setLock(borrower, lost)
 		}
@@ -258,6 +282,7 @@ func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
 		if d.lock == exclusive && (d.pid == d.opener || d.hasWritten()) {
 			m.discard(d.openFile)
+			d.hasFailed = true
 			m.isValid = false
 		}
 	}

@@ -158,7 +158,9 @@ func (w *world) compare() {
 		w.expect("value", value, quote(w.model.value))
 		w.expect("validity", strconv.FormatBool(w.isValid(o)), strconv.FormatBool(w.model.isValid))
 		w.expect("size for a reader", size, strconv.Itoa(len(w.model.value)))
-		w.expect("copy by sendfile", copied, value)
+		if !w.model.mayCutCopies() {
+			w.expect("copy by sendfile", copied, value)
+		}
 	}
 }
 

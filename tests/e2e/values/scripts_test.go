@@ -46,6 +46,17 @@ func TestWritesAreCommittedOrMarked(t *testing.T) {
 		{"unlock under a borrower",
 			`exec 9<f; flock 9; { echo new; flock -u 9; } >f@pw,held; cat f; valid f`,
 			"old=value valid=0"},
+		{"failed borrower under a truncation",
+			`(flock 9; head -c 300k /dev/zero >f@pw,held || true) 9>f; cat f; valid f`,
+			"old=value valid=0"},
+		{"refused value under a truncation",
+			`fails $BIN value 9 --set - 9>f < <(head -c 300k /dev/zero); cat f; valid f`,
+			"old=value valid=0"},
+		{"unlock after a killed child",
+			`{ echo a; sh -c 'echo b; kill $$' || true; flock -u 1; flock -n f true; } >f; cat f`,
+			"old=value"},
+		{"removal after a failure",
+			`for i in {1..20}; do head -c 300k /dev/zero >g || rm g; done; ls`, "f"},
 		{"appends in both views",
 			`for i in {1..100}; do echo posix >>$POSIX/f; done &
 			for i in {1..100}; do echo lock >>f; done; wait; grep -c lock f; grep -c posix f`,
@@ -61,6 +72,7 @@ func TestWritesAreCommittedOrMarked(t *testing.T) {
 func TestReadersSeeOneCommittedValue(t *testing.T) {
 	const statLoop = `python3 -c 'import os
 while not os.path.exists(os.environ["TMP"] + "/stop"): os.stat("f")' & `
+	readLoop := strings.Replace(statLoop, `os.stat("f")`, `open("f").read()`, 1)
 	runScripts(t, []script{
 		{"source and copy during a write",
 			`exec 3>&1; { printf x; sh -c 'cp f $TMP/copy; cat $TMP/copy >&3'; . ./f; } >f; echo $old`,
@@ -77,6 +89,18 @@ for flags in [0, os.O_APPEND] * 20:
         assert os.lseek(fd, 0, os.SEEK_END) == os.fstat(fd).st_size == size
         os.write(fd, b"x")
     os.close(fd)' 2>&1; touch $TMP/stop; wait; wc -c <f`, "50"},
+		{"seeks next to readers", readLoop + `python3 -c 'import os
+for _ in range(100):
+    with open("f", "wb", buffering=0) as file:
+        file.write(b"[]")
+        for size in range(2, 12):
+            assert file.seek(-1, os.SEEK_END) == size - 1
+            file.write(b"x]")' 2>&1; touch $TMP/stop; wait; cat f`, "[xxxxxxxxxx]"},
+		{"offset of an append next to a reader", `python3 -c 'with open("f"), open("f", "a+") as file:
+    file.truncate(0)
+    file.write("123")
+    file.flush()
+    print(file.tell())'`, "3"},
 		{"sendfile next to stat", statLoop + `exec 9>f; python3 -c 'import os
 target = os.open("/dev/null", os.O_WRONLY)
 for _ in range(300):

@@ -76,6 +76,7 @@ func (w *world) open(p *process, f *openFile, flags, suffix string) {
 	f.opener = p.PID()
 	f.canRead = !strings.Contains(flags, "wronly")
 	f.isAppend = strings.Contains(flags, "append")
+	f.usesEnd = f.isAppend
 	d := descriptor{f, p.PID(), w.newName()}
 	w.expect("open", w.callOn(d, "open", flags, w.file+suffix), "ok")
 	w.model.open(d, strings.Contains(flags, "trunc"))
@@ -108,6 +109,7 @@ func (w *world) writeThrough(d descriptor) {
 
 func (w *world) writeAtEnd() {
 	d := w.drawDescriptor(func(d descriptor) bool { return d.lock == exclusive })
+	d.usesEnd = true
 	d.offset = len(w.model.contents(d.openFile))
 	w.expect("end of the file", w.callOn(d, "seek", 0, "end"), strconv.Itoa(d.offset))
 	w.writeThrough(d)
@@ -170,7 +172,7 @@ func (w *world) fsync() {
 	d := w.drawDescriptor(isWriter)
 	result := w.callOn(d, "fsync")
 	if !d.hasGap {
-		w.expectSuccess("fsync", result, d.lock != lost && w.model.commit(d.openFile))
+		w.expectSuccess("fsync", result, d.lock != lost && w.model.commit(d.openFile) && !d.hasGap)
 	}
 }
 
