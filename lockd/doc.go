@@ -41,7 +41,8 @@
 //
 // Methods that take a [Call] may block, and call Call.Park once before they first do. Release,
 // Token, listings, [Host.View] and grants from the cache never block. Only a lock request can block
-// indefinitely. Other operations fail with [ErrNoQuorum] after Config.OpTimeout.
+// indefinitely. [Host.CommitWrites] waits while its lock lasts.
+// Other operations fail with [ErrNoQuorum] after Config.OpTimeout.
 //
 // # Commands
 //
