@@ -95,6 +95,9 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 		return locksDir{ino: d.ino, showsWaiters: d.showsWaiters, isDirLock: true}, true
 	}
 	child := v.Lookup(d.ino, name)
+	if child == nil && name == ShadowedDirName {
+		child = v.Lookup(d.ino, state.LockName)
+	}
 	if child == nil {
 		return nil, false
 	}
@@ -341,3 +344,7 @@ func fencedMode(l *lockd.LockInfo) queue.Mode {
 	}
 	return max(l.Mode, l.Wanted)
 }
+
+// ShadowedDirName is the name of a real directory named .lock in the lock view. The listings accept
+// it too, so that commands find the locks below a path in that view.
+const ShadowedDirName = state.LockName + "@dir"

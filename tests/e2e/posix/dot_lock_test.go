@@ -96,5 +96,8 @@ func TestLockViewRemovesDirectoryNamedDotLock(t *testing.T) {
 	d.ShellAs(t, "nobody").MustExit(1, `rm -rf $M/app`)
 	s.MustRun(`test -e $P/app/.lock/pid`)
 
+	s.MustRun(`f=$M/app/.lock@dir/pid; exec 9<>$f; $BIN why $f | grep 'is held EX'`)
+	s.MustRun(`$BIN revoke $f | grep 'took EX' && exec 9<&-`)
+
 	s.MustRun(`rm -r $M/app && test ! -e $P/app`)
 }
