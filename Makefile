@@ -131,9 +131,9 @@ kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kerne
 
 .PHONY: test-releases
 test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last; needs root
-	$(GO) test -tags oldreleases -count=1 -timeout 0 -run . ./tests/support/released
-	$(GO) test -tags oldreleases -count=1 -timeout 0 -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
-	$(GO) test -tags oldreleases -count=1 -timeout 0 -run . ./tests/e2e/upgrade
+	$(LONG_TEST) -tags oldreleases -run . ./tests/support/released
+	$(LONG_TEST) -tags oldreleases -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
+	$(LONG_TEST) -tags oldreleases -run . ./tests/e2e/upgrade
 
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed
