@@ -14,6 +14,7 @@
 // Mounts:
 //
 //	mounting and unmounting               mount.go, fs.go
+//	the interface to the connection       kernel.go
 //	state shared by a host's mounts       host_mounts.go
 //	rules that differ by mount view       mount_views.go
 //	read-only mounts, squashed users      restrictions.go
@@ -30,7 +31,7 @@
 //	ioctl(2)                              ioctl.go; ioctl_directory.go for directory descriptors
 //	lease queries by holders              ioctl_lease.go
 //	holds and keyed locks                 ioctl_terms.go
-//	notices to holders, poll(2)           notices.go, poll.go
+//	notices to holders, poll(2)           notices.go, poll.go, feeds.go
 //	failing the checks of a lost lock     lost_lock_checks.go
 //	name@token, name@sequencer            tokens_and_sequencers.go
 //	fenced locks                          fence.go
@@ -62,7 +63,7 @@
 //
 //	invalidating the kernel's caches      invalidation.go
 //	making replies wait for that          freshness.go
-//	emitting inotify events               inotify.go
+//	emitting inotify events               inotify.go, inotify_former_names.go
 //	skipping both for short-lived files   unannounced_keys.go
 //	the daemon's calls on its own mount   daemon_requests.go
 //

@@ -19,23 +19,60 @@
 //
 // # Where things are
 //
-//	requesting a lock                        lock_request.go
-//	waiting for a grant, and waking up       lock_wait.go, lock_wakeup.go
-//	releasing, losing and expiring a lock    lock_release.go, lock_ttl.go
-//	finding the requester's own locks        own_locks*.go
-//	persistent locks and adoption            persistent.go
-//	fencing and terminating holders          fence*.go, guard.go, holder_termination.go
-//	committing a value                       value_commit.go
-//	proposing a command                      command_execute.go, then command_proposer.go
-//	delivering a command's result            command_results.go
-//	applying a log entry or a snapshot       apply_entry.go, apply_snapshot.go
-//	opening, renewing and losing a session   session_*.go, ticker.go
-//	reporting locks and waits                reporter.go, report_*.go
-//	confirming and breaking deadlocks        deadlock.go, self_deadlock.go
-//	delivering notices                       notifier.go, then package notice
+// The host:
+//
+//	its type, start and components           host.go, host_core.go, host_parts.go
+//	settings, callers and errors             config.go, call.go, errors.go
+//	its mutex and its clock                  mutex.go, clock.go
+//	opening, renewing and losing a session   session*.go, ticker.go
 //	reloading the daemon                     handover.go, then handover_*.go
 //	shutting down                            host_shutdown.go
-//	wiring up the components of a Host       host_parts.go
+//
+// Locks:
+//
+//	the type, and its indexes                lock.go, lock_index.go, lock_wait_index.go
+//	requesting a lock                        lock_request.go
+//	waiting for a grant, and waking up       lock_wait.go, lock_wakeup.go, table_events.go
+//	keeping an interrupted request's place   lock_interrupt.go
+//	releasing, losing and expiring a lock    lock_release.go, lock_ttl.go
+//	revoking a lock                          revoke.go, revoke_keyed.go
+//	checking a sequencer                     lock_confirmation.go
+//	byte ranges                              range_locks.go
+//	persistent locks, holds and keyed locks  persistent*.go, holds.go, hold_options.go
+//	fencing and terminating holders          fence*.go, guard.go, holder_termination.go
+//	working through a crowd in batches       crowd.go, crowd_rate_limit.go, deferred_work.go
+//
+// Values and names:
+//
+//	committing and invalidating a value      value_commit.go, value_invalidation.go
+//	sparing values after a crash             crash_write_counts.go
+//	linearizable reads                       linearizable_reads.go
+//	removing and renaming                    remove_rename.go
+//	creating the file of a key               make_for_lock.go, key_reservations.go
+//	deleting it                              lazy_release.go, abandoned_keys.go
+//
+// The log:
+//
+//	proposing a command                      command_execute.go, then command_proposer.go
+//	limiting one user's commands             command_user_window.go
+//	delivering a command's result            command_results.go
+//	applying a log entry or a snapshot       apply_entry.go, apply_snapshot.go, apply_observers.go
+//
+// Processes and deadlocks:
+//
+//	inspecting processes                     processes.go, other_pid_namespace.go
+//	finding the requester's own locks        own_locks*.go
+//	letting a holder's request overtake      nested_requests.go
+//	reporting locks and waits                reporter.go, report_*.go
+//	confirming and breaking deadlocks        deadlock*.go, self_deadlock.go, waiting_threads.go
+//
+// What users see:
+//
+//	building notices                         lock_notices.go, change_notices.go
+//	delivering them                          notifier.go, remote_notices.go, then package notice
+//	listing locks and what blocks them       lister.go, list.go, list_*.go, state_locks.go
+//	the history of locks                     history.go
+//	status and metrics                       status.go, latency.go, user_usage.go
 //
 // # What blocks
 //

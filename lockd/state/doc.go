@@ -20,18 +20,20 @@
 //	log entries              entry.go (encoding), entry_steps.go, level.go,
 //	                         apply.go (which method carries out which command)
 //	results                  change.go, result_code.go
-//	data                     state.go, view.go, limits.go, usage.go
+//	data                     state.go, view.go, view_ancestry.go, keyed_tree.go
+//	limits                   limits.go, usage.go, reserve.go
 //	invariants               check*.go
 //	tree                     node.go, tree*.go, link.go, rename.go, removal_check.go,
 //	                         unlinked_file.go, slots.go, subtree_*.go
 //	values                   value_*.go, generation*.go
-//	attributes               attr.go, xattr*.go, fence.go, lock_delay.go
-//	hosts and sessions       host_list.go, session*.go, remote_notices.go
+//	attributes               attr.go, xattr*.go, fence.go, lock_delay.go, job_index.go
+//	hosts and sessions       host_list.go, transient_hosts.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
-//	persistent locks         persistent.go, orphan_lock.go, hold_options.go, hold_label.go, clock.go
+//	persistent locks         persistent.go, orphan_*.go, hold_options.go, hold_label.go, clock.go
 //	byte-range locks         ranges.go, range_*.go
-//	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go
-//	snapshots                snapshot*.go
+//	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go,
+//	                         process_name.go
+//	snapshots and restores   snapshot*.go, restore_tokens.go
 //
 // # Sessions and locks
 //
