@@ -33,7 +33,7 @@ type Group struct {
 func Groups() []Group {
 	return []Group{
 		{"Start", readPages("tutorial", "faq")},
-		{"Use", readPages("cron", "concepts", "running", "locks", "applications", "values", "views")},
+		{"Use", readPages("cron", "concepts", "guarantees", "running", "locks", "applications", "values", "views")},
 		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "backup", "troubleshooting")},
 		{"Look up", readPages("settings", "monitoring", "reference")},
 		{"Change the code", readPages("design", "tests", "speed")},
