@@ -281,7 +281,7 @@ func (b *Buffer) Kill(owner uint64, isHolder bool) {
 		if b.state == Failed {
 			b.state = Discarded
 		}
-		b.isMarkDue = true
+		b.isMarkDue = b.isMarkDue || isHolder
 	case b.state == Truncated:
 		b.state = Unconfirmed
 	}

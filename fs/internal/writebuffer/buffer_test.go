@@ -60,6 +60,7 @@ func TestTransitions(t *testing.T) {
 		{"write child-kill", Dirty, false},
 		{"write child-write child-kill", Discarded, true},
 		{"write child-write child-kill close write", Discarded, true},
+		{"overflow child-write child-kill", Discarded, false},
 		{"overflow write", Failed, false},
 		{"write overflow commit", Failed, true},
 		{"overflow close resize-1", Discarded, false},
