@@ -162,8 +162,8 @@ func (b *Buffer) edit(e Edit, change func() bool) syscall.Errno {
 		return b.Refuse(e.Writer, b.failure)
 	case None:
 		b.copyFrom(e.Current)
-	default:
-		b.noteLock(e.Current)
+	case Truncated, Unconfirmed: // the new value does not depend on the version at the open
+		b.setBase(e.Current)
 	}
 
 	if !change() {

@@ -35,7 +35,9 @@ func (d *draft) Memory() int { return cap(d.data) }
 // Command returns the command that commits the buffer as the value of the file ino. It returns nil
 // if that would undo a change that someone else has made since the buffer was started.
 func (d *draft) Command(ino uint64, current Version) *statepb.Commit {
-	d.noteLock(current)
+	if d.isBeforeLock {
+		d.setBase(current)
+	}
 	d.FollowGeneration(current)
 	commit := &statepb.Commit{Ino: ino, Mtime: d.mtime}
 	switch {
@@ -73,19 +75,12 @@ func (d *draft) setBase(v Version) {
 	d.baseGeneration = v.Generation
 	d.baseHash = hashValue(v.Value)
 	d.baseLength = len(v.Value)
+	d.isBeforeLock = false
 }
 
 func (d *draft) copyFrom(v Version) {
 	*d = draft{data: slices.Clone(v.Value), onlyAppends: true}
 	d.setBase(v)
-}
-
-// noteLock is called when the lock is known to be held.
-func (d *draft) noteLock(current Version) {
-	if d.isBeforeLock {
-		d.setBase(current)
-		d.isBeforeLock = false
-	}
 }
 
 // writeAt copies p to offset off, and fills any gap with zeros. It returns false if the write would

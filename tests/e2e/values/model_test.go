@@ -101,6 +101,9 @@ func (m *model) edit(d descriptor) *draft {
 	if d.draft == nil {
 		d.draft = &draft{base: m.value, text: m.value, onlyAppends: d.isAppend}
 	}
+	if len(d.draft.writers) == 0 {
+		d.draft.base = m.value
+	}
 	d.draft.writers = append(d.draft.writers, d.pid)
 	return d.draft
 }
