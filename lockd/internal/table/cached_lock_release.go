@@ -58,7 +58,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 	// A raise in flight may stop at an ancestor, which leaves this resource's old host lock in
 	// place. The resource is therefore not idle until the result arrives.
 	isBeingRaised := r.host.raiseMode != queue.None || r.host.pendingRaises > 0
-	if !r.q.Empty() || isBeingRaised || r.pins > 0 {
+	if !r.q.Empty() || isBeingRaised || r.pins > 0 || t.isAwaitedKey(r) {
 		t.removeIdle(r)
 		return
 	}
@@ -90,7 +90,7 @@ func (t *Table) cacheOrRelease(r *resource) {
 // the case if the lock bounces between hosts, if its only use committed a value, or if the file is
 // in an ephemeral directory.
 func (t *Table) isUncacheable(r *resource) bool {
-	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || (r.parent != nil && r.parent.ephemeral)
+	return r.recall.bounces >= maxBounces || r.usage.isWrittenOnce() || r.isInEphemeralDir()
 }
 
 // addIdle appends r to the idle list as the most recently used, unless it is already there.

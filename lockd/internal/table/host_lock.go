@@ -77,7 +77,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 	if t.session == 0 {
 		return
 	}
-	use, has := r.q.GroupMode(), r.host.effectiveMode()
+	use, has := t.modeInUse(r), r.host.effectiveMode()
 	t.noteUnusedMode(r)
 	if r.adoptions > 0 {
 		return // reconciled again when the result arrives; see Adopt
@@ -105,6 +105,7 @@ func (t *Table) reconcileHostLock(r *resource) {
 		}
 	}
 
+	t.keepAwaitedKey(r)
 	if mustCancel {
 		t.proposeCancel(r)
 	}
@@ -226,11 +227,41 @@ func (t *Table) requestNull(r *resource) {
 		return
 	}
 	if l, ok := r.q.FirstWaiterFor(queue.NL); ok { // only the ceiling blocks it
-		r.host.nullRequested = true
-		s := &statepb.Step{Ino: r.ino, Want: uint32(queue.NL), Flags: uint32(queue.Expedite)}
-		t.propose(pendingCommand{
-			command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: []*statepb.Step{s}}}},
-			steps:   []commandStep{{resource: r, lock: l, isNullRequest: true}},
-		})
+		t.proposeNull(r, l)
 	}
+}
+
+// isAwaitedKey reports whether r is an unused ephemeral file whose requests are all waiting at
+// directories above it.
+func (t *Table) isAwaitedKey(r *resource) bool {
+	return r.lockCount > 0 && r.isInEphemeralDir() && r.q.Empty() && t.firstWaitingFor[r.ino] != nil
+}
+
+func (r *resource) isInEphemeralDir() bool { return r.parent != nil && r.parent.ephemeral }
+
+// keepAwaitedKey requests NL on an awaited key. Without a host lock the file would be deleted, and
+// its requests would have to start over, in no particular order.
+func (t *Table) keepAwaitedKey(r *resource) {
+	isRequested := r.host.raiseMode != queue.None || r.host.pendingRaises > 0 || r.host.nullRequested
+	if t.isAwaitedKey(r) && !isRequested && r.host.effectiveMode() == queue.None && !t.isPinned(r) {
+		t.proposeNull(r, t.firstWaitingFor[r.ino])
+	}
+}
+
+// modeInUse returns the weakest mode to which r's host lock may be lowered.
+func (t *Table) modeInUse(r *resource) queue.Mode {
+	if t.isAwaitedKey(r) {
+		return queue.Meet(r.host.effectiveMode(), queue.NL)
+	}
+	return r.q.GroupMode()
+}
+
+// proposeNull requests r's host lock in NL for the request l, without disturbing any other raise.
+func (t *Table) proposeNull(r *resource, l *Lock) {
+	r.host.nullRequested = true
+	s := &statepb.Step{Ino: r.ino, Want: uint32(queue.NL), Flags: uint32(queue.Expedite)}
+	t.propose(pendingCommand{
+		command: &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: []*statepb.Step{s}}}},
+		steps:   []commandStep{{resource: r, lock: l, isNullRequest: true}},
+	})
 }

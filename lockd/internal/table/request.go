@@ -187,6 +187,9 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	t.assignPlace(l, r)
 	t.recheckOwnersWaits(l)
 	t.markDirty(r)
+	if t.isAwaitedKey(l.resource) {
+		t.markDirty(l.resource)
+	}
 
 	blocked := t.isBlockedHere(l, r)
 	if blocked && l.isTryLock() {

@@ -87,7 +87,7 @@ func (t *Table) lowerUnusedModes() {
 // modeToKeep returns the mode to which r's host lock can be lowered. It is the weakest mode that
 // covers both the local locks and the recently used modes that should stay cached.
 func (t *Table) modeToKeep(r *resource) queue.Mode {
-	keep, has := r.q.GroupMode(), r.host.effectiveMode()
+	keep, has := t.modeInUse(r), r.host.effectiveMode()
 	for mode := queue.EX; mode >= queue.NL && keep != has; mode-- {
 		m, joined := *r.usage.forMode(mode), queue.Join(keep, mode)
 		if has.Covers(mode) && m.age(t.now) < t.cacheTime(r, m, joined) {
