@@ -31,6 +31,7 @@ var corrections = []correction{
 	{"its time to live is over", "its TTL expired", "Many messages were reworded"},
 	{" was ended; see lockfs status", " was terminated; see lockfs status", "Many messages were reworded"},
 	{"knows nothing from before", "has no history before", "Many messages were reworded"},
+	{"token=… size=0\n", "token=… size=0 valid=1\n", "the field `valid` to a feed's `granted` line"},
 	{"$ exec 9<&-; wait\n", "$ exec 9<&-; wait $!\n", ""}, // a plain wait also waits for the daemon, in every version
 	// The surviving host logs its lost session after one TTL, during whichever step is running.
 	{"rm -r data1 data2\n```", "rm -r data1 data2\n… level=ERROR msg=\"session lost, and all its locks with it\" …\n```", ""},
