@@ -141,7 +141,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
-	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "create", "ephemeral="}, maps.Keys(suffixes))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)
