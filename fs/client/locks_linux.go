@@ -185,6 +185,8 @@ func (d *keyDirectory) awaitLock(ctx context.Context, name string, o LockOptions
 			case errors.Is(err, unix.ESTALE): // the previous holder's release deleted the file; retry
 			case errors.Is(err, unix.EIO) && mayHaveExpired && d.hasFreshLease():
 				return nil, errShortTTL
+			case errors.Is(err, unix.EAGAIN) && !d.hasLease(): // it has expired during the try-lock
+				return nil, explainErrno(unix.EIO, keyErrors)
 			default:
 				return nil, err
 			}

@@ -102,10 +102,11 @@ func TestPartition(t *testing.T) {
 	withTimeout.expect("ready", "LockTimeoutError")
 	holders.expect("ready", "held", "LostError")
 	leaders.expect("ready", "leader", "deposed")
+	// Holders are told shortly before the lease expires. Only a successor proves that it has.
+	successors.expect("ready", "held", "released")
 	shell.MustRun("touch $T/lost")
 	tryLocks.expect("ready", "DisconnectedError")
 	tryLocksOfExisting.expect("ready", "DisconnectedError")
-	successors.expect("ready", "held", "released")
 	lateWaiters.expect("ready", "LockTimeoutError")
 	startClients(t, isolated, "lock $M/new $L 0 / /").expect("DisconnectedError")
 
