@@ -97,7 +97,8 @@ var callWeights = []struct {
 	{"flock", 6}, {"ofd", 6}, {"same", 3}, {"utimes", 1}, {"fsync", 1}, {"noreplace", 2}, {"link", 5}, {"symlink", 2}, {"readlink", 1},
 }
 
-var names = []string{"a", "b", "c", "d", "d/a", "d/b", "d/e", "d/e/a", ".", "a/x", "a@ex", "d/b@nl,async"}
+// There is no d/f, because next to it the last name would be refused as a mistaken alias.
+var names = []string{"a", "b", "c", "d", "d/a", "d/b", "d/e", "d/e/a", ".", "a/x", "a@ex", "d/f@nl,async"}
 
 // drawCall returns a random call.
 func drawCall(rnd *rand.Rand) randomCall {
