@@ -293,10 +293,6 @@ func TestKilledFollower(t *testing.T) {
 	}
 	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	defer func() {
-		if t.Failed() {
-		}
-	}()
 
 	leader, write := crashLeader(t)
 	var f *follower

@@ -94,10 +94,6 @@ func TestKilledHostKeepsAcknowledgedFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
 	seed := effort.Seed(t)
 	rnd := rand.New(rand.NewPCG(seed, 0))
-	defer func() {
-		if t.Failed() {
-		}
-	}()
 
 	total := 0
 	for round := range rounds {
