@@ -18,6 +18,9 @@ type Turn struct {
 	index, session, id uint64
 }
 
+// FirstTurn comes before the turn of every request.
+var FirstTurn = Turn{}
+
 // LastTurn is the turn of a request that has not been reported yet.
 var LastTurn = Turn{isOrdinary: true, index: math.MaxUint64}
 

@@ -27,6 +27,10 @@ func (t *Table) ApplyChange(c state.Change) {
 	if c.Session != t.session {
 		if c.Kind == state.HostGranted {
 			t.applyGrantElsewhere(c.Ino, c.Mode)
+			if r := t.resources[c.Ino]; r != nil && t.shouldMoveUp(r) {
+				t.markDirty(r)
+				t.processChanges()
+			}
 		}
 		if c.Kind == state.WaitReported {
 			if r := t.resources[c.Ino]; r != nil {

@@ -113,6 +113,9 @@ func (t *Table) reconcileHostLock(r *resource) {
 		t.proposeLower(r, use)
 	}
 
+	if t.shouldMoveUp(r) {
+		t.moveUpInCluster(r, use)
+	}
 	t.requestNull(r)
 	t.revokeRemovable(r)
 	t.cacheOrRelease(r)

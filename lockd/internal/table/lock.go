@@ -61,6 +61,7 @@ type waitState struct {
 	inUseQuery      inUseQueryState // progress of a try-lock's AskInUse
 	isConversion    bool
 	mayOvertake     bool // see LetOvertake
+	hasMovedUp      bool // see moveUpInCluster
 	isTryLock       bool // refused if the lock is in use
 }
 

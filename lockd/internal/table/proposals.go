@@ -45,6 +45,11 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	var builder acquireBuilder
 	builder.addStep(r, l, use, need, head.Convert)
 	t.addNextSteps(l, r, &builder)
+	t.proposeAcquire(&builder, l)
+}
+
+// proposeAcquire proposes a finished Acquire command on behalf of the request l.
+func (t *Table) proposeAcquire(builder *acquireBuilder, l *Lock) {
 	pending := builder.command()
 	pending.command.GetAcquire().Pid = l.PID
 	t.propose(pending)

@@ -31,6 +31,7 @@ type recallState struct {
 type recallDetails struct {
 	requester        Requester          // origin of the waiting request
 	startedAt        int64              // when the cohort started
+	retreatRenewedAt int64              // see delayRetreat
 	cohortLeft       int32              // grants left to the cohort
 	isRetreatDelayed bool               // see delayRetreat
 	tryLocks         []tryLockRecall    // recalls that need a response

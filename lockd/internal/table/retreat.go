@@ -16,7 +16,7 @@ import (
 // counts as a conversion, which goes ahead of all new requests. Therefore Q retreats: it gives up
 // its intent and its place below db, and waits at db, as the first of the new requests. Q also
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
-// cohort has ended.
+// cohort has ended; see also delayRetreat.
 
 // wouldRetreat reports whether a waiting request would retreat to make way for a conversion on the
 // directory r. A request retreats by giving up its intents on r and below, and waiting in r's queue

@@ -467,6 +467,11 @@ func (w *world) runCommand(cmd string, args []string) {
 		n.host.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
 			Ino: n.Ino, At: n.WaitsAt(), Id: n.waitID, Kind: uint32(state.ReportWait), Mode: uint32(n.Wanted),
 		}}}}})
+	case "report-held": // LOCK
+		n := w.locks[args[0]]
+		n.host.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
+			Ino: n.Ino, Id: w.index, Kind: uint32(state.ReportHeld), Mode: uint32(n.Mode),
+		}}}}})
 	case "withdraw-wait": // LOCK
 		n := w.locks[args[0]]
 		gone := []*statepb.ReportKey{{Ino: n.Ino, Id: n.waitID}}

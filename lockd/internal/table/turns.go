@@ -32,7 +32,8 @@ const (
 	quickPasses = 2
 	maxPasses   = 22
 	// maxRetreatDelay is enough for a request to get a free lock; see delayRetreat.
-	maxRetreatDelay = 250 * time.Millisecond
+	maxRetreatDelay = 500 * time.Millisecond
+	retreatRenewal  = 100 * time.Millisecond // how often that delay may be renewed
 )
 
 // Reports connects the table's requests with their reports in the replicated state.
@@ -87,11 +88,19 @@ func (t *Table) turnsAt(l *Lock, r *resource, mode queue.Mode) (own, rival state
 		return state.LastTurn, state.LastTurn
 	}
 
-	report := v.Report(state.ReportKey{Ino: l.Ino, Session: t.session, ID: t.cfg.Reports.WaitID(l)})
-	if report != nil && report.TurnAt(r.ino).Before(own) {
-		own = report.TurnAt(r.ino)
+	if reported := t.reportedTurnAt(l, r); reported.Before(own) {
+		own = reported
 	}
 	return own, rival
+}
+
+// reportedTurnAt returns the turn of l's report at r, or state.LastTurn if l has no report.
+func (t *Table) reportedTurnAt(l *Lock, r *resource) state.Turn {
+	key := state.ReportKey{Ino: l.Ino, Session: t.session, ID: t.cfg.Reports.WaitID(l)}
+	if report := t.cfg.Reports.View().Report(key); report != nil {
+		return report.TurnAt(r.ino)
+	}
+	return state.LastTurn
 }
 
 func (t *Table) hasReportedWaits() bool {
@@ -223,23 +232,87 @@ func (t *Table) passTurn(r *resource) bool {
 	return true
 }
 
-// delayRetreat reports whether the requests below the directory r keep their intents until the next
-// Tick, because it is the turn of one of them. If that request retreated before its host lock
-// arrived, the other host would only pass the directory back.
-func (t *Table) delayRetreat(r *resource) bool {
-	details := r.recall.details
-	if t.now-details.startedAt >= int64(maxRetreatDelay) {
+// shouldMoveUp reports whether r's first waiter is the next request that needs the host lock to
+// move, although other hosts are ahead of this one in the state's queue.
+func (t *Table) shouldMoveUp(r *resource) bool {
+	if !r.host.isRaiseQueued() || r.host.raiseIsTryLock || r.host.raiseIsConversion || !t.hasReportedWaits() {
 		return false
 	}
-	details.isRetreatDelayed = slices.ContainsFunc(t.waitsWithIntentAt(r), func(l *Lock) bool {
-		at := l.waitResource()
-		if head, _ := at.q.Head(); head.Holder != l {
+	if t.isPaused || t.isPinned(r) || r.host.effectiveMode() > queue.NL {
+		return false
+	}
+	head, waiting := r.q.Head()
+	if !waiting || head.Holder != r.host.raiseWaiter || head.Holder.waiting.hasMovedUp {
+		return false
+	}
+	own := t.reportedTurnAt(head.Holder, r)
+	if own == state.LastTurn {
+		return false
+	}
+
+	v := t.cfg.Reports.View()
+	for needed, w := range v.FirstWaits(r.ino) {
+		isEarlier := w.Session != t.session && w.TurnAt(r.ino).Before(own)
+		if isEarlier && !v.HostLock(r.ino, w.Session).Covers(needed) {
 			return false
 		}
-		own, rival := t.turnsAt(l, at, l.modeAt(at))
-		return !rival.Before(own) && t.isBeforeRival(l, r)
-	})
+	}
+	return v.HasHostWaitingAhead(r.ino, t.session)
+}
+
+// moveUpInCluster moves this host to the head of the state's queue for r. Otherwise every host ahead
+// of it would get the host lock only to pass it on. A request does this only once, so that it cannot
+// starve those hosts if it is unable to take its turn.
+func (t *Table) moveUpInCluster(r *resource, use queue.Mode) {
+	l := r.host.raiseWaiter
+	l.waiting.hasMovedUp = true
+	t.proposeCancel(r) // a repeated request would keep its position
+
+	var builder acquireBuilder
+	builder.addStep(r, l, use, r.host.raiseMode, false)
+	builder.pbSteps[0].Flags |= uint32(queue.HeadQue)
+	t.proposeAcquire(&builder, l)
+}
+
+// delayRetreat reports whether the requests below the directory r keep their intents until the next
+// Tick, because one of them comes before the other host's request for r.
+//
+// The deadlock search assumes that they retreat. The delay therefore ends after maxRetreatDelay,
+// unless it is renewed because no holder is waiting, which rules out a deadlock.
+func (t *Table) delayRetreat(r *resource) bool {
+	if !t.hasReportedWaits() {
+		return false
+	}
+	waits := t.waitsWithIntentAt(r)
+	i := slices.IndexFunc(waits, func(l *Lock) bool { return t.isNextBelow(l, r) })
+	if i < 0 {
+		return false
+	}
+
+	details := r.recall.details
+	delay := time.Duration(t.now - max(details.startedAt, details.retreatRenewedAt))
+	// Until the other host has reported its request, that request could be a holder's.
+	mayRenew := delay >= retreatRenewal && t.isBeforeRival(waits[i], r)
+	if mayRenew && t.cfg.Reports.View().HasOnlyRunningHolders(r.ino, state.FirstTurn) {
+		details.retreatRenewedAt = t.now
+		delay = 0
+	}
+	details.isRetreatDelayed = delay < maxRetreatDelay
 	return details.isRetreatDelayed
+}
+
+// isNextBelow reports whether l, which waits below the directory r, is the next request to be served
+// there, and comes before the conflicting request for which r is recalled.
+func (t *Table) isNextBelow(l *Lock, r *resource) bool {
+	at := l.waitResource()
+	if head, _ := at.q.Head(); head.Holder != l || !r.recall.conflictsWith(l.modeAt(r)) {
+		return false
+	}
+	if own, rival := t.turnsAt(l, at, l.modeAt(at)); rival.Before(own) {
+		return false
+	}
+	_, rival := t.turnsAt(l, r, l.modeAt(r))
+	return t.reportedTurnAt(l, r).Before(rival)
 }
 
 // grantOutOfTurn grants a held-back request, and those behind it that can share the lock.

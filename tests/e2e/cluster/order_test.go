@@ -55,6 +55,24 @@ func TestFirstComeFirstServed(t *testing.T) {
 	}
 }
 
+func TestDirectoryRequestWaitsForEarlierWriter(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{})
+	reader, writer, backup := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t), c.Hosts[2].Shell(t)
+	reader.MustRun("mkdir $M/db && touch $M/db/f && exec 9<$M/db/f@pr")
+	writer.WaitUntil(`test -n "$(ls $M/.lockfs/held/db/f)"`)
+	writer.MustRun("echo new >$M/db/f & true")
+	backup.WaitUntil(`test -n "$(ls $M/.lockfs/waiting/db/f)"`)
+
+	if got := backup.MustRun("$BIN run -q -s -w 3 -E 42 $M/db true 2>/dev/null; echo $?"); got != "42\n" {
+		t.Errorf("exit code of a shared request for the directory = %q, want 42 for a timeout", got)
+	}
+	reader.MustRun("exec 9<&-")
+	if got := backup.MustRun("$BIN run -q -s $M/db cat $M/db/f"); got != "new\n" {
+		t.Errorf("value under the directory's lock = %q, want the earlier writer's", got)
+	}
+}
+
 func TestFlockDowngradeLetsNoWriterIn(t *testing.T) {
 	t.Parallel()
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
