@@ -121,6 +121,7 @@ func (n *Node) Start(host Host) error {
 	r, roster := n.replica, n.roster
 	n.startTime = time.Now()
 	n.host = host
+	n.arbiter.resumeQuarantine()
 
 	r.router = replication.NewEntryRouter(func(entry []byte) raft.ApplyFuture {
 		return r.raft.ApplyLog(raft.Log{Data: entry})

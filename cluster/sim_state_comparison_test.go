@@ -1,11 +1,15 @@
 package cluster
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -139,6 +143,103 @@ func TestReloadOfTheLeaderDoesNotEndAQuarantine(t *testing.T) {
 		}
 		if got := s.leader(); got != leader {
 			s.fail("the leader is %v, want %s", got, leader)
+		}
+	})
+}
+
+// quarantineFollower stops one follower and corrupts the memory of the other, which it returns.
+func (s *simulation) quarantineFollower(followers []*simHost) *simHost {
+	wrong := followers[0]
+	followers[1].kill()
+	s.corruptState(wrong)
+	s.pause(3 * s.options.ttl)
+	if !wrong.node().IsQuarantined() {
+		s.fail("%s is not in quarantine", wrong)
+	}
+	return wrong
+}
+
+func TestQuarantineOutlastsTheDaemon(t *testing.T) {
+	for name, replaceDaemon := range map[string]func(h *simHost){
+		"restart": func(h *simHost) { h.kill(); h.start() },
+		"reload":  func(h *simHost) { signal(h.daemon.takeOver) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateComparison(t, 0, func(s *simulation, leader *simHost, followers []*simHost) {
+				wrong := s.quarantineFollower(followers)
+				previous := wrong.node()
+				must(t, previous.Snapshot())
+				s.split([]*simHost{wrong}, s.otherVoters(wrong))
+				replaceDaemon(wrong)
+				s.within(commitLimit, "the next daemon", func() bool { return wrong.node() != nil && wrong.node() != previous })
+				if !wrong.node().IsQuarantined() {
+					s.fail("%s has forgotten its quarantine", wrong)
+				}
+
+				s.network.Heal()
+				s.within(commitLimit, "the election of "+wrong.name, func() bool {
+					leader.node().leadershipManager.transferLeadership()
+					return s.leader() == wrong
+				})
+				s.pause(3 * s.options.ttl)
+				if leader.daemon.wasQuarantined.Load() || leader.daemon.currentSession() == 0 || wrong.daemon.currentSession() != 0 {
+					s.fail("the hosts have swapped sides")
+				}
+				if got := s.leader(); got != leader {
+					s.fail("the leader is %v, want %s", got, leader)
+				}
+			})
+		})
+	}
+}
+
+func TestQuarantineEndsIfARestartRepairsTheState(t *testing.T) {
+	options := func(o *simOptions) {
+		o.goneAfter = time.Hour
+		o.limits = storage.Limits{} // by default, no snapshot is taken this early
+	}
+	simulateFault(t, 3, options, func(s *simulation, hosts []*simHost) {
+		_, followers := s.settle()
+		s.createLostFile(hosts)
+		s.writePause.Store(int64(500 * time.Millisecond))
+		repaired := s.quarantineFollower(followers)
+		repaired.kill()
+		repaired.start()
+		s.within(commitLimit, "a session", func() bool { return repaired.daemon.currentSession() != 0 })
+		if index := repaired.node().Identity().QuarantinedAt; index != 0 {
+			s.fail("the data directory still records a quarantine at entry %d", index)
+		}
+	})
+}
+
+func TestAgreementOnAnEarlierStateDoesNotEndAQuarantine(t *testing.T) {
+	simulateComparison(t, 0, func(s *simulation, leader *simHost, followers []*simHost) {
+		s.pause(s.options.ttl)
+		checkpoints := &leader.node().replica.checkpoints
+		index, _ := checkpoints.newest.get()
+		earlier := checkpoints.startDigest(index)
+
+		wrong := s.quarantineFollower(followers)
+		wrong.node().arbiter.pollVoters(context.Background(), earlier, digestVote{})
+		if !wrong.node().IsQuarantined() {
+			s.fail("the quarantine has ended")
+		}
+	})
+}
+
+func TestLeaderThatAbstainsCausesNoQuarantine(t *testing.T) {
+	simulateComparison(t, 0, func(s *simulation, leader *simHost, followers []*simHost) {
+		followers[1].kill()
+		s.pause(s.options.ttl)
+		node := followers[0].node()
+		index, _ := node.replica.checkpoints.newest.get()
+		s.history.hasLostEntries.Store(true) // the mismatch is not a false alarm
+		node.arbiter.noteComparison(raft.ServerID(leader.node().id()), index, true)
+		leader.node().replica.checkpoints.clear() // as after a restart
+
+		node.arbiter.pollVoters(context.Background(), node.replica.checkpoints.startDigest(index), digestVote{})
+		if followers[0].daemon.wasQuarantined.Load() {
+			s.fail("%s went into quarantine", followers[0])
 		}
 	})
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // A host whose digest differs from another host's polls the voters for theirs:
@@ -23,6 +24,7 @@ import (
 //     nothing, so its lease ends, but it keeps voting and polls again.
 //   - An election does not swap the sides. If the leader is itself in quarantine, so are the hosts
 //     that agree with it, and it hands the leadership back.
+//   - Neither does a restart, because the quarantine is recorded in the data directory.
 //
 // A healthy cluster cannot stop, because only two different digests of one checkpoint have any
 // effect. A host that is silent, lacks the checkpoint or runs an older version abstains. And a host
@@ -84,11 +86,11 @@ func (a *stateArbiter) settleDisputes() {
 		}
 		select {
 		case own := <-a.disputes:
-			a.pollVoters(ctx, own)
+			a.pollVoters(ctx, own, digestVote{})
 		case <-again:
 			index, _ := a.replica.checkpoints.newest.get()
 			if own := a.replica.checkpoints.startDigest(index); own != nil {
-				a.pollVoters(ctx, own)
+				a.pollVoters(ctx, own, digestVote{})
 			}
 		case <-a.polled:
 		case <-ctx.Done():
@@ -115,8 +117,9 @@ type digestVote struct {
 }
 
 // pollVoters asks all voters for their digests of one checkpoint, and acts on the result. It decides
-// nothing if ctx is done first.
-func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest) {
+// nothing if ctx is done first. If a comparison with the leader or a relay prompted the poll,
+// upstreamVote is that host's response, and otherwise it is zero.
+func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest, upstreamVote digestVote) {
 	select {
 	case a.pollTurn <- struct{}{}:
 		defer func() { <-a.pollTurn }()
@@ -124,6 +127,11 @@ func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest) {
 		return
 	}
 	if a.Err() != nil {
+		return
+	}
+	// A restarted host replays checkpoints from before the states differed. Agreement on one of
+	// those must not end its quarantine.
+	if own.index < a.Identity().QuarantinedAt {
 		return
 	}
 	defer signal(a.polled)
@@ -145,21 +153,28 @@ func (a *stateArbiter) pollVoters(ctx context.Context, own *checkpointDigest) {
 	for id, vote := range received {
 		a.noteComparison(id, own.index, vote.sum != own.sum)
 	}
-	agreesWithLeader := received[leader].sum == own.sum
+	leaderVote, hasLeaderVoted := received[leader]
+	if !hasLeaderVoted && upstreamVote.voter == leader {
+		leaderVote = upstreamVote
+	}
+	agreesWithLeader := leaderVote.sum == own.sum
 	switch {
 	case majority == own.sum:
 		a.endQuarantine()
 	case majority != "":
 		a.stopAsOutvoted(own.index)
 	case ctx.Err() != nil:
-	case received[leader].isQuarantined:
+	case leaderVote.sum == "":
+		// An earlier mismatch is not enough. The leader may be a host that has just restarted in
+		// quarantine, and if both sides were in quarantine, neither would ever leave it.
+	case leaderVote.isQuarantined:
 		if agreesWithLeader {
 			a.startQuarantine(own.index)
 			a.yieldLeadership(received)
 		}
 	case agreesWithLeader:
 		a.endQuarantine()
-	case a.differsFrom(leader):
+	default:
 		a.startQuarantine(own.index)
 	}
 }
@@ -226,9 +241,18 @@ func (a *stateArbiter) stopAsOutvoted(index uint64) {
 	a.replica.trans.Contradict(fmt.Errorf("a majority of the voters have another state at entry %d", index))
 }
 
+// resumeQuarantine continues the previous daemon's quarantine, if there was one. It must be called
+// before this host can be elected.
+func (a *stateArbiter) resumeQuarantine() {
+	if index := a.Identity().QuarantinedAt; index != 0 {
+		a.startQuarantine(index)
+	}
+}
+
 func (a *stateArbiter) startQuarantine(index uint64) {
 	if !a.isQuarantined.Load() {
 		a.setQuarantined(true)
+		a.saveQuarantine(index)
 		a.log.Error(ErrQuarantined.Error(), "entry", index)
 		a.replica.checkpoints.chosen.set(index) // this relay's followers may share its state
 	}
@@ -236,9 +260,18 @@ func (a *stateArbiter) startQuarantine(index uint64) {
 
 func (a *stateArbiter) endQuarantine() {
 	if a.isQuarantined.Load() {
+		a.saveQuarantine(0)
 		a.setQuarantined(false)
 		a.log.Info("this host grants locks again, because the leader or a majority of the voters share its state")
 		a.noteCaughtUp()
+	}
+}
+
+// saveQuarantine records the index at which the quarantine started, or 0 if it has ended. An error
+// does not stop the host, because the cluster may need its vote.
+func (a *stateArbiter) saveQuarantine(index uint64) {
+	if err := a.data.UpdateIdentity(func(id *storage.Identity) { id.QuarantinedAt = index }); err != nil {
+		a.log.Error("cannot record whether this host is in quarantine; do not restart it while it is", "err", err)
 	}
 }
 

@@ -134,11 +134,12 @@ func (c *stateComparer) compare(ctx context.Context, upstream *wire.Client, inde
 	}
 
 	c.comparisons.Add(1)
-	differs := string(answer.Sum) != own.sum
-	c.arbiter.noteComparison(raft.ServerID(upstream.Peer().Host), index, differs)
+	vote := digestVote{voter: raft.ServerID(upstream.Peer().Host), sum: string(answer.Sum), isQuarantined: answer.IsQuarantined}
+	differs := vote.sum != own.sum
+	c.arbiter.noteComparison(vote.voter, index, differs)
 	// A host that agrees with a quarantined relay differs from the leader too.
 	if differs || answer.IsQuarantined {
-		c.arbiter.pollVoters(ctx, own)
+		c.arbiter.pollVoters(ctx, own, vote)
 	}
 	return true
 }

@@ -33,6 +33,9 @@ type Identity struct {
 	// ReplacedBy is the ID of the restored cluster that has replaced this one. If it is set, this
 	// host is no longer a member, so the Left field is true too.
 	ReplacedBy string `json:"replaced-by,omitempty"`
+	// QuarantinedAt is the log index at which this host's state was found to differ from the
+	// leader's. It is 0 unless the host is in quarantine.
+	QuarantinedAt uint64 `json:"quarantined-at,omitempty"`
 
 	// Machine and Address are the machine's UUID and the host's address. They are recorded when the
 	// host is admitted to the cluster and at each reload, and are empty if unknown.
