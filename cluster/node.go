@@ -82,7 +82,7 @@ func newNode(c Config, was *storage.Contents) *Node {
 	n.arbiter = &stateArbiter{
 		localHost: h, replica: replica, roster: roster, leadershipManager: n.leadershipManager,
 		pollTurn: make(chan struct{}, 1), polled: make(chan struct{}, 1), disputes: make(chan *checkpointDigest, 1),
-		mismatches: map[raft.ServerID]time.Time{},
+		mismatches: map[raft.ServerID]time.Time{}, quarantineStarted: make(chan struct{}, 1),
 	}
 	n.comparer = &stateComparer{localHost: h, replica: replica, arbiter: n.arbiter}
 	n.uplink = &uplink{

@@ -63,6 +63,8 @@ type stateArbiter struct {
 	polled   chan struct{}          // a poll has ended
 	disputes chan *checkpointDigest // digests of this host that a follower disagrees with
 
+	quarantineStarted chan struct{} // capacity 1
+
 	isQuarantined atomic.Bool
 	pollPause     atomic.Int64 // in ns
 
@@ -73,6 +75,10 @@ type stateArbiter struct {
 // IsQuarantined reports whether this host has stopped proposing and renewing, because its state
 // differs from the leader's.
 func (n *Node) IsQuarantined() bool { return n.arbiter.isQuarantined.Load() }
+
+// QuarantineStarted returns a channel that receives a value once this host has gone into quarantine.
+// It supports only one receiver.
+func (n *Node) QuarantineStarted() <-chan struct{} { return n.arbiter.quarantineStarted }
 
 // settleDisputes is the goroutine that polls the voters when a follower disputes this leader's
 // state, and for as long as this host differs from the leader.
@@ -253,6 +259,7 @@ func (a *stateArbiter) startQuarantine(index uint64) {
 	if !a.isQuarantined.Load() {
 		a.setQuarantined(true)
 		a.saveQuarantine(index)
+		signal(a.quarantineStarted)
 		a.log.Error(ErrQuarantined.Error(), "entry", index)
 		a.replica.checkpoints.chosen.set(index) // this relay's followers may share its state
 	}

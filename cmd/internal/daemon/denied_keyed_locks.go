@@ -43,9 +43,23 @@ func (d *daemon) denyKeyedLocksOnFailure(drained <-chan struct{}) {
 
 // openSession waits until this host has joined its cluster and opened a session. It returns early
 // if the node fails.
-func (d *daemon) openSession(ctx context.Context) error {
-	if err := d.awaitOrRestart(ctx, d.awaitMembership); err != nil {
-		return err
+func (d *daemon) openSession(ctx context.Context, shared *fs.HostMounts) error {
+	var waitErr error
+	waitEnded := make(chan struct{})
+	go func() {
+		defer close(waitEnded)
+		waitErr = d.awaitOrRestart(ctx, d.awaitMembership)
+	}()
+	select {
+	case <-d.node.QuarantineStarted():
+	case <-waitEnded:
+	}
+	if d.node.IsQuarantined() && !d.mustDenyKeyedLocks() {
+		d.denyKeyedLocksInQuarantine(shared)
+	}
+	<-waitEnded
+	if waitErr != nil {
+		return waitErr
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
@@ -64,6 +78,30 @@ func (d *daemon) openSession(ctx context.Context) error {
 	return err
 }
 
+const cannotDenyMessage = "cannot stop the commands under lockfs run --max-outage; stop them by hand"
+
+// denyKeyedLocksInQuarantine mounts the file system just long enough for the holders of keyed locks
+// to learn of the quarantine. It must be called before the host starts, so that these mounts grant
+// nothing even if the quarantine ends meanwhile.
+func (d *daemon) denyKeyedLocksInQuarantine(shared *fs.HostMounts) {
+	var mounts []*fs.Mounted
+	for _, m := range d.o.Mounts {
+		mounted, err := fs.Mount(d.mountOptions(shared, m))
+		if err != nil {
+			d.log.Error(cannotDenyMessage, "err", err)
+			continue
+		}
+		mounts = append(mounts, mounted)
+	}
+
+	time.Sleep(lockd.KeyCheckTime)
+	for _, m := range mounts {
+		if err := m.Close(); err != nil {
+			d.log.Warn("cannot unmount", "mount", m.MountPoint(), "err", err)
+		}
+	}
+}
+
 // denyKeyedLocksAtStart tells the holders of keyed locks that their locks are gone. It is called
 // when the daemon cannot start because its cluster has lost log entries or was replaced.
 //
@@ -75,7 +113,7 @@ func (d *daemon) denyKeyedLocksAtStart(shared *fs.HostMounts) {
 	d.drain(closedChannel)
 	for _, m := range d.o.Mounts {
 		if err := d.mount(shared, m); err != nil {
-			d.log.Error("cannot stop the commands under lockfs run --max-outage; stop them by hand", "err", err)
+			d.log.Error(cannotDenyMessage, "err", err)
 		}
 	}
 }

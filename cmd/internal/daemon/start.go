@@ -72,7 +72,7 @@ func (d *daemon) start(ctx context.Context) (err error) {
 	d.listenSocket()
 	go d.acceptRequests()
 
-	if err := d.openSession(ctx); err != nil {
+	if err := d.openSession(ctx, shared); err != nil {
 		if d.mustDenyKeyedLocks() {
 			d.denyKeyedLocksAtStart(shared)
 		}

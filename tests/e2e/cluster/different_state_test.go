@@ -14,18 +14,27 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-// restartWithAnotherState flips a bit in a host's snapshot and corrects the checksums, as if the bit
-// had flipped in memory.
 func restartWithAnotherState(t *testing.T, d *harness.Daemon) {
+	stopWithSnapshot(t, d)
+	flipSnapshotBit(t, d)
+	d.Launch()
+}
+
+func stopWithSnapshot(t *testing.T, d *harness.Daemon) {
+	d.MustRunScript(t, "touch $M/job; while grep -qx snapshot=0 $M/.lockfs/status; do head -c 250000 /dev/zero >$M/filler; done")
+	d.Terminate()
+	d.WaitExit(limit)
+}
+
+// flipSnapshotBit flips a bit in a stopped host's snapshot and corrects the checksums, as if the bit
+// had flipped in memory. A second call undoes the first.
+func flipSnapshotBit(t *testing.T, d *harness.Daemon) {
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	d.MustRunScript(t, "touch $M/job; while grep -qx snapshot=0 $M/.lockfs/status; do head -c 250000 /dev/zero >$M/filler; done")
-	d.Terminate()
-	d.WaitExit(limit)
 
 	snapshots, err := filepath.Glob(d.Dir + "/data/snapshots/*")
 	must(err)
@@ -49,7 +58,6 @@ func restartWithAnotherState(t *testing.T, d *harness.Daemon) {
 		must(err)
 		must(os.WriteFile(dir+"/meta.json", text, 0o600))
 	}
-	d.Launch()
 }
 
 func TestHostWithAnotherStateExits(t *testing.T) {
@@ -61,6 +69,30 @@ func TestHostWithAnotherStateExits(t *testing.T) {
 		t.Errorf("the host exits with %d, want 74:\n%s", code, wrong.Log())
 	}
 	c.Hosts[0].MustRunScript(t, "$BIN run -w 60 $M/job true")
+}
+
+func TestHostThatStartsInQuarantineStopsCommandsThatSurviveOutages(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{TTL: ttl, Args: func(int, string) []string { return []string{"--drain", "1s"} }})
+	healthy, absent, wrong := c.Hosts[0], c.Hosts[1], c.Hosts[2]
+	job := wrong.Shell(t)
+	job.MustRun("$BIN run --max-outage 1h $M/long -c 'touch $T/started; sleep 1000' & until [ -e $T/started ]; do sleep 0.02; done")
+	stopWithSnapshot(t, wrong)
+	flipSnapshotBit(t, wrong)
+	// This write keeps the stopped host from being elected, because its log is shorter.
+	healthy.MustRunScript(t, "$BIN run -w 60 $M/later true")
+	absent.Kill()
+
+	wrong.Launch()
+	waitForLog(t, wrong, "its state differs from the leader's")
+	job.MustExit(74, "wait $!")
+
+	t.Log("the host mounts for good once its state agrees")
+	wrong.Terminate()
+	wrong.WaitExit(limit)
+	flipSnapshotBit(t, wrong)
+	wrong.Start()
+	wrong.MustRunScript(t, "$BIN run -w 60 $M/job true")
 }
 
 // TestTwoHostsRecoverFromAQuarantine follows the manual.
