@@ -228,9 +228,15 @@ func (cr *creator) checkNoCluster() error {
 	}
 
 	for _, m := range cr.roster.otherHosts() {
-		if m.Cluster != "" {
-			return errClusterExists(m)
+		if m.Cluster == "" {
+			continue
 		}
+		// That host may have found this one, which joins only through the hosts of its own --join.
+		if unasked != nil && len(cr.roster.gossip.JoinCandidates()) == 0 {
+			return fmt.Errorf("a cluster already exists: host %s at %s is a member, but this host cannot join it yet: %w",
+				printable(m.Name), printable(m.Address), unasked)
+		}
+		return errClusterExists(m)
 	}
 
 	if text := cr.roster.joinError(); text != "" {

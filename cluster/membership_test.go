@@ -136,6 +136,24 @@ func TestInitRefusesIfTheOtherHostsDoNotResolve(t *testing.T) {
 	}
 }
 
+func TestInitBlamesDNSIfOnlyTheClusterCanFindThisHost(t *testing.T) {
+	g := newGossipers(t)
+	a := g.host("a")
+	a.config.Join = []string{"malformed..name:7421"}
+	a.start()
+	b := g.host("b", a).start()
+	must(t, storage.RequestInit(b.config.Dir))
+
+	var err error
+	fixture.Eventually(t, "a hears of the cluster", func() bool {
+		err = storage.RequestInit(a.config.Dir)
+		return err != nil && strings.Contains(err.Error(), "a cluster already exists")
+	})
+	if !strings.Contains(err.Error(), "cannot be resolved") {
+		t.Errorf("RequestInit = %v, want an error that a name cannot be resolved", err)
+	}
+}
+
 func TestInitWithoutWaitingDaemon(t *testing.T) {
 	dir := t.TempDir()
 	if err := storage.RequestInit(dir); err == nil || !strings.Contains(err.Error(), "no daemon has used this directory") {

@@ -70,7 +70,7 @@ func (g *Gossip) Rejoin(ctx context.Context) error {
 var errRoundIncomplete = errors.New("not all hosts of --join have been asked yet")
 
 var errUnresolved = errors.New("a name in --join cannot be resolved (the daemon's log says which), and no other host of --join responds; " +
-	"try again when it resolves, or remove it from --join")
+	"try again when it resolves, or replace it with an IP address")
 
 // JoinCandidates returns the live hosts that could admit this host to a cluster. A host normally
 // qualifies only if it is in the same cluster as some host in Config.Join.
