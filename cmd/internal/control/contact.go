@@ -7,8 +7,8 @@ import (
 )
 
 // DescribeLostContact returns a message that says when the daemon lost contact with a majority of
-// its cluster, and which hosts are missing. It returns "" if the daemon has contact or cannot be
-// queried.
+// its cluster, and which hosts are missing, or that a quarantine has cut it off. It returns "" if
+// the daemon has contact or cannot be queried.
 func (m Mount) DescribeLostContact() string {
 	status, err := m.Status("status")
 	if err != nil {
@@ -19,6 +19,10 @@ func (m Mount) DescribeLostContact() string {
 
 // DescribeLostContact is like Mount.DescribeLostContact, for status fields that are already known.
 func DescribeLostContact(status Fields) string {
+	if status.Get("quarantined") != "" {
+		return "this host is in quarantine, because its state differs from the leader's"
+	}
+
 	since := ParseTime(status.Get("contact-lost"))
 	if since.IsZero() {
 		return ""

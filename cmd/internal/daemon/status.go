@@ -55,6 +55,7 @@ func (d *daemon) statusFields() []fs.StatusField {
 		{Key: "log-bytes", Value: strconv.FormatInt(s.LogBytes, 10)}, {Key: "disk-left", Value: strconv.FormatInt(s.Free, 10)},
 		{Key: "disk-full", Value: strings.Join(d.node.FullDisks(), ", ")},
 		{Key: "disk-error", Value: s.DiskError}, {Key: "differs-from", Value: strings.Join(s.DiffersFrom, ", ")},
+		{Key: "quarantined", Value: flagValue[d.node.IsQuarantined()]},
 		{Key: "drain", Value: d.o.Drain.String()},
 		{Key: "version", Value: Version}, {Key: "pid", Value: strconv.Itoa(os.Getpid())},
 		{Key: "format-level", Value: number(uint64(d.host.View().Level()))}, {Key: "format-waits-for", Value: d.formatWaitText()},

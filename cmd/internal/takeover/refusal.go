@@ -22,6 +22,9 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 		answer.Refused = "the instance " + r.Instance + " has handed over before, and the running daemon is a later one"
 		answer.Do = "pass a different --instance"
 		answer.Superseded = true
+	case a.Node.IsQuarantined():
+		answer.Refused = "this host is in quarantine, because its state differs from the leader's"
+		answer.Do = "see lockfs help backup"
 	case a.IsOutsideService(pid):
 		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"

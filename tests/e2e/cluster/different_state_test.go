@@ -20,8 +20,12 @@ func restartWithAnotherState(t *testing.T, d *harness.Daemon) {
 	d.Launch()
 }
 
-func stopWithSnapshot(t *testing.T, d *harness.Daemon) {
+func writeUntilSnapshot(t *testing.T, d *harness.Daemon) {
 	d.MustRunScript(t, "touch $M/job; while grep -qx snapshot=0 $M/.lockfs/status; do head -c 250000 /dev/zero >$M/filler; done")
+}
+
+func stopWithSnapshot(t *testing.T, d *harness.Daemon) {
+	writeUntilSnapshot(t, d)
 	d.Terminate()
 	d.WaitExit(limit)
 }
@@ -93,6 +97,32 @@ func TestHostThatStartsInQuarantineStopsCommandsThatSurviveOutages(t *testing.T)
 	flipSnapshotBit(t, wrong)
 	wrong.Start()
 	wrong.MustRunScript(t, "$BIN run -w 60 $M/job true")
+}
+
+func TestCommandsReportAQuarantine(t *testing.T) {
+	t.Parallel()
+	c := harness.StartCluster(t, harness.ClusterOptions{Network: true, TTL: ttl, Args: func(int, string) []string { return []string{"--insecure"} }})
+	quarantined, absent, wrong := c.Hosts[0], c.Hosts[1], c.Hosts[2]
+	writeUntilSnapshot(t, wrong)
+	quarantined.MustRunScript(t, "$BIN run -w 60 $M/job true")
+
+	// The host with the wrong state is elected, because the other one misses its last writes.
+	c.Network.CutLink(0)
+	wrong.MustRunScript(t, "$BIN run -w 60 $M/job true")
+	stopWithSnapshot(t, wrong)
+	flipSnapshotBit(t, wrong)
+	absent.Kill()
+	c.Network.RestoreLink(0)
+	wrong.Launch()
+	waitForLog(t, quarantined, "its state differs from the leader's")
+
+	for _, command := range []string{"$BIN run -w 1 $M/job true", "$BIN reload --data-dir $T/data"} {
+		// On a busy machine, lockfs run may give up on asking the daemon for the reason.
+		harness.WaitUntil(t, limit, "an error about the quarantine from "+command, func() (string, bool) {
+			r := quarantined.RunScript(t, command, limit)
+			return r.Out, r.Code != 0 && strings.Contains(r.Out, "in quarantine")
+		})
+	}
 }
 
 // TestTwoHostsRecoverFromAQuarantine follows the manual.
