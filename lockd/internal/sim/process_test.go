@@ -337,6 +337,7 @@ func (k *lock) commit() {
 	}
 
 	base := n.Generation
+	shownBase := h.view.Generation(n) // higher than base below a directory that has a subtree floor
 	baseValue := string(n.Value)
 	number, _ := strconv.Atoi(string(n.Value))
 	value := strconv.Itoa(number + 1)
@@ -370,7 +371,7 @@ func (k *lock) commit() {
 			k.commit() // a link or rename has overtaken the commit, which a mount then repeats
 			return
 		}
-		if (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != base+1) || string(n.Value) != value {
+		if (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != shownBase+1) || string(n.Value) != value {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})
