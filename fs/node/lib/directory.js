@@ -44,8 +44,7 @@ class Directory {
 	constructor(path, { keepValues, lazy }) {
 		this.path = resolve(path);
 		this.#keepValues = keepValues;
-		if (lazy) return;
-		this.#device = Promise.resolve(this.#prepareSync());
+		if (!lazy) this.#device = Promise.resolve(this.#prepareSync());
 		void startThreads(); // They cannot start once a deployment has deleted the working directory.
 	}
 

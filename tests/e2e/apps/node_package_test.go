@@ -142,7 +142,7 @@ func TestNodeOutlivesItsWorkingDirectory(t *testing.T) {
 	t.Parallel()
 	fixture.NeedPrograms(t, "node")
 	d := harness.Start(t, "lock")
-	for _, state := range []string{"warm", "cold"} {
+	for _, state := range []string{"warm", "unused", "cold"} {
 		d.MustRunScript(t, "mkdir $T/release && env -C $T/release node "+top+"/tests/e2e/apps/node/deleted-directory.mjs "+state)
 	}
 }

@@ -3,12 +3,19 @@ import assert from "node:assert/strict";
 import { rmdirSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
+import { pools } from "../../../../fs/node/lib/threads.js";
 import { Locks } from "../../../../fs/node/lockfs.js";
 
-const hasThreads = process.argv[2] === "warm";
+// The directory is deleted after the first lock ("warm"), before it ("unused"), or before the
+// package's threads can start ("cold").
+const state = process.argv[2];
+const hasThreads = state !== "cold";
+if (state === "cold") rmdirSync(process.cwd());
 const locks = new Locks(`${process.env.M}/orders`, { lazy: true });
-if (hasThreads) await locks.using("first", () => {});
-rmdirSync(process.cwd());
+if (state === "warm") await locks.using("first", () => {});
+const isStarting = (pool) => [...pool.threads].some((thread) => !thread.isReady);
+while (Object.values(pools).some(isStarting)) await sleep(10);
+if (hasThreads) rmdirSync(process.cwd());
 
 if (!hasThreads) {
 	await assert.rejects(locks.acquire("a"), /LockError.*working directory is gone/);
