@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os/exec"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
@@ -45,4 +46,13 @@ func TestPythonTimeoutExpiresWhileDaemonIsFrozen(t *testing.T) {
 	needPrograms(t, "python3")
 	d := harness.Start(t, "lock")
 	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_daemon $M/orders %d", d.PID()))
+}
+
+func TestPythonKeepsItsLockAfterASurvivedOutage(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	// The outage ends with a fifth of the TTL left, in which the host must renew its lease.
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, TTL: 30 * time.Second})
+	defer c.Hosts[0].Continue()
+	runPythonScenario(t, c.Hosts[1], "python3", fmt.Sprintf("survived_outage $M/orders %d", c.Hosts[0].PID()))
 }

@@ -142,5 +142,31 @@ def frozen_daemon(directory: str, pid: str) -> None:
         print("ok")
 
 
+def survived_outage(directory: str, voter_pid: str) -> None:
+    """A holder that last read its lease late in an outage, and then did not run, keeps its lock."""
+    import lockfs
+    from lockfs import _ioctl
+
+    locks = lockfs.Locks(directory)
+    with locks.lock("a") as lock:
+        file = lock._claim._files[f"{directory}/a"]
+        os.kill(int(voter_pid), signal.SIGSTOP)
+        try:
+            while not file._directory.lease.is_ending:
+                time.sleep(0.01)
+            file._mutex.acquire()  # This holds up the thread that reads the lease.
+        finally:
+            os.kill(int(voter_pid), signal.SIGCONT)
+
+        # After a pause, the deadline can be checked before the lease has been read again.
+        lease = file._directory.lease
+        while _ioctl.now() <= lease.asked_at + lease.left:
+            file._watcher._progress += 1  # A pause does not count as the daemon's silence.
+            time.sleep(0.01)
+        file.check_deadline(silence=0)
+        file._mutex.release()
+    print("ok")
+
+
 if __name__ == "__main__":
     kept_until_exit = globals()[sys.argv[1]](*sys.argv[2:])
