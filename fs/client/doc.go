@@ -46,6 +46,9 @@
 //	defer cancel()
 //	return work(ctx)
 //
+// After a revocation or a shutdown, the next holder waits for Unlock, for at most one session TTL.
+// It does not wait for a lock that was requested with a TTL or as a persistent one.
+//
 // A process that was paused learns of the loss too late. To be safe against that, send the fencing
 // token, [HeldLock.Token], with each write to another system, and have that system reject any token
 // lower than the highest it has seen.

@@ -101,7 +101,7 @@ func lockPath(ctx context.Context, path string, r ioc.Request) (*HeldLock, error
 		return nil, err
 	}
 
-	l := newHeldLock(fd, file, g)
+	l := newHeldLockWithGrace(fd, file, g, graceOf(r.Flags, r.TTL))
 	l.task = r.Task
 	l.isPersistent.Store(r.Flags&ioc.Persistent != 0)
 	l.isAdopted = r.Flags&ioc.Adopt != 0
@@ -142,8 +142,24 @@ func joinFlags(flags []ioc.Flags) (all ioc.Flags) {
 	return all
 }
 
+// graceOf returns the grace period to declare for a lock, or 0 for none. Any grace period makes the
+// next holder wait for Unlock after a revocation or a shutdown; a longer one would only delay a
+// fence. The expiry of a TTL must neither wait for the holder nor mark the value invalid, and a
+// persistent lock is meant to outlast a shutdown.
+func graceOf(flags ioc.Flags, ttl time.Duration) time.Duration {
+	if ttl > 0 || flags&persistenceFlags != 0 {
+		return 0
+	}
+	return time.Millisecond
+}
+
+// newHeldLock keeps any grace period that another user of the descriptor has declared.
 func newHeldLock(fd int, path string, g grant) *HeldLock {
-	reading, _ := lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
+	return newHeldLockWithGrace(fd, path, g, 0)
+}
+
+func newHeldLockWithGrace(fd int, path string, g grant, grace time.Duration) *HeldLock {
+	reading, _ := lease.Read(fd, grace) // if the daemon has exited, poll(2) reports that
 	return newHeldLockWithLease(fd, path, g, reading)
 }
 

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -261,7 +262,24 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	if o.TTL > 0 {
 		alias += fmt.Sprintf(",ttl=%dns", min(o.TTL, ioc.MaxTime))
 	}
-	return alias + ",create,nodlckwt", flags
+	alias += ",create,nodlckwt"
+	if grace := graceOf(flags, o.TTL); grace > 0 {
+		alias += graceOption + grace.String()
+	}
+	return alias, flags
+}
+
+// graceOption comes last in an alias, so that openAlias can leave it out for a 0.7 daemon.
+const graceOption = ",grace="
+
+func openAlias(alias string) (int, error) {
+	fd, err := lockfile.OpenExisting(alias, 0)
+	if !errors.Is(err, unix.EINVAL) {
+		return fd, err
+	}
+	dir, name := filepath.Split(alias)
+	withoutGrace, _, _ := strings.Cut(name, graceOption)
+	return lockfile.OpenExisting(dir+withoutGrace, 0)
 }
 
 // takeTurn waits until fewer than maxOpens calls are in progress.
@@ -289,7 +307,7 @@ func (d *keyDirectory) open(ctx context.Context, alias string, isTry bool) (int,
 		return -1, explainErrno(unix.EIO, keyErrors)
 	}
 	if d.isPrepared.Load() {
-		fd, err := lockfile.OpenExisting(alias, 0)
+		fd, err := openAlias(alias)
 		if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) {
 			return fd, explainErrno(err, keyErrors)
 		}
@@ -298,6 +316,6 @@ func (d *keyDirectory) open(ctx context.Context, alias string, isTry bool) (int,
 	if err := d.prepare(); err != nil {
 		return -1, d.explain(err)
 	}
-	fd, err := lockfile.OpenExisting(alias, 0)
+	fd, err := openAlias(alias)
 	return fd, explainErrno(err, keyErrors)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/fs/lease"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -52,6 +53,8 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 		return acquiredLock{}, o.slotError(dir, err)
 	}
 
+	// Whether the next holder waits for the command is up to its supervisor, if it gets one.
+	_, _ = lease.Read(l.FD(), ioc.NoGrace) // on error, a revocation takes one session TTL
 	if o.ttl > 0 {
 		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {

@@ -17,6 +17,11 @@ const { Deadline, now } = require("./waiting.js");
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
 
+// Any grace period makes the next holder wait for our close after a revocation or a shutdown. A
+// longer one would only delay a fence. A lock with a TTL gets none, because its expiry must neither
+// wait for the holder nor mark the value invalid.
+const holderGrace = 1; // ms
+
 // These apply only without a feed.
 const maxGrantPoll = 50; // ms; a waiter polls sooner at first
 const lossPoll = 100; // ms
@@ -182,7 +187,7 @@ class LockFile {
 		if (this.#feed.canReplace) alias += ",replace";
 		if (this.#feed.isOpen) {
 			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
-			if (isLeader) alias += `,grace=${leaderGrace}ms`;
+			if (ttl === Infinity) alias += `,grace=${isLeader ? leaderGrace : holderGrace}ms`;
 		}
 		return alias;
 	}

@@ -138,7 +138,13 @@ class MountedFile:
         self._is_polled_for_loss = False
 
         flags = os.O_RDONLY if options.shared else os.O_RDWR
-        self._fd = open_files.open(self, _alias(path, options), flags)
+        alias = _alias(path, options)
+        try:
+            self._fd = open_files.open(self, alias + _grace_option(options), flags)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            self._fd = open_files.open(self, alias, flags)  # lockfs 0.7 lacks that option.
 
     def read_grant(self) -> Grant | None:
         try:
@@ -281,6 +287,15 @@ def _alias(path: str, options: Options) -> str:
     if options.ttl is not None:
         alias += f",ttl={max(options.ttl, _MIN_DURATION):.3f}"
     return alias
+
+
+def _grace_option(options: Options) -> str:
+    """Make the next holder wait for our close after a revocation or a shutdown.
+
+    A longer period would only delay a fence. A lock with a TTL gets none, because its expiry must
+    neither wait for the holder nor mark the value invalid.
+    """
+    return ",grace=1ms" if options.ttl is None else ""
 
 
 def _make_directory(path: str) -> None:

@@ -58,7 +58,8 @@ type situation struct {
 	release *released.Version // the version that the holders' daemon starts with, if not this one
 	play    func(*stage)
 
-	// Each log must have these events in this order. The next holder writes "next".
+	// Each log must have these events in this order. The next holder writes "next". A comma
+	// separates sequences that can overlap.
 	holder, leader string
 }
 
@@ -94,14 +95,14 @@ var situations = map[string]situation{
 			s.hold("plain")
 			s.daemon.Terminate()
 		},
-		holder: "told ended:LostError", leader: "told stopped next",
+		holder: "told stopped next, told ended:LostError", leader: "told stopped next",
 	},
 	"revocation": {
 		play: func(s *stage) {
 			s.hold("plain")
 			s.forEach("$BIN revoke $file")
 		},
-		holder: "told ended:LostError", leader: "told stopped next",
+		holder: "told stopped next, told ended:LostError", leader: "told stopped next",
 	},
 	"upgrade": {
 		release: &released.Last,
@@ -121,6 +122,7 @@ var situations = map[string]situation{
 			s.queueNextHolders()
 			s.forEach("$BIN revoke $file")
 		},
+		// A 0.7 daemon cannot record in a request that the next holder must wait.
 		holder: "told ended:LostError", leader: "told stopped next",
 	},
 	"death after a fork": {
@@ -166,7 +168,9 @@ func TestGuarantees(t *testing.T) {
 				if e.isLeader {
 					want = situation.leader
 				}
-				s.checkEvents(e, strings.Fields(want))
+				for sequence := range strings.SplitSeq(want, ",") {
+					s.checkEvents(e, strings.Fields(sequence))
+				}
 			}
 		})
 	}
