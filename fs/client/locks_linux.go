@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -34,7 +35,9 @@ type keyDirectory struct {
 	opens   chan struct{} // semaphore for the opens in progress
 
 	isPrepared atomic.Bool
-	lastLease  atomic.Pointer[lease.Reading]
+
+	leaseMu   sync.Mutex // held during a query, so that the other new locks wait for its result
+	lastLease lease.Reading
 }
 
 // OpenLocks returns a Locks that keeps its lock files in dir, creating the directory if necessary.
@@ -236,13 +239,17 @@ func (d *keyDirectory) hasFreshLease() bool {
 func isFresh(r lease.Reading) bool { return r.Deadline-r.PolledAt > r.SessionTTL/2 }
 
 // readLease returns a recent reading of the lease, for the lock that fd has just been granted.
+// One commit grants many new keys at once, and they share one query.
 func (d *keyDirectory) readLease(fd int) lease.Reading {
-	if last := d.lastLease.Load(); last != nil && boottime.Now()-last.PolledAt < leaseReuseTime {
-		return *last
+	grantedAt := boottime.Now()
+	d.leaseMu.Lock()
+	defer d.leaseMu.Unlock()
+	if grantedAt-d.lastLease.PolledAt < leaseReuseTime {
+		return d.lastLease
 	}
 	reading, err := lease.Read(fd, 0) // if the daemon has exited, poll(2) reports that
 	if err == nil && isFresh(reading) {
-		d.lastLease.Store(&reading)
+		d.lastLease = reading
 	}
 	return reading
 }
