@@ -311,6 +311,9 @@ func TestLocksListing(t *testing.T) {
 		if info, ok := r.h.DescribeLock(b.l); !ok || info.Wanted != queue.CW {
 			t.Errorf("DescribeLock = %+v, %v; want a CW request", info, ok)
 		}
+		if info, _ := r.h.DescribeLock(b.l); info.Comm != "" {
+			t.Errorf("DescribeLock read the name %q from /proc, which is too slow for every lock", info.Comm)
+		}
 		if _, ok := r.h.DescribeLock(new(lockd.Lock)); ok {
 			t.Error("DescribeLock of an unused Lock returned ok")
 		}
