@@ -188,6 +188,9 @@ func TestDoReportsLoss(t *testing.T) {
 			return nil
 		})
 		must(t, err, client.ErrLost)
+		if !mustLockKey(t, locks, "ttl", client.LockOptions{}).Valid() {
+			t.Error("the expiry of a TTL marked the value invalid")
+		}
 	})
 }
 

@@ -157,6 +157,12 @@ function contract(it) {
 		assert.notEqual(await keeper.using("a", ({ valid }) => valid), false);
 	});
 
+	it("an expired TTL leaves the value valid", async ({ keeper, dir }) => {
+		const expiring = keeper.using("a", { ttl: dir ? 2000 : 50 }, ({ signal }) => aborted(signal));
+		await assert.rejects(expiring, LostError);
+		assert.notEqual(await keeper.using("a", ({ valid }) => valid), false); // 0.7 cannot tell
+	});
+
 	it("a TTL loses the lock", async ({ locks, dir }) => {
 		const lock = await locks.acquire("a", { ttl: dir ? 2000 : 50 }); // time to notice the grant
 		assert.ok((await locks.using("a", ({ token }) => token)) > lock.token);

@@ -304,6 +304,13 @@ class Contract:
                     self.assertEqual(lock.value, value if keeps else b"")
         self.assertRaises(lockfs.LockError, lock.set_value, b"after the release")
 
+    def test_expired_ttl_leaves_the_value_valid(self):
+        locks = self.make_locks(keep_values=True)
+        with self.assertRaises(lockfs.LostError), locks.lock("a", ttl=self.ttl) as lock:
+            lock.lost.wait()
+        with locks.lock("a") as lock:
+            self.assertTrue(lock.valid)
+
     def test_ttl_loses_the_lock(self):
         with self.assertRaises(lockfs.LostError), self.locks.lock("a", ttl=self.ttl) as lock:
             with self.locks.lock("a") as successor:
