@@ -84,19 +84,21 @@ class Watcher:
 
     def _check_leases(self) -> None:
         while True:
-            if self._new_lock.wait(TICK if self._held else None):
+            has_new_lock = self._new_lock.wait(TICK if self._held else None)
+            held_before_delay = self._held.copy()  # A later lock rings for a round of its own.
+            if has_new_lock:
                 sleep(_WATCH_DELAY)
             for file in self._held.copy():
                 self._new_round.ring()
                 file.check_lease()
                 self._progress += 1
-            self._poll_new_locks()
+            self._poll_new_locks(held_before_delay)
             self._progress += 1
 
-    def _poll_new_locks(self) -> None:
+    def _poll_new_locks(self, files: set[Watched]) -> None:
         """In a busy process, many new locks take several rounds, so that the lease stays fresh."""
         end = time.monotonic() + TICK
-        for file in self._held.copy():
+        for file in files:
             file.poll_for_loss()
             self._progress += 1
             if time.monotonic() > end:
