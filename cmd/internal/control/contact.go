@@ -7,7 +7,7 @@ import (
 )
 
 // DescribeLostContact returns a message that says when the daemon lost contact with a majority of
-// its cluster, and which hosts are missing, or that a quarantine has cut it off. It returns "" if
+// its cluster, and which hosts are missing, or that the daemon is in quarantine. It returns "" if
 // the daemon has contact or cannot be queried.
 func (m Mount) DescribeLostContact() string {
 	status, err := m.Status("status")
