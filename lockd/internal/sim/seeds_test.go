@@ -52,6 +52,13 @@ func TestSim(t *testing.T) {
 	}
 }
 
+// In this run, the earliest request returns from a retreat behind a later one that is held back.
+func TestEarliestRequestStopsRetreating(t *testing.T) {
+	s := newSim(913177)
+	s.cfg.makeOrderly()
+	runSim(t, s)
+}
+
 // runSeed makes a run with faults, and for about a quarter of the seeds an orderly run too.
 func runSeed(t *testing.T, seed uint64, verbose bool, total *counts) {
 	runs := []*sim{newSim(seed)}

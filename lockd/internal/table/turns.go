@@ -301,13 +301,16 @@ func (t *Table) delayRetreat(r *resource) bool {
 	return details.isRetreatDelayed
 }
 
-// isNextBelow reports whether l, which waits below the directory r, is the next request to be served
-// there, and comes before the conflicting request for which r is recalled.
+// isNextBelow reports whether l, which waits below the directory r, has no earlier rival there, and
+// comes before the conflicting request for which r is recalled.
+//
+// l need not be first in its local queue. After a retreat, it can be behind a later request that is
+// held back, and it must stay there until its report lets that request take its turn.
 func (t *Table) isNextBelow(l *Lock, r *resource) bool {
-	at := l.waitResource()
-	if head, _ := at.q.Head(); head.Holder != l || !r.recall.conflictsWith(l.modeAt(r)) {
+	if !r.recall.conflictsWith(l.modeAt(r)) {
 		return false
 	}
+	at := l.waitResource()
 	if own, rival := t.turnsAt(l, at, l.modeAt(at)); rival.Before(own) {
 		return false
 	}
