@@ -372,6 +372,8 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	if _, err := ioc.DecodeInfo(payload); err != nil {
 		return syscall.EINVAL
 	}
+	// Read the lock first, so that a new grant never comes with the previous holder's value.
+	l, hasLock := h.fs.host.DescribeLock(&h.lock)
 	n, generation := h.currentValue()
 	if n == nil {
 		return syscall.ESTALE
@@ -387,7 +389,7 @@ func (h *handle) ioctlInfo(_ *lockd.Call, payload, reply []byte) syscall.Errno {
 	}
 	h.noticesMu.Unlock()
 
-	if l, ok := h.fs.host.DescribeLock(&h.lock); ok {
+	if hasLock {
 		a.Mode = uint32(l.Mode)
 		a.Wanted = uint32(l.Wanted)
 		a.Token = l.Token
