@@ -242,15 +242,16 @@ func (s *sim) traceReports() {
 
 // traceLocks logs the host locks on the given resources, and all local locks and requests.
 func (s *sim) traceLocks(inos []uint64) {
+	running := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.table == nil })
 	for _, ino := range inos {
 		for x := range s.raft.view.HostLocks(ino) {
 			s.tracef("state: inode %d: %+v", ino, x)
 		}
-		for _, h := range s.hosts {
+		for _, h := range running {
 			s.tracef("%s: %+v", h.name, h.table.HostLockOf(ino))
 		}
 	}
-	for _, h := range s.hosts {
+	for _, h := range running {
 		for l := range h.table.AllLocks() {
 			s.tracef("%s: %v of inode %d has %v, waits for %v at %d", h.name, l.User, l.Ino, l.Mode, l.Wanted, l.WaitsAt())
 		}

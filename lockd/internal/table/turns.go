@@ -48,11 +48,12 @@ type Reports interface {
 
 // holdBack records how long a request has been held back for its rival.
 type holdBack struct {
-	rival     state.Turn
-	passes    int    // how often the host lock has been passed on for this rival
-	passedSeq uint64 // hostLock.grantSeq at the last pass
-	since     int64  // when the request was last held back or found to be safe from deadlock
-	isListed  bool   // the request is in Table.heldBack
+	rival      state.Turn
+	rivalSince int64  // when the request was first held back for this rival
+	passes     int    // how often the host lock has been passed on for this rival
+	passedSeq  uint64 // hostLock.grantSeq at the last pass
+	since      int64  // when the request was last held back or found to be safe from deadlock
+	isListed   bool   // the request is in Table.heldBack
 }
 
 // heldBackRequest is an element of Table.heldBack. It names the wait too, because the Lock may have
@@ -170,6 +171,7 @@ func (t *Table) holdBackForRival(l *Lock, r *resource) bool {
 	// limited number of requests come before l.
 	if h.rival.Before(rival) {
 		h.rival = rival
+		h.rivalSince = t.now
 		h.passes = 0
 		h.since = t.now
 	}
@@ -202,7 +204,7 @@ func (t *Table) extendCohort(r *resource) {
 // passTurn ends r's cohort if its first waiter is held back, so that the host lock moves on. It
 // returns true if r must be reconciled again.
 func (t *Table) passTurn(r *resource) bool {
-	if r.recall.mode == queue.None {
+	if r.recall.mode == queue.None && len(r.recall.tryLocks()) == 0 {
 		return false
 	}
 	head, waiting := r.q.Head()
@@ -214,12 +216,23 @@ func (t *Table) passTurn(r *resource) bool {
 		return true
 	}
 
+	// A try-lock must not ask for the host lock again. Its recall is answered without any delay, so
+	// two of them would pass the lock back and forth as fast as the log allows.
+	if head.Holder.isTryLock() && r.recall.hasConflictingRequest(head.Wanted) {
+		t.refuseRequest(head.Holder, Busy)
+		return true
+	}
+	if r.recall.mode == queue.None {
+		return false
+	}
+
 	h := head.Holder.waiting.holdBack
 	if h.passedSeq != r.host.grantSeq {
 		h.passedSeq = r.host.grantSeq
 		h.passes++
 	}
-	if h.passes > maxPasses {
+	// Other hosts' try-locks can use up the passes in much less time.
+	if h.passes > maxPasses && t.now-h.rivalSince >= int64(holdBackTimeout) {
 		t.grantOutOfTurn(head.Holder, r)
 		return true
 	}
