@@ -22,7 +22,7 @@ var synonyms = map[string]string{
 }
 
 // stopAdvice answers the words with which people try to stop a daemon. No command does that.
-const stopAdvice = "to stop the daemon, run systemctl stop lockfs, press Ctrl-C in its terminal, or run umount MOUNTPOINT"
+const stopAdvice = "to stop the daemon, run systemctl stop lockfs, press Ctrl-C in its terminal, or kill the pid that lockfs status shows"
 
 func meansStop(word string) bool {
 	return slices.Contains([]string{"stop", "shutdown", "umount", "unmount"}, strings.ToLower(word))
