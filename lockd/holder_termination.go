@@ -15,6 +15,14 @@ import (
 	"time"
 )
 
+// NoticeGrace is a special grace period. Its holder makes no promise to stop, and only wants to hear
+// of a revocation or a shutdown before the next holder starts. The packages use it for ordinary locks.
+const NoticeGrace = time.Microsecond
+
+// noticeTime is how long the next holder waits for a holder with NoticeGrace. A revocation waits for
+// that too, so it must fit into revokeTimeout.
+const noticeTime = revokeTimeout / 2
+
 // holderTermination tracks the termination of a holder that has lost or released its lock. The
 // holder or its children may still be working, so the lock is not granted to anyone else until the
 // termination is complete.
@@ -25,11 +33,18 @@ type holderTermination struct {
 	closed     chan struct{} // closed when the holder has closed or unlocked its descriptor
 	killReason chan string   // buffered; receives the reason from limitWait
 	freeLock   func()        // releases the lock; called under the mutex
+	finished   chan struct{} // closed by finishTermination
 }
 
 func (h *Host) newTermination(ino, id uint64, free func()) *holderTermination {
-	return &holderTermination{id: id, path: h.View().Path(ino), closed: make(chan struct{}), killReason: make(chan string, 1), freeLock: free}
+	return &holderTermination{
+		id: id, path: h.View().Path(ino), freeLock: free,
+		closed: make(chan struct{}), killReason: make(chan string, 1), finished: make(chan struct{}),
+	}
 }
+
+// isOnlyNotice reports whether the holder is neither killed nor expected to stop; see NoticeGrace.
+func (e *holderTermination) isOnlyNotice() bool { return e.id == 0 && e.grace == NoticeGrace }
 
 // limitWait limits the wait for a dead holder's surviving processes to one more session TTL. It is
 // called when the holder's lock is revoked during that wait.
@@ -74,7 +89,22 @@ func (l *Lock) isTerminatedOnLoss() bool {
 	if l.rare.fencedHolder != nil {
 		return true
 	}
-	return l.rare.grace > 0 && l.Mode() != 0
+	return l.hasPromisedToStop() && l.Mode() != 0
+}
+
+func (l *Lock) hasPromisedToStop() bool {
+	return l.rare != nil && l.rare.grace > 0 && l.rare.grace != NoticeGrace
+}
+
+// needsNoticeTime reports whether the next holder must wait for l's holder to hear of its loss.
+// A holder knows when its TTL expires, and watches the lease itself. A persistent lock that becomes
+// an orphan has no next holder.
+func (l *Lock) needsNoticeTime() bool {
+	if l.rare == nil || l.rare.grace != NoticeGrace {
+		return false
+	}
+	isExpired := l.rare.ttl != nil && l.rare.ttl.isExpired
+	return l.entry.IsHeld() && !isExpired && !l.entry.IsPersistent()
 }
 
 // isOrWillBeTerminated reports whether l's holder is being terminated, or would be if it lost the
@@ -122,6 +152,9 @@ func (h *Host) terminateLostHolder(e *holderTermination, why string) {
 // as soon as the descriptor is closed or the holder's grace period is over.
 func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	limit := h.SessionTTL()
+	if e.isOnlyNotice() {
+		limit = min(limit, noticeTime)
+	}
 	deadline, timeout := h.Now()+limit, time.NewTimer(limit)
 	defer timeout.Stop()
 
@@ -141,6 +174,9 @@ func (h *Host) killAndAwaitExit(e *holderTermination, why string) {
 	case <-dead:
 	case <-h.stopped:
 	case <-timeout.C:
+		if e.isOnlyNotice() {
+			return
+		}
 		h.log.Error("the previous holder of a lock has not exited within one session TTL; releasing the lock anyway",
 			"path", e.path, "why", why)
 	}
@@ -180,6 +216,7 @@ func (h *Host) finishTermination(e *holderTermination) {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	e.freeLock()
+	close(e.finished)
 }
 
 // revokeIfInGracePeriod treats the close of a fenced lock as a revocation if the lease is about to
@@ -190,8 +227,7 @@ func (h *Host) revokeIfInGracePeriod(l *Lock, ino uint64, rangeOwners []uint64) 
 	h.mu.AssertHeld()
 	const why = "the session was not renewed in time"
 	ttl := h.SessionTTL()
-	hasGrace := l.rare != nil && l.rare.grace != 0
-	if !hasGrace || !h.View().IsFenced(ino) {
+	if !l.hasPromisedToStop() || !h.View().IsFenced(ino) {
 		return
 	}
 	isLeaseLow := h.LeaseLeft() <= min(l.rare.grace, ttl/5)+ttl/20
@@ -226,7 +262,7 @@ func (h *Host) RevokeUnclosed(l *Lock, ino uint64, rangeOwners []uint64) {
 			h.holders.ranges[key].awaitsClose = false
 		}
 	}
-	if l.isTerminatedOnLoss() || l.Mode().Writes() {
+	if l.isTerminatedOnLoss() || l.needsNoticeTime() || l.Mode().Writes() {
 		h.revokeFromRunningHolder(l, why)
 	}
 	if l.termination() != nil {

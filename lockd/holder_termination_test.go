@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -246,5 +247,37 @@ func TestGuardLearnsOfClosesDuringTermination(t *testing.T) {
 		r.h.NoteClose(call(1), l, r.file, nil)
 		r.guardSaw("hold 1 /vms/a kill", "close 1 /vms/a kill", "kill 1 /vms/a kill", "close 1 /vms/a kill")
 		close(r.g.dead)
+	})
+}
+
+func TestNextHolderWaitsForANotice(t *testing.T) {
+	for name, want := range map[string]time.Duration{"revoke": time.Second, "drain": time.Second, "ttl": 0} {
+		t.Run(name, func(t *testing.T) {
+			fenceBubble(t, func(r *fenceRig) {
+				plain := r.make("/plain")
+				l := r.lock(plain, queue.EX, 1)
+				r.must(r.h.SetGrace(l, ioc.NoticeGrace))
+				next := r.lockOnce(r.other, plain).mustWait()
+				start := time.Now()
+				go losses[name](r, l)
+				time.Sleep(10 * time.Millisecond)
+				r.mustFail(l.Err(), lockd.ErrLost)
+				next.mustEnd(nil)
+				if waited := time.Since(start); waited.Round(time.Second) != want {
+					t.Errorf("the next holder got the lock after %v, want %v", waited, want)
+				}
+			})
+		})
+	}
+}
+
+func TestLockIsFreeAfterARevocationWithNotice(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		plain := r.make("/plain")
+		r.must(r.h.SetGrace(r.lock(plain, queue.EX, 1), ioc.NoticeGrace))
+		r.revokeFirst(plain)
+		if left := r.h.Locks(plain); len(left) != 0 {
+			t.Errorf("locks after the revocation = %+v, want none", left)
+		}
 	})
 }

@@ -46,7 +46,7 @@
 //	defer cancel()
 //	return work(ctx)
 //
-// After a revocation or a shutdown, the next holder waits for Unlock, for at most one session TTL.
+// After a revocation or a shutdown, the next holder waits for Unlock, for at most a second.
 // It does not wait for a lock that was requested with a TTL or as a persistent one.
 //
 // A process that was paused learns of the loss too late. To be safe against that, send the fencing

@@ -142,15 +142,13 @@ func joinFlags(flags []ioc.Flags) (all ioc.Flags) {
 	return all
 }
 
-// graceOf returns the grace period to declare for a lock, or 0 for none. Any grace period makes the
-// next holder wait for Unlock after a revocation or a shutdown; a longer one would only delay a
-// fence. The expiry of a TTL must neither wait for the holder nor mark the value invalid, and a
-// persistent lock is meant to outlast a shutdown.
+// graceOf returns the grace period to declare for a lock, or 0 for none. A lock with a TTL and a
+// persistent one get none, because a 0.8 daemon would delay their expiry or its own shutdown.
 func graceOf(flags ioc.Flags, ttl time.Duration) time.Duration {
 	if ttl > 0 || flags&persistenceFlags != 0 {
 		return 0
 	}
-	return time.Millisecond
+	return ioc.NoticeGrace
 }
 
 // newHeldLock keeps any grace period that another user of the descriptor has declared.

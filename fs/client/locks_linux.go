@@ -271,7 +271,7 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 	}
 	alias += ",create,nodlckwt"
 	if grace := graceOf(flags, o.TTL); grace > 0 {
-		alias += graceOption + grace.String()
+		alias += fmt.Sprintf("%s%dns", graceOption, grace)
 	}
 	return alias, flags
 }

@@ -154,12 +154,10 @@ func TestKeyCanBeInspectedWithoutItsLock(t *testing.T) {
 
 func TestKeyIsInvalidFromALossUntilItsValueIsSet(t *testing.T) {
 	onBackends(t, client.LocksOptions{KeepValues: true}, func(t *testing.T, locks *client.Locks, revoke func(string)) {
-		revoked := mustLockKey(t, locks, "k", client.LockOptions{})
-		if !revoked.Valid() {
+		if !mustLockKey(t, locks, "k", client.LockOptions{}).Valid() {
 			t.Error("a new key is invalid")
 		}
 		revoke("k")
-		must(t, revoked.Unlock(), client.ErrLost)
 		l := mustLockKey(t, locks, "k", client.LockOptions{})
 		if l.Valid() {
 			t.Error("the key is valid after a revocation")

@@ -5,6 +5,11 @@ import "time"
 // NoGrace is the value of Lease.Grace that withdraws an announced grace period.
 const NoGrace time.Duration = -1
 
+// NoticeGrace is the value of Lease.Grace for a holder that makes no promise to stop. After a
+// revocation or a shutdown, the next holder waits up to a second, so that this one can learn of its
+// loss first. Daemons before version 0.9 treat it like any other grace period.
+const NoticeGrace = time.Microsecond
+
 // Lease is the argument of CmdLease, which reports how much longer this host may use its locks. The
 // daemon replies immediately, even if it is partitioned from its cluster. Daemons before version
 // 0.4 return ENOTTY.

@@ -54,7 +54,7 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 	}
 
 	// Whether the next holder waits for the command is up to its supervisor, if it gets one.
-	_, _ = lease.Read(l.FD(), ioc.NoGrace) // on error, a revocation takes one session TTL
+	_, _ = lease.Read(l.FD(), ioc.NoGrace) // on error, a revocation only takes longer
 	if o.ttl > 0 {
 		r := ioc.Request{Mode: uint32(queue.EX), Flags: o.request.Bits() &^ (ioc.HeadQue | ioc.Adopt), TTL: o.ttl}
 		if _, err := WithSignalsBlocked(func() (ioc.Request, error) { return ioc.Convert(l.FD(), r) }); err != nil {

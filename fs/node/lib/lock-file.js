@@ -17,10 +17,9 @@ const { Deadline, now } = require("./waiting.js");
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
 
-// Any grace period makes the next holder wait for our close after a revocation or a shutdown. A
-// longer one would only delay a fence. A lock with a TTL gets none, because its expiry must neither
-// wait for the holder nor mark the value invalid.
-const holderGrace = 1; // ms
+// This special grace period gives us a second to hear of a revocation or a shutdown before the next
+// holder starts. A lock with a TTL gets none, because a 0.8 daemon would delay its expiry.
+const noticeGrace = "1000ns";
 
 // These apply only without a feed.
 const maxGrantPoll = 50; // ms; a waiter polls sooner at first
@@ -187,7 +186,8 @@ class LockFile {
 		if (this.#feed.canReplace) alias += ",replace";
 		if (this.#feed.isOpen) {
 			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
-			if (ttl === Infinity) alias += `,grace=${isLeader ? leaderGrace : holderGrace}ms`;
+			if (isLeader) alias += `,grace=${leaderGrace}ms`;
+			else if (ttl === Infinity) alias += `,grace=${noticeGrace}`;
 		}
 		return alias;
 	}

@@ -290,12 +290,11 @@ def _alias(path: str, options: Options) -> str:
 
 
 def _grace_option(options: Options) -> str:
-    """Make the next holder wait for our close after a revocation or a shutdown.
+    """Ask for a second to hear of a revocation or a shutdown before the next holder starts.
 
-    A longer period would only delay a fence. A lock with a TTL gets none, because its expiry must
-    neither wait for the holder nor mark the value invalid.
+    A lock with a TTL does not ask, because a 0.8 daemon would delay its expiry.
     """
-    return ",grace=1ms" if options.ttl is None else ""
+    return ",grace=1000ns" if options.ttl is None else ""
 
 
 def _make_directory(path: str) -> None:

@@ -95,14 +95,14 @@ var situations = map[string]situation{
 			s.hold("plain")
 			s.daemon.Terminate()
 		},
-		holder: "told stopped next, told ended:LostError", leader: "told stopped next",
+		holder: "told next, told ended:LostError", leader: "told stopped next",
 	},
 	"revocation": {
 		play: func(s *stage) {
 			s.hold("plain")
 			s.forEach("$BIN revoke $file")
 		},
-		holder: "told stopped next, told ended:LostError", leader: "told stopped next",
+		holder: "told next, told ended:LostError", leader: "told stopped next",
 	},
 	"upgrade": {
 		release: &released.Last,
