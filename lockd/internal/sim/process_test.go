@@ -371,7 +371,9 @@ func (k *lock) commit() {
 			k.commit() // a link or rename has overtaken the commit, which a mount then repeats
 			return
 		}
-		if (known && c.Code != state.OK) || n == nil || n.Generation <= base || (base != 0 && n.Generation != shownBase+1) || string(n.Value) != value {
+		// The view can include a later rename, which raises the generation further.
+		isWrongResult := known && (c.Code != state.OK || (base != 0 && c.Generation != shownBase+1))
+		if isWrongResult || n == nil || n.Generation <= base || string(n.Value) != value {
 			h.s.failf("%s: %v: commit on generation %d: %v, and now %+v", h.name, k, base, c.Code, n)
 		}
 	})
