@@ -52,11 +52,15 @@ func TestSim(t *testing.T) {
 	}
 }
 
-// In this run, the earliest request returns from a retreat behind a later one that is held back.
-func TestEarliestRequestStopsRetreating(t *testing.T) {
-	s := newSim(913177)
-	s.cfg.makeOrderly()
-	runSim(t, s)
+func TestRetreatsDoNotStallTheEarliestRequest(t *testing.T) {
+	for _, seed := range []uint64{
+		913177,  // it returns from a retreat behind a later request that is held back
+		9301821, // it has retreated, and later requests still have their intents
+	} {
+		s := newSim(seed)
+		s.cfg.makeOrderly()
+		runSim(t, s)
+	}
 }
 
 // runSeed makes a run with faults, and for about a quarter of the seeds an orderly run too.

@@ -31,9 +31,6 @@ const (
 	// so that the hosts do not flood the log, and a slow rival has about a second to catch up.
 	quickPasses = 2
 	maxPasses   = 22
-	// maxRetreatDelay is enough for a request to get a free lock; see delayRetreat.
-	maxRetreatDelay = 500 * time.Millisecond
-	retreatRenewal  = 100 * time.Millisecond // how often that delay may be renewed
 )
 
 // Reports connects the table's requests with their reports in the replicated state.
@@ -259,18 +256,23 @@ func (t *Table) shouldMoveUp(r *resource) bool {
 		return false
 	}
 	own := t.reportedTurnAt(head.Holder, r)
-	if own == state.LastTurn {
+	if own == state.LastTurn || t.isEarlierHostWaiting(r, own) {
 		return false
 	}
+	return t.cfg.Reports.View().HasHostWaitingAhead(r.ino, t.session)
+}
 
+// isEarlierHostWaiting reports whether another host has a request at r that comes before the given
+// turn, and lacks the host lock for it.
+func (t *Table) isEarlierHostWaiting(r *resource, own state.Turn) bool {
 	v := t.cfg.Reports.View()
 	for needed, w := range v.FirstWaits(r.ino) {
 		isEarlier := w.Session != t.session && w.TurnAt(r.ino).Before(own)
 		if isEarlier && !v.HostLock(r.ino, w.Session).Covers(needed) {
-			return false
+			return true
 		}
 	}
-	return v.HasHostWaitingAhead(r.ino, t.session)
+	return false
 }
 
 // moveUpInCluster moves this host to the head of the state's queue for r. Otherwise every host ahead
@@ -285,50 +287,6 @@ func (t *Table) moveUpInCluster(r *resource, use queue.Mode) {
 	builder.addStep(r, l, use, r.host.raiseMode, false)
 	builder.pbSteps[0].Flags |= uint32(queue.HeadQue)
 	t.proposeAcquire(&builder, l)
-}
-
-// delayRetreat reports whether the requests below the directory r keep their intents until the next
-// Tick, because one of them comes before the other host's request for r.
-//
-// The deadlock search assumes that they retreat. The delay therefore ends after maxRetreatDelay,
-// unless it is renewed because no holder is waiting, which rules out a deadlock.
-func (t *Table) delayRetreat(r *resource) bool {
-	if !t.hasReportedWaits() {
-		return false
-	}
-	waits := t.waitsWithIntentAt(r)
-	i := slices.IndexFunc(waits, func(l *Lock) bool { return t.isNextBelow(l, r) })
-	if i < 0 {
-		return false
-	}
-
-	details := r.recall.details
-	delay := time.Duration(t.now - max(details.startedAt, details.retreatRenewedAt))
-	// Until the other host has reported its request, that request could be a holder's.
-	mayRenew := delay >= retreatRenewal && t.isBeforeRival(waits[i], r)
-	if mayRenew && t.cfg.Reports.View().HasOnlyRunningHolders(r.ino, state.FirstTurn) {
-		details.retreatRenewedAt = t.now
-		delay = 0
-	}
-	details.isRetreatDelayed = delay < maxRetreatDelay
-	return details.isRetreatDelayed
-}
-
-// isNextBelow reports whether l, which waits below the directory r, has no earlier rival there, and
-// comes before the conflicting request for which r is recalled.
-//
-// l need not be first in its local queue. After a retreat, it can be behind a later request that is
-// held back, and it must stay there until its report lets that request take its turn.
-func (t *Table) isNextBelow(l *Lock, r *resource) bool {
-	if !r.recall.conflictsWith(l.modeAt(r)) {
-		return false
-	}
-	at := l.waitResource()
-	if own, rival := t.turnsAt(l, at, l.modeAt(at)); rival.Before(own) {
-		return false
-	}
-	_, rival := t.turnsAt(l, r, l.modeAt(r))
-	return t.reportedTurnAt(l, r).Before(rival)
 }
 
 // grantOutOfTurn grants a held-back request, and those behind it that can share the lock.
