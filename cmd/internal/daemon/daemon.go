@@ -79,9 +79,8 @@ type daemon struct {
 }
 
 // monitorSlack is how late the Go runtime's monitor thread (sysmon) may wake up. The slack makes
-// the thread wake less often, which saves CPU time. Without it, the benchmark in which a lock
-// bounces between two hosts (W8) loses 13% of its throughput and uses 33% more CPU time per
-// operation.
+// the thread wake less often, which saves CPU time. Without it, 64 clients that take new locks
+// (W6) lose 22% of their throughput on two cores, and the daemons use 37% more CPU time per lock.
 const monitorSlack = time.Millisecond
 
 // serve starts a daemon, runs it, and shuts it down. The daemon runs until it receives a signal,
@@ -97,7 +96,7 @@ func serve(o *settings.Options, launcher int, out, logTo io.Writer) error {
 		d.log.Warn("ignoring an environment variable that matches no flag of lockfs mount", "variable", name)
 	}
 
-	heap.Tune()
+	heap.LimitGrowth()
 	if err := sysmon.SlowDown(monitorSlack); err != nil {
 		d.log.Debug("cannot slow down the monitor thread of the Go runtime", "err", err)
 	}

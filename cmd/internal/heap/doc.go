@@ -1,11 +1,3 @@
-// Package heap tunes the Go garbage collector for the daemon. A small heap gets extra headroom, so
-// that it is rarely collected. A large heap gets less headroom than the default, and is moved into
-// huge pages.
+// Package heap keeps a large heap from doubling between garbage collections, as it would by default.
+// This is for memory, not for speed: the manual's figure for a daemon at its limits depends on it.
 package heap
-
-// Tune adjusts the collector now and after every collection, for the life of the process. Call it
-// only once.
-func Tune() {
-	tuneGCPercent()
-	keepHeapInHugePages()
-}

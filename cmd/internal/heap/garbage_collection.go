@@ -7,10 +7,8 @@ import (
 	"runtime/metrics"
 )
 
-// smallHeapHeadroom is how much a daemon with a small heap may allocate between garbage
-// collections. Go's default headroom equals the live heap, so a daemon with few locks would collect
-// many times a second.
-const smallHeapHeadroom = 32 << 20
+// maxSmallHeap is the size up to which a heap keeps the runtime's default.
+const maxSmallHeap = 32 << 20
 
 // defaultGCPercent is the Go runtime's default GOGC.
 const defaultGCPercent = 100
@@ -37,20 +35,22 @@ const (
 // gcPercent returns the percentage by which the heap may grow before the next collection. Its
 // arguments are the size of the live heap and the size of the part that contains pointers.
 //
-// A small heap may grow by about smallHeapHeadroom. To save memory, that allowance shrinks by a
-// quarter of the heap's size. A larger heap may grow by minGCPercent. A very large heap has its own
-// limits (see largeHeapHeadroom).
+// A heap above maxSmallHeap may grow by minGCPercent. A very large one has its own limits (see
+// largeHeapHeadroom).
 func gcPercent(live, withPointers uint64) int {
 	if live > largeHeapHeadroom*100/minGCPercent {
 		room := min(max(largeHeapHeadroom, min(withPointers, live)*minGCPercent/100), maxHeapHeadroom)
 		return max(leastGCPercent, int(room*100/live))
 	}
-	return max(minGCPercent, int(smallHeapHeadroom*100/max(live, smallHeapHeadroom/16))-25)
+	if live > maxSmallHeap {
+		return minGCPercent
+	}
+	return defaultGCPercent
 }
 
-// tuneGCPercent adjusts the GC percentage after each collection, unless GOGC is set in the
-// environment.
-func tuneGCPercent() {
+// LimitGrowth adjusts the GC percentage after each collection, unless GOGC is set in the
+// environment. Call it only once.
+func LimitGrowth() {
 	if os.Getenv("GOGC") != "" {
 		return
 	}

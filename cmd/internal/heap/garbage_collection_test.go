@@ -9,10 +9,10 @@ import (
 	"time"
 )
 
-// TestGCPercentFollowsHeapSize checks that a small heap may grow by about smallHeapHeadroom, and a
-// large one by a fraction of its size.
+// TestGCPercentFollowsHeapSize checks that a small heap may double, and a large one may grow
+// by a fraction of its size.
 func TestGCPercentFollowsHeapSize(t *testing.T) {
-	for live, want := range map[uint64]int{0: 1575, 4 << 20: 775, 16 << 20: 175, 32 << 20: 75, 48 << 20: 50, 512 << 20: 50, 1 << 30: 25, 4 << 30: 15} {
+	for live, want := range map[uint64]int{0: 100, 32 << 20: 100, 48 << 20: 50, 512 << 20: 50, 1 << 30: 25, 4 << 30: 15} {
 		if got := gcPercent(live, 0); got != want {
 			t.Errorf("%d bytes: %d%%, want %d%%", live, got, want)
 		}
@@ -25,7 +25,7 @@ func TestGCPercentFollowsHeapSize(t *testing.T) {
 	os.Unsetenv("GOGC")
 	before := debug.SetGCPercent(defaultGCPercent)
 	defer debug.SetGCPercent(before)
-	tuneGCPercent()
+	LimitGrowth()
 	set := func() int {
 		percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
 		metrics.Read(percent)
@@ -40,10 +40,10 @@ func TestGCPercentFollowsHeapSize(t *testing.T) {
 	}
 	runtime.KeepAlive(large)
 	large[0] = nil
-	for end := time.Now().Add(time.Minute); set() <= defaultGCPercent; time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(time.Minute); set() != defaultGCPercent; time.Sleep(time.Millisecond) {
 		runtime.GC()
 		if time.Now().After(end) {
-			t.Fatal("the GC percentage did not rise above the default after the heap shrank")
+			t.Fatal("the GC percentage did not return to the default after the heap shrank")
 		}
 	}
 }

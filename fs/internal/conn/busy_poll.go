@@ -12,7 +12,8 @@ import (
 //
 // A thread that takes and releases locks, or reads a value, sends its next request a few
 // microseconds after each reply. Sleeping and waking up takes longer than that, so the reader polls
-// first whenever a single thread is the only client.
+// first whenever a single thread is the only client. Without that, one client's cached locks (W1)
+// lose 22% of their throughput on two cores.
 //
 // Unsuccessful polls cause exponential backoff, as in KVM's halt polling. Polling therefore costs
 // almost nothing when requests are rare, or when the client needs this CPU to send its next
