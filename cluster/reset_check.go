@@ -15,18 +15,10 @@ import (
 // admit the new host nor remove the old one, so it stays down for good. This typically happens when
 // someone repeats the command with which a second host first joined.
 
-var errResetWithoutJoin = &kindError{ErrRefused, "this host's cluster has other hosts, and --reset without --join would create " +
-	"a second cluster that grants the same locks; to keep this host as it is, start it without --reset; to rejoin as a new host, " +
-	"remove it with lockfs leave, and add --join with another member's address; to abandon that cluster, move the data directory away"}
-
 // checkReset refuses to reset an intact voter that would rejoin its own cluster, unless that cluster
-// has removed it. It also refuses to let any member create a second cluster next to its own. The
-// data directory must be locked.
+// has removed it. The data directory must be locked.
 func (c Config) checkReset() error {
-	if !c.awaitsCluster() {
-		if storage.HasOtherHosts(c.Dir) {
-			return errResetWithoutJoin
-		}
+	if len(c.Join) == 0 {
 		return nil
 	}
 	was := readIntactMember(c.Dir)
@@ -34,8 +26,7 @@ func (c Config) checkReset() error {
 		return nil
 	}
 	isForOtherCluster := c.ClusterID != "" && c.ClusterID != was.Identity.Cluster
-	joinsStrangers := len(c.Join) > 0 && !mayNamePeer(c.Join, was.Peers)
-	if isForOtherCluster || joinsStrangers {
+	if isForOtherCluster || !mayNamePeer(c.Join, was.Peers) {
 		return nil
 	}
 
@@ -50,10 +41,10 @@ func (c Config) checkReset() error {
 		"or move its data directory away if you are abandoning that cluster"
 	switch {
 	case isStoppedVoter(port, hosts, was.Identity.Host):
-		return &kindError{ErrRefused, "this host is already a voter in the cluster that it would join, which may need " +
+		return &kindError{ErrRefused, "this host is already a voter in the cluster of --join, which may need " +
 			"the vote that --reset would discard" + advice}
 	case hosts == nil && !isReplaced:
-		return &kindError{ErrRefused, "this host is already in the cluster that it would join, which cannot be reached with these settings, " +
+		return &kindError{ErrRefused, "this host has already joined the cluster of --join, which cannot be reached with these settings, " +
 			"and may need the vote that --reset would discard" + advice}
 	}
 	return nil

@@ -42,31 +42,9 @@ func ReadStopped(dir string) (Identity, *state.View, error) {
 	return c.Identity, r.View, nil
 }
 
-// HasOtherHosts reports whether a data directory belongs to a member of a cluster that has other
-// hosts. It returns false if lockfs.db is unreadable. The caller must have locked the directory.
-func HasOtherHosts(dir string) bool {
-	stored := &Contents{values: map[string][]byte{}}
-	if stored.readStore(filepath.Join(dir, storeName)) != nil || stored.Identity.Stage() != Member {
-		return false
-	}
-
-	if c, err := Verify(dir); err == nil && !c.InMemory() {
-		if r, err := c.replayLog(filepath.Join(dir, logName)); err == nil {
-			for h := range r.View.Hosts() {
-				if h.ID != c.Identity.Host {
-					return true
-				}
-			}
-			return false
-		}
-	}
-	// This is only a fallback, because it stays true after the last of the other hosts has left.
-	return stored.Identity.Joined || len(stored.Peers) > 0
-}
-
 // RemovedText returns the message that tells the operator of a removed host how to rejoin.
 func (id *Identity) RemovedText() string {
-	const remedy = " run lockfs join --reset with an invitation, or start it with --reset and --join"
+	const remedy = " run lockfs join --reset with an invitation, or start it with --reset"
 	if id.ReplacedBy != "" {
 		return "this host's cluster was replaced by the restored cluster " + id.ReplacedBy + "; to join that one" + remedy
 	}

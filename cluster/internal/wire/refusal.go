@@ -93,8 +93,8 @@ func refusalTexts(c Code, pre preface, self Identity) (dialer, acceptor string) 
 	case NotMember:
 		return "this host is not a member of a cluster yet", "it is not a member of a cluster yet"
 	case Removed:
-		return "this host was removed from the cluster; to join again run lockfs join --reset with an invitation, or start it with --reset and --join",
-			"it was removed from the cluster; to let it join again run lockfs join --reset on it, or start it with --reset and --join"
+		return "this host was removed from the cluster; to join again run lockfs join --reset with an invitation, or start it with --reset",
+			"it was removed from the cluster; to let it join again run lockfs join --reset on it, or start it with --reset"
 	case NeedTLS:
 		return "it requires TLS and this host has none: start this host with --secret-file, or with --tls-ca, --tls-cert and --tls-key",
 			"it has no TLS and this host requires it: start it with --secret-file, or with --tls-ca, --tls-cert and --tls-key"
