@@ -239,7 +239,7 @@ func (d *keyDirectory) hasFreshLease() bool {
 func isFresh(r lease.Reading) bool { return r.Deadline-r.PolledAt > r.SessionTTL/2 }
 
 // readLease returns a recent reading of the lease, for the lock that fd has just been granted.
-// One commit grants many new keys at once, and they share one query.
+// One commit can grant many new keys, which then share one query.
 func (d *keyDirectory) readLease(fd int) lease.Reading {
 	grantedAt := boottime.Now()
 	d.leaseMu.Lock()

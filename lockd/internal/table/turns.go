@@ -213,7 +213,7 @@ func (t *Table) passTurn(r *resource) bool {
 		return true
 	}
 
-	// A try-lock must not ask for the host lock again. Its recall is answered without any delay, so
+	// Try-locks must not request the host lock again. Hosts respond to their recalls immediately, so
 	// two of them would pass the lock back and forth as fast as the log allows.
 	if head.Holder.isTryLock() && r.recall.hasConflictingRequest(head.Wanted) {
 		t.refuseRequest(head.Holder, Busy)
