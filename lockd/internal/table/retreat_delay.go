@@ -17,7 +17,8 @@ const (
 )
 
 // delayRetreat reports whether the requests below the directory r keep their intents until the next
-// Tick, because one of them comes before the other host's request for r.
+// Tick, because one of them comes before the other host's request for r. If it retreated before its
+// host lock arrived, the other host would only pass the directory back.
 //
 // The deadlock search assumes that they retreat. The delay therefore ends after maxRetreatDelay,
 // unless it is renewed because no holder is waiting, which rules out a deadlock.
