@@ -223,3 +223,19 @@ func TestLockIsFreeWhenRevokeReturns(t *testing.T) {
 		}
 	})
 }
+
+func TestLockOfAnExitedRequesterKeepsItsNameWhenReported(t *testing.T) {
+	bubble(t, func(r *rig) {
+		const opener, exitedRequester = 1, 2
+		ino := r.make("/a")
+		l := &lockd.Lock{Opener: opener}
+		r.must(r.h.Lock(call(exitedRequester), l, lockd.Request{Ino: ino, Mode: queue.EX}))
+		r.procs.set(func(p *processes) { p.gone[exitedRequester] = true })
+		for _, when := range []string{"before", "after"} {
+			if got := r.h.Locks(ino)[0].Tgid; got != opener {
+				t.Errorf("listed process %s the report = %d, want the opener, %d", when, got, opener)
+			}
+			time.Sleep(time.Second)
+		}
+	})
+}
