@@ -188,7 +188,7 @@ func (d *deadlockDetector) checkLocalPart(x *state.Suspicion, part localCyclePar
 		return true, outsideWaits{}
 	case isOld:
 		return d.isStuck(part.uid, process.Likely, part.ancestorDescriptors, x.Links)
-	case part.hasTimeLimit:
+	case len(part.timedLinks) > 0:
 		return false, outsideWaits{}
 	}
 	return d.isStuck(part.uid, process.Certain, part.descriptors, x.Links)
@@ -273,8 +273,10 @@ type localCyclePart struct {
 	// processes. Once a cycle is older than Config.DeadlockWait, the host assumes that the waiting
 	// processes are stuck, but it still checks whether their ancestors could release a lock.
 	ancestorDescriptors []process.Descriptor
+	// timedLinks are the indexes of the links that end by themselves, because they lead to a local
+	// wait that has a timeout, or to a local lock that has a TTL.
+	timedLinks          []int
 	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
-	hasTimeLimit        bool // a local wait has a timeout, or a local lock has a TTL
 	isSelfDeadlock      bool // see waiter.selfDeadlockSince
 	// isSearching is set while the host is still looking for a waiting process's own locks. Finding
 	// one may let that process jump the queue, which can resolve the suspected deadlock. The host
@@ -298,7 +300,11 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 			p.newestSince = max(p.newestSince, waits.since)
 			if waits.lock != nil && waits.lock.wait != nil {
 				w := waits.lock.wait
-				p.ignoresDeadlockWait, p.hasTimeLimit = p.ignoresDeadlockWait || w.ignoresDeadlockWait, p.hasTimeLimit || w.hasTimeout
+				p.ignoresDeadlockWait = p.ignoresDeadlockWait || w.ignoresDeadlockWait
+				if w.hasTimeout {
+					previous := (i + len(x.Links) - 1) % len(x.Links)
+					p.timedLinks = append(p.timedLinks, previous)
+				}
 				p.isSearching, p.isSelfDeadlock = p.isSearching || w.stopSearch != nil, w.selfDeadlockSince != 0 && len(x.Links) == 1
 			} else if waits.wait != nil {
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
@@ -318,7 +324,10 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 			if !held.convertsAsync() {
 				p.descriptors, p.links = append(p.descriptors, descriptorOf(&held.entry)), append(p.links, i)
 			}
-			p.reports, p.hasTimeLimit = append(p.reports, r), p.hasTimeLimit || held.ttl() != nil
+			p.reports = append(p.reports, r)
+			if held.ttl() != nil {
+				p.timedLinks = append(p.timedLinks, i)
+			}
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
 				p.ancestorDescriptors = append(p.ancestorDescriptors, descriptorOf(&held.entry))
 			}

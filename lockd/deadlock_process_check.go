@@ -65,6 +65,9 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 // returns a bit mask of their indexes in x.Links. This lets the state keep looking for a deadlock
 // among the remaining locks.
 //
+// A link that ends by itself counts too, even if it is only a place in a queue. If a denial names no
+// link, the state distrusts all that involve this host, and a real deadlock may share some of them.
+//
 // Heirs are checked only if none of the processes that opened the descriptors can release a lock.
 func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyclePart) (free uint64) {
 	for _, rule := range []process.StuckRule{process.OpenerOnly, process.Certain} {
@@ -76,6 +79,9 @@ func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyc
 		if free != 0 {
 			break
 		}
+	}
+	for _, link := range part.timedLinks {
+		free |= 1 << link
 	}
 	return free
 }

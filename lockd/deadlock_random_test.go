@@ -269,7 +269,7 @@ func (c *crowd) look() {
 			continue
 		}
 		since, ok := c.stuck[p.waits.n]
-		if !ok {
+		if !ok || c.mayHideDeadlocks() {
 			since = time.Now()
 		}
 		stuck[p.waits.n] = since
@@ -284,6 +284,25 @@ func (c *crowd) look() {
 			c.judge(x)
 		}
 	}
+}
+
+// mayHideDeadlocks reports whether the cluster is below format level 4, and suspects a cycle in
+// which a wait has a timeout. A host's denial cannot name that wait at those levels, so the search
+// avoids all of the host's locks in the cycle, until the wait has ended.
+func (c *crowd) mayHideDeadlocks() bool {
+	v := c.hosts[0].View()
+	if v.BoundsEntryWork() {
+		return false
+	}
+	for _, x := range v.Suspicions() {
+		for _, link := range x.Links {
+			p := c.people[v.Report(link.Wait).Tgid-1]
+			if p.waits != nil && p.waits.isBounded {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // above reports whether p's request for a file is still queued at the file's directory, waiting for
@@ -414,6 +433,16 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 		}
 	})
 	return found
+}
+
+// TestRandomDeadlocksThatWereMissed repeats the runs that have found a bug.
+func TestRandomDeadlocksThatWereMissed(t *testing.T) {
+	for name, seed := range map[string]uint64{
+		"next to a cycle through a wait with a timeout": 1233406078,
+		"the same, at format level 1":                   1233406296,
+	} {
+		t.Run(name, func(t *testing.T) { randomRun(t, seed, false) })
+	}
 }
 
 // TestRandomDeadlocks runs random workloads, and checks that the cluster finds every deadlock and
