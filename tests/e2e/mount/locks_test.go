@@ -61,6 +61,21 @@ func TestLockOfKilledHolderIsGranted(t *testing.T) {
 	}
 }
 
+func TestLockLastsUntilTheLastProcessWithItsDescriptorExits(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	opener, other := d.Shell(t), d.Shell(t)
+	// The subshell opens the file and exits. Its background job lives until the pipe is written to.
+	opener.MustRun("mkfifo $T/end; (exec 9<>$M/a; cat $T/end >/dev/null 2>&1 &)")
+	other.MustExit(1, "flock -n $M/a true")
+	waiter := other.Start("flock $M/a true")
+	waiter.MustWait(probeTime)
+	opener.MustRun("echo >$T/end")
+	if r := waiter.WaitSoon(); r.Code != 0 {
+		t.Errorf("flock after the last process has exited: exit code %d: %s", r.Code, r.Out)
+	}
+}
+
 // TestKilledWriterCommitsNothing kills a process that has uncommitted writes under EX. The file
 // keeps its old value, which is marked invalid until the next commit.
 func TestKilledWriterCommitsNothing(t *testing.T) {
