@@ -1,6 +1,7 @@
 package virtualfile
 
 import (
+	"slices"
 	"sync/atomic"
 	"syscall"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
@@ -19,7 +21,8 @@ type NoticeSource struct {
 }
 
 // NoticeStream is an open name@events or .lockfs/events. It delivers the notices generated since it
-// was opened, one per line. Reads consume the data and ignore the file offset.
+// was opened, one per line. Reads consume the data. The file offset matters only if the reader seeks
+// back into what it has just read.
 type NoticeStream struct {
 	source       *NoticeSource
 	ino          uint64          // the watched resource; 0 for the whole tree
@@ -28,14 +31,22 @@ type NoticeStream struct {
 	isBlocking   bool // opened without O_NONBLOCK
 	waiters      conn.PollWaiters
 	hasEnded     atomic.Bool // the resource has been removed
+	hasRest      atomic.Bool // rest is not empty; Poll cannot wait for a turn to find that out
 
-	turn await.Turnstile // serializes reads; guards rest
-	rest []byte          // the unread remainder of the last line
+	turn       await.Turnstile // serializes reads; guards the fields below
+	rest       []byte          // text that has left the subscription, but has not been read
+	lastRead   []byte          // what the last read returned
+	lastOffset uint64          // the file offset of that read
+	charge     memory.Charge   // for rest and lastRead
 }
 
+// unchargedText is how much text a stream can keep even if its user is at the memory limit. bash's
+// read asks for 4 KiB at a time, and head(1) for 8 KiB.
+const unchargedText = 8 << 10
+
 // streamBytes is the client memory charged to a user for opening a NoticeStream. It covers the ring
-// buffer and a guaranteed minimum of buffered notices (see notice.UnchargedNotices).
-const streamBytes = notice.UnchargedNotices + 16<<10
+// buffer, and a guaranteed minimum of text and of buffered notices (see notice.UnchargedNotices).
+const streamBytes = 8<<10 + unchargedText + notice.UnchargedNotices
 
 var _ File = (*NoticeStream)(nil)
 
@@ -43,6 +54,7 @@ var _ File = (*NoticeStream)(nil)
 // stream includes only resources that the caller could stat(2).
 func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *NoticeStream {
 	s := &NoticeStream{source: n, ino: ino, reader: n.Permissions.VisibilityOf(c).User, isBlocking: flags&syscall.O_NONBLOCK == 0}
+	s.charge = memory.Charge{UID: s.reader.UID, Kind: memory.Notices}
 	s.subscription = n.Host.Subscribe(s.filter())
 	n.Host.AwaitWatches(c)
 	s.checkForEnd()
@@ -66,14 +78,16 @@ func (s *NoticeStream) filter() notice.Filter {
 // Read returns as many whole lines as fit in buf. If there are none, it waits for one, or fails
 // with EAGAIN if the stream is non-blocking. After the last line about a removed resource, it fails
 // with ESTALE.
-func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
+func (s *NoticeStream) Read(c *lockd.Call, off uint64, buf []byte) (int, syscall.Errno) {
 	if errno := s.turn.Enter(c, !s.isBlocking); errno != 0 {
 		return 0, errno
 	}
 	defer s.turn.Leave()
 
+	s.unreadFrom(off)
 	for {
 		if n := s.readLines(buf); n > 0 {
+			s.noteRead(off, buf[:n])
 			return n, 0
 		}
 		if s.hasEnded.Load() {
@@ -93,6 +107,32 @@ func (s *NoticeStream) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.E
 		}
 	}
 }
+
+// unreadFrom puts the end of the last read back, if off lies inside of it. A stream looks like a
+// regular file, so bash's read and head(1) read a whole block, and then seek back to the end of the
+// line that they wanted. The other lines in that block would otherwise be lost.
+//
+// The start of the last read does not count as inside, because a program may pass the same offset to
+// every pread(2).
+func (s *NoticeStream) unreadFrom(off uint64) {
+	if off > s.lastOffset && off-s.lastOffset < uint64(len(s.lastRead)) {
+		s.rest = slices.Concat(s.lastRead[off-s.lastOffset:], s.rest)
+	}
+	s.lastRead = nil
+	s.source.Host.Memory().Set(&s.charge, chargedBytes(len(s.rest)))
+}
+
+// noteRead records what a read has returned, for unreadFrom and Poll. It does not keep a large read
+// that the user cannot afford.
+func (s *NoticeStream) noteRead(off uint64, text []byte) {
+	if s.source.Host.Memory().TrySet(&s.charge, chargedBytes(len(text)+len(s.rest))) == nil {
+		s.lastRead = slices.Clone(text)
+		s.lastOffset = off
+	}
+	s.hasRest.Store(len(s.rest) > 0)
+}
+
+func chargedBytes(textBytes int) int { return max(0, textBytes-unchargedText) }
 
 // readLines fills buf with whole lines. If the first line is longer than buf, readLines returns as
 // much of it as fits, and the next call continues that line.
@@ -120,13 +160,16 @@ func (s *NoticeStream) readLines(buf []byte) (n int) {
 
 func (s *NoticeStream) Poll(kh uint64, flags uint32) uint32 {
 	s.waiters.NotePoll(kh, flags)
-	if s.subscription.HasNotice() || s.hasEnded.Load() {
+	if s.subscription.HasNotice() || s.hasRest.Load() || s.hasEnded.Load() {
 		return conn.PollReadable
 	}
 	return 0
 }
 
-func (s *NoticeStream) Release() { s.subscription.Close() }
+func (s *NoticeStream) Release() {
+	s.subscription.Close()
+	s.source.Host.Memory().Set(&s.charge, 0)
+}
 
 func (s *NoticeStream) FixedBytes() int { return streamBytes }
 
@@ -142,6 +185,8 @@ type StreamHandover struct {
 	NonBlocking  bool
 	PollKey      uint64
 	Rest         []byte
+	LastRead     []byte
+	LastOffset   uint64
 	Subscription notice.SubscriptionHandover
 }
 
@@ -151,13 +196,17 @@ func (s *NoticeStream) Export(noticesByUser map[uint32]int) *StreamHandover {
 	return &StreamHandover{
 		Ino: s.ino, UID: s.reader.UID, GID: s.reader.GID, NonBlocking: !s.isBlocking, PollKey: s.waiters.Key(), Rest: s.rest,
 		Groups: s.reader.ListGroups(), Subscription: s.subscription.Export(noticesByUser),
+		LastRead: s.lastRead, LastOffset: s.lastOffset,
 	}
 }
 
 // Import restores a stream that the previous daemon exported.
 func (n *NoticeSource) Import(x *StreamHandover) *NoticeStream {
 	reader := permission.NewUser(x.UID, x.GID, x.Groups)
-	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest}
+	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest, lastRead: x.LastRead, lastOffset: x.LastOffset}
+	s.hasRest.Store(len(x.Rest) > 0)
+	s.charge = memory.Charge{UID: x.UID, Kind: memory.Notices}
+	n.Host.Memory().Set(&s.charge, chargedBytes(len(x.LastRead)+len(x.Rest)))
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	s.subscription = n.Host.ImportSubscription(s.filter(), x.Subscription)
 	s.checkForEnd()

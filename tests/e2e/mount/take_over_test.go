@@ -135,6 +135,16 @@ var takeOverScenes = map[string]takeOverScene{
 			lines.MustRun("grep -m1 'created.*/watched/unread' <&8")
 		}
 	},
+	"events that a shell has read ahead": func(t *testing.T, d *harness.Daemon) func() {
+		s := d.Shell(t)
+		s.MustRun("mkdir $M/ahead; exec 8<$M/ahead@events 7<$M/ahead@events")
+		s.MustRun("mkdir $M/ahead/{a,b}; grep -m1 path=/ahead/b <&7; read -r -u 8 first")
+		return func() {
+			if out := s.MustRun("mkdir $M/ahead/c; read -r -u 8 kind by path rest; echo $path"); out != "path=/ahead/b\n" {
+				t.Errorf("event after the reload = %q, want path=/ahead/b", out)
+			}
+		}
+	},
 	"inotify": func(t *testing.T, d *harness.Daemon) func() {
 		watcher, other := d.Shell(t), d.Shell(t)
 		other.MustRun("mkdir $M/observed; touch $M/observed/removed")
