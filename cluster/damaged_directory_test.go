@@ -104,13 +104,19 @@ func fingerprint(t testing.TB, dir string) string {
 // contains each of the given words.
 func refused(t *testing.T, c Config, words ...string) {
 	t.Helper()
+	openFails(t, c, append(words, "lockfs: open the data directory "+c.Dir+": ")...)
+}
+
+// openFails is like refused, for an error that need not be about the data directory.
+func openFails(t *testing.T, c Config, words ...string) {
+	t.Helper()
 	before := fingerprint(t, c.Dir)
 	n, err := Open(c)
 	if err == nil {
 		n.Close()
 		t.Fatal("Open succeeded, want an error")
 	}
-	for _, w := range append(words, "lockfs: open the data directory "+c.Dir+": ") {
+	for _, w := range words {
 		if !strings.Contains(err.Error(), w) {
 			t.Errorf("the error does not say %q: %v", w, err)
 		}
@@ -354,13 +360,13 @@ func TestTakenPortIsRefused(t *testing.T) {
 	defer l.Close()
 	dir, c := filled(t, true)
 	c.Dir, c.Bind = dir, l.Addr().String()
-	refused(t, c, "--bind", c.Bind)
+	openFails(t, c, "lockfs: listen on "+c.Bind, "--bind")
 	c.Bind = "192.0.2.1:1"
-	refused(t, c, "no such address")
+	openFails(t, c, "no such address")
 	c.Bind = "0.0.0.0:0"
-	refused(t, c, "--advertise")
+	openFails(t, c, "--advertise")
 	c.Bind = "nonsense"
-	refused(t, c, "--bind")
+	openFails(t, c, "--bind")
 	// A failed Open must not leave a new directory behind.
 	c.Dir, c.Bind = filepath.Join(t.TempDir(), "fresh"), l.Addr().String()
 	if _, err := Open(c); err == nil {

@@ -22,11 +22,20 @@ import (
 func Open(config Config) (*Node, error) {
 	c := config.withDefaults()
 	n, err := open(c)
+	if errors.As(err, new(portError)) {
+		return nil, fmt.Errorf("lockfs: %w", err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("lockfs: open the data directory %s: %w", c.Dir, err)
 	}
 	return n, nil
 }
+
+// A portError is a failure to open one of the host's ports. The data directory is not to blame for
+// it, so Open leaves the directory out of the message.
+type portError struct{ error }
+
+func (e portError) Unwrap() error { return e.error }
 
 func open(c Config) (_ *Node, err error) {
 	undo := func(f func() error) {
@@ -59,12 +68,12 @@ func open(c Config) (_ *Node, err error) {
 
 	listener, err := c.listen()
 	if err != nil {
-		return nil, err
+		return nil, portError{err}
 	}
 	defer undo(listener.Close)
 	g, err := c.listenGossip(listener)
 	if err != nil {
-		return nil, err
+		return nil, portError{err}
 	}
 	if g != nil {
 		defer undo(g.Close)
