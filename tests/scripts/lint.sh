@@ -20,6 +20,9 @@ lint_go() {
 	# The linter caches findings with their absolute paths, and later reads those files to apply its
 	# exclusions. With a shared cache, findings from a deleted checkout would make this run fail.
 	export GOLANGCI_LINT_CACHE=$tools/linter-cache
+	# This linter cannot read the standard library of Go 1.27. Using the oldest Go that we support
+	# also checks that the code still compiles with it.
+	local -x GOTOOLCHAIN=go1.26.8
 	if conda_install "linter-$version" golangci-lint "golangci-lint=$version"; then
 		"$tools/linter-$version/bin/golangci-lint" run ./...
 	else
