@@ -1,6 +1,7 @@
 package virtualfile
 
 import (
+	"bytes"
 	"slices"
 	"sync/atomic"
 	"syscall"
@@ -9,7 +10,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/lockd"
-	"github.com/lockfs/lockfs/lockd/memory"
 	"github.com/lockfs/lockfs/lockd/notice"
 )
 
@@ -34,19 +34,19 @@ type NoticeStream struct {
 	hasRest      atomic.Bool // rest is not empty; Poll cannot wait for a turn to find that out
 
 	turn       await.Turnstile // serializes reads; guards the fields below
-	rest       []byte          // text that has left the subscription, but has not been read
+	rest       []byte          // text that has left the subscription, but has not been read; ends in a newline
 	lastRead   []byte          // what the last read returned
 	lastOffset uint64          // the file offset of that read
-	charge     memory.Charge   // for rest and lastRead
 }
 
-// unchargedText is how much text a stream can keep even if its user is at the memory limit. bash's
-// read asks for 4 KiB at a time, and head(1) for 8 KiB.
-const unchargedText = 8 << 10
+// maxKeptRead is the size of the largest read that a reader can seek back into. A blocking read
+// returns no more than that. A non-blocking one may, because an edge-triggered reader can take a
+// short read to mean that the stream is empty.
+const maxKeptRead = 8 << 10
 
 // streamBytes is the client memory charged to a user for opening a NoticeStream. It covers the ring
-// buffer, and a guaranteed minimum of text and of buffered notices (see notice.UnchargedNotices).
-const streamBytes = 8<<10 + unchargedText + notice.UnchargedNotices
+// buffer, the last read, and a guaranteed minimum of buffered notices (see notice.UnchargedNotices).
+const streamBytes = 8<<10 + maxKeptRead + notice.UnchargedNotices
 
 var _ File = (*NoticeStream)(nil)
 
@@ -54,7 +54,6 @@ var _ File = (*NoticeStream)(nil)
 // stream includes only resources that the caller could stat(2).
 func (n *NoticeSource) Subscribe(c *lockd.Call, ino uint64, flags uint32) *NoticeStream {
 	s := &NoticeStream{source: n, ino: ino, reader: n.Permissions.VisibilityOf(c).User, isBlocking: flags&syscall.O_NONBLOCK == 0}
-	s.charge = memory.Charge{UID: s.reader.UID, Kind: memory.Notices}
 	s.subscription = n.Host.Subscribe(s.filter())
 	n.Host.AwaitWatches(c)
 	s.checkForEnd()
@@ -75,15 +74,18 @@ func (s *NoticeStream) filter() notice.Filter {
 	return notice.Filter{Ino: s.ino, UID: s.reader.UID, IsVisible: permission.Visibility{Host: s.source.Host, User: s.reader}.CanSearchAll, Wake: s.WakePollers}
 }
 
-// Read returns as many whole lines as fit in buf. If there are none, it waits for one, or fails
-// with EAGAIN if the stream is non-blocking. After the last line about a removed resource, it fails
-// with ESTALE.
+// Read returns as many whole lines as fit in buf, subject to maxKeptRead. If there are none, it
+// waits for one, or fails with EAGAIN if the stream is non-blocking. After the last line about a
+// removed resource, it fails with ESTALE.
 func (s *NoticeStream) Read(c *lockd.Call, off uint64, buf []byte) (int, syscall.Errno) {
 	if errno := s.turn.Enter(c, !s.isBlocking); errno != 0 {
 		return 0, errno
 	}
 	defer s.turn.Leave()
 
+	if s.isBlocking {
+		buf = buf[:min(len(buf), maxKeptRead)]
+	}
 	s.unreadFrom(off)
 	for {
 		if n := s.readLines(buf); n > 0 {
@@ -119,20 +121,16 @@ func (s *NoticeStream) unreadFrom(off uint64) {
 		s.rest = slices.Concat(s.lastRead[off-s.lastOffset:], s.rest)
 	}
 	s.lastRead = nil
-	s.source.Host.Memory().Set(&s.charge, chargedBytes(len(s.rest)))
 }
 
-// noteRead records what a read has returned, for unreadFrom and Poll. It does not keep a large read
-// that the user cannot afford.
+// noteRead records what a read has returned, for unreadFrom and Poll.
 func (s *NoticeStream) noteRead(off uint64, text []byte) {
-	if s.source.Host.Memory().TrySet(&s.charge, chargedBytes(len(text)+len(s.rest))) == nil {
+	if len(text) <= maxKeptRead {
 		s.lastRead = slices.Clone(text)
 		s.lastOffset = off
 	}
 	s.hasRest.Store(len(s.rest) > 0)
 }
-
-func chargedBytes(textBytes int) int { return max(0, textBytes-unchargedText) }
 
 // readLines fills buf with whole lines. If the first line is longer than buf, readLines returns as
 // much of it as fits, and the next call continues that line.
@@ -147,11 +145,12 @@ func (s *NoticeStream) readLines(buf []byte) (n int) {
 				s.checkForEnd()
 			}
 			s.rest = append(next.Append(s.rest[:0]), '\n')
-			if n > 0 && len(s.rest) > len(buf)-n {
-				break
-			}
 		}
-		copied := copy(buf[n:], s.rest)
+		line := s.rest[:bytes.IndexByte(s.rest, '\n')+1]
+		if n > 0 && len(line) > len(buf)-n {
+			break
+		}
+		copied := copy(buf[n:], line)
 		s.rest = s.rest[copied:]
 		n += copied
 	}
@@ -166,10 +165,7 @@ func (s *NoticeStream) Poll(kh uint64, flags uint32) uint32 {
 	return 0
 }
 
-func (s *NoticeStream) Release() {
-	s.subscription.Close()
-	s.source.Host.Memory().Set(&s.charge, 0)
-}
+func (s *NoticeStream) Release() { s.subscription.Close() }
 
 func (s *NoticeStream) FixedBytes() int { return streamBytes }
 
@@ -205,8 +201,6 @@ func (n *NoticeSource) Import(x *StreamHandover) *NoticeStream {
 	reader := permission.NewUser(x.UID, x.GID, x.Groups)
 	s := &NoticeStream{source: n, ino: x.Ino, reader: reader, isBlocking: !x.NonBlocking, rest: x.Rest, lastRead: x.LastRead, lastOffset: x.LastOffset}
 	s.hasRest.Store(len(x.Rest) > 0)
-	s.charge = memory.Charge{UID: x.UID, Kind: memory.Notices}
-	n.Host.Memory().Set(&s.charge, chargedBytes(len(x.LastRead)+len(x.Rest)))
 	s.waiters.NotePoll(x.PollKey, conn.PollScheduleNotify)
 	s.subscription = n.Host.ImportSubscription(s.filter(), x.Subscription)
 	s.checkForEnd()

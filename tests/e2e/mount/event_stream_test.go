@@ -21,7 +21,7 @@ func TestShellToolsLoseNoEvents(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := d.Shell(t)
 			s.MustRun("dir=" + name + "; mkdir $M/$dir; exec 8<$M/$dir@events 7<$M/$dir@events")
-			// The backlog is larger than the blocks of read and head, and grep takes all of it at once.
+			// The backlog is larger than any single read.
 			s.MustRun("for i in {1..400}; do mkdir $M/$dir/$i; done; grep -m 1 /400 <&7")
 			want := s.MustRun("seq 400")
 			r := s.Start("for i in {1..400}; do " + readLine + "; done <&8 | grep -o '/[0-9]* ' | tr -d '/ '").Wait()
@@ -30,6 +30,15 @@ func TestShellToolsLoseNoEvents(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestStreamReturnsWholeLinesAfterASeek(t *testing.T) {
+	t.Parallel()
+	s := harness.Start(t, "lock").Shell(t)
+	s.MustRun("mkdir $M/d; exec 8<$M/d@events 7<$M/d@events; mkdir $M/d/{a,b,c}; grep -m 1 path=/d/c <&7")
+	// All three lines are equally long, so dd has room for one and a half.
+	s.MustRun("read -r -u 8 first; dd bs=$((${#first} * 3 / 2)) count=1 status=none <&8 >$T/got")
+	s.MustRun(`echo "${first/d\/a/d/b}" | diff - $T/got`)
 }
 
 func TestStreamIsConsumedByReadsAtOneOffset(t *testing.T) {
