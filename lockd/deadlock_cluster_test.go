@@ -487,6 +487,26 @@ func TestBreakableCycleHidesNoDeadlock(t *testing.T) {
 	})
 }
 
+// TestQueueOfTimeoutsCausesFewSuspicions closes a cycle that leads through any one of many queued
+// requests with a timeout.
+func TestQueueOfTimeoutsCausesFewSuspicions(t *testing.T) {
+	hosts(t, 1, func(m *many) {
+		a, b := m.make("/a"), m.make("/b")
+		m.has(0, 1, a, queue.PR)
+		m.has(0, 2, b, queue.EX)
+		for i := range uint32(60) {
+			m.requestFrom(0, 10+i, lockd.Request{Ino: a, Mode: queue.EX, Wait: 5 * time.Second})
+		}
+		m.requestFrom(0, 2, lockd.Request{Ino: a, Mode: queue.PR})
+		last := m.requestFrom(0, 1, lockd.Request{Ino: b, Mode: queue.EX})
+		time.Sleep(3 * time.Second)
+		last.mustWait()
+		if n := len(m.hosts[0].View().Suspicions()); n == 0 || n > 24 {
+			t.Errorf("%d suspicions, want 1 to 24", n)
+		}
+	})
+}
+
 // TestSuspicionLastsWhileAHostIsPartitioned checks that a suspicion stays unresolved while one of
 // its hosts is partitioned, and is dropped when that host's session ends.
 func TestSuspicionLastsWhileAHostIsPartitioned(t *testing.T) {

@@ -61,6 +61,11 @@ func (d *deadlockDetector) runStuckQuery(uid uint32, q process.StuckQuery) (isSt
 	}
 }
 
+// maxSuspicionsForTimedLinks is the number of suspicions at which hosts stop naming the links that
+// end by themselves. In a queue of requests with timeouts, each such denial only makes the state
+// suspect the same cycle through the next request.
+const maxSuspicionsForTimedLinks = 16
+
 // findReleasableLinks determines which local locks in a suspected cycle can still be released. It
 // returns a bit mask of their indexes in x.Links. This lets the state keep looking for a deadlock
 // among the remaining locks.
@@ -80,8 +85,10 @@ func (d *deadlockDetector) findReleasableLinks(x *state.Suspicion, part localCyc
 			break
 		}
 	}
-	for _, link := range part.timedLinks {
-		free |= 1 << link
+	if len(d.View().Suspicions()) < maxSuspicionsForTimedLinks {
+		for _, link := range part.timedLinks {
+			free |= 1 << link
+		}
 	}
 	return free
 }
