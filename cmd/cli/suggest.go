@@ -19,6 +19,7 @@ var synonyms = map[string]string{
 	"member": "hosts", "members": "hosts", "nodes": "hosts", "peers": "hosts",
 	"lock": "run", "exec": "run", "unlock": "revoke",
 	"daemon": "mount", "serve": "mount", "start": "mount",
+	"restart": "reload",
 }
 
 // stopAdvice answers the words with which people try to stop a daemon. No command does that.
