@@ -1,6 +1,7 @@
 package control
 
 import (
+	"bytes"
 	"encoding/json"
 	"os"
 	"testing"
@@ -92,6 +93,8 @@ func TestParseWords(t *testing.T) {
 // programs can tell such values apart. Valid values must not get this field.
 func TestFieldsNotUTF8(t *testing.T) {
 	out, err := json.Marshal(Fields{{"path", "/a\xff"}, {"to", "/\u202eä"}, {"pid", "7"}})
+	// Go 1.26 escapes the replacement character, and 1.27 does not. Both decode to the same string.
+	out = bytes.ReplaceAll(out, []byte("\ufffd"), []byte(`\ufffd`))
 	if want := `{"path":"/a\ufffd","path-bytes":"L2H/","to":"/` + "\u202e" + `ä","pid":7}`; err != nil || string(out) != want {
 		t.Errorf("json.Marshal = %s, %v; want %s", out, err, want)
 	}
