@@ -54,8 +54,9 @@ func TestSim(t *testing.T) {
 
 func TestRetreatsDoNotStallTheEarliestRequest(t *testing.T) {
 	for _, seed := range []uint64{
-		913177,  // it returns from a retreat behind a later request that is held back
-		9301821, // it has retreated, and later requests still have their intents
+		913177,   // it returns from a retreat behind a later request that is held back
+		9301821,  // it has retreated, and later requests still have their intents
+		47111691, // it has retreated to the root, and later requests have reached its directory first
 	} {
 		s := newSim(seed)
 		s.cfg.makeOrderly()

@@ -158,13 +158,38 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	for _, request := range retreating {
 		t.retreatTo(request, r)
 	}
-	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
 	// Each request is inserted at the head, so insert the oldest last, and grant nothing until then.
 	r.q.SetCeiling(queue.None)
+	youngest := retreating[len(retreating)-1]
+	retreating = append(retreating, t.dequeueOlderIntents(r, youngest)...)
+	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
 	for _, request := range retreating {
 		t.waitAfterRetreat(request, r)
 	}
 	return true
+}
+
+// dequeueOlderIntents takes the requests from the head of r's queue that only need an intent there,
+// and are older than l. The caller must pass them to waitAfterRetreat.
+//
+// A request can reach r after younger ones, if it had to retreat to a directory above r. If those
+// returned ahead of it after each of their retreats, its raise of the host lock would start over
+// every time, while the other hosts hold back their requests for it.
+func (t *Table) dequeueOlderIntents(r *resource, l *Lock) (older []*Lock) {
+	for e := range r.q.WaitingEntries() {
+		if e.Convert {
+			continue
+		}
+		if !e.Intent || e.Holder.waiting.rank > l.waiting.rank || !t.wouldRetreat(e.Holder, r, nil) {
+			break
+		}
+		older = append(older, e.Holder)
+	}
+	for _, request := range older {
+		grants, _ := r.q.Cancel(request)
+		t.noteGrants(r, grants)
+	}
+	return older
 }
 
 // A subtreeSet maps the root of each of its subtrees to true, and their other ancestors to false.
