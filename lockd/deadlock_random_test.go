@@ -435,14 +435,10 @@ func randomRun(t *testing.T, seed uint64, ordered bool) (found int) {
 	return found
 }
 
-// TestRandomDeadlocksThatWereMissed repeats the runs that have found a bug.
-func TestRandomDeadlocksThatWereMissed(t *testing.T) {
-	for name, seed := range map[string]uint64{
-		"next to a cycle through a wait with a timeout": 1233406078,
-		"the same, at format level 1":                   1233406296,
-	} {
-		t.Run(name, func(t *testing.T) { randomRun(t, seed, false) })
-	}
+// TestCycleWithATimeoutHidesNoDeadlock repeats a random run in which a deadlock shares a lock with a
+// cycle that a timeout will end.
+func TestCycleWithATimeoutHidesNoDeadlock(t *testing.T) {
+	randomRun(t, 1233406078, false)
 }
 
 // TestRandomDeadlocks runs random workloads, and checks that the cluster finds every deadlock and

@@ -48,7 +48,8 @@ func TestStreamIsConsumedByReadsAtOneOffset(t *testing.T) {
 	a.MustReturn("ok", "mkdir d", "open f rdonly d@events")
 	for _, name := range []string{"d/first", "d/second"} {
 		a.MustReturn("ok", "mknod "+name)
-		if got := a.Call("pread f 5 4096"); !strings.HasPrefix(got, `"created`) || !strings.HasSuffix(got, name+`\n"`) {
+		got := a.Call("pread f 5 4096")
+		if strings.Count(got, "created") != 1 || !strings.HasSuffix(got, name+`\n"`) {
 			t.Errorf("pread after creating %s = %s, want only that event", name, got)
 		}
 	}
