@@ -115,7 +115,8 @@ func (s *NoticeStream) Read(c *lockd.Call, off uint64, buf []byte) (int, syscall
 // line that they wanted. The other lines in that block would otherwise be lost.
 //
 // The start of the last read does not count as inside, because a program may pass the same offset to
-// every pread(2).
+// every pread(2). The kernel does not report the seek itself, so Poll cannot know about these lines
+// until the next read.
 func (s *NoticeStream) unreadFrom(off uint64) {
 	if off > s.lastOffset && off-s.lastOffset < uint64(len(s.lastRead)) {
 		s.rest = slices.Concat(s.lastRead[off-s.lastOffset:], s.rest)
