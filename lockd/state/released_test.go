@@ -52,6 +52,7 @@ var stepEdits = map[released.Version][]released.Edit{
 	released.V06: {exportSpentSteps},
 	released.V07: {exportSpentSteps},
 	released.V08: {exportSpentSteps},
+	released.V09: {exportSpentSteps},
 }
 
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `

@@ -33,8 +33,9 @@ var (
 	V06 = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
 	V07 = Version{Name: "0.7", Level: 5, commit: "6a6dc58c30b97217fd43f7591b47f191bb613ce2"}
 	V08 = Version{Name: "0.8", Level: 5, commit: "608a6e70c28e846697c757faaf0ec5aafd3cb4f3"}
+	V09 = Version{Name: "0.9", Level: 5, commit: "cd6fb67118fd27e7791957553c11b697baeae5a6"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08} // oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09} // oldest first
 	Last = All[len(All)-1]
 )
 
