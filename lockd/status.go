@@ -75,7 +75,7 @@ func (h *Host) Status() Status {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	s.Session = h.session.id()
-	s.Jeopardy = h.session.lease.jeopardy
+	s.Jeopardy = h.session.isInJeopardy
 	s.Draining = h.phase == phaseDraining
 	s.Leader = h.leader
 	s.Locks = h.table.Len()

@@ -70,7 +70,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 // setJeopardy records, logs and announces that the host has entered jeopardy, or has left it after
 // a renewal.
 func (h *Host) setJeopardy(on bool) {
-	h.session.lease.jeopardy = on
+	h.session.isInJeopardy = on
 	kind := notice.Safe
 	if on {
 		kind = notice.Jeopardy

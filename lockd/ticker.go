@@ -59,7 +59,10 @@ func (h *Host) runTicker() {
 
 		h.mu.Lock()
 		h.advanceTime(now)
-		session := h.session.takeRenewal(now, alive)
+		var session uint64
+		if alive {
+			session = h.session.lease.TakeRenewal(now)
+		}
 		needsSession := h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing
 		if needsSession && now-h.session.openAttempt.sent >= int64(reopenAfter) {
 			h.session.open()
@@ -91,9 +94,9 @@ func (h *Host) tickPeriod(now int64) time.Duration {
 	if h.reporter.reportedWaits.First() != nil {
 		period = min(period, recheckTick)
 	}
-	if l := &h.session.lease; l.session != 0 {
-		period = min(period, time.Duration(l.nextCheck-now))
-		if left := time.Duration(l.renewalDue - now); left > 0 {
+	if l := &h.session.lease; l.Session() != 0 {
+		period = min(period, time.Duration(l.NextCheck()-now))
+		if left := time.Duration(l.RenewalDue() - now); left > 0 {
 			period = min(period, left)
 		} else { // the renewal is overdue because a probe is failing
 			period = min(period, fastTick)
