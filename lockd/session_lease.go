@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/lease"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 )
 
@@ -31,7 +32,7 @@ type session struct {
 	leaseEnd  atomic.Int64
 
 	// Guarded by core.mu.
-	lease        lease
+	lease        lease.Lease
 	isInJeopardy bool // as last reported by the table
 	openAttempt  openAttempt
 	opened       chan struct{} // closed when a session is open; replaced when it is lost
@@ -46,7 +47,7 @@ type session struct {
 func (s *session) id() uint64 { return s.lease.Session() }
 
 // begin starts using the session of the given lease.
-func (s *session) begin(l lease) {
+func (s *session) begin(l lease.Lease) {
 	s.lease = l
 	s.isInJeopardy = false
 	s.currentID.Store(l.Session())
@@ -57,7 +58,7 @@ func (s *session) begin(l lease) {
 func (s *session) clear() {
 	s.leaseEnd.Store(0)
 	s.currentID.Store(0)
-	s.lease = noLease()
+	s.lease = lease.None()
 	s.isInJeopardy = false
 }
 

@@ -1,4 +1,4 @@
-package lockd
+package lease
 
 import (
 	"math"
@@ -13,14 +13,14 @@ const (
 	marginDivisor  = 40 // the lease expires TTL/40 (2.5%) before the session
 )
 
-// leaseMargin returns how much shorter a lease is than its session's TTL.
-func leaseMargin(ttl time.Duration) time.Duration { return ttl / marginDivisor }
+// Margin returns how much shorter a lease is than its session's TTL.
+func Margin(ttl time.Duration) time.Duration { return ttl / marginDivisor }
 
-// leaseDuration returns how long a lease lasts after a renewal was sent.
-func leaseDuration(ttl time.Duration) time.Duration { return ttl - leaseMargin(ttl) }
+// Duration returns how long a lease lasts after a renewal was sent.
+func Duration(ttl time.Duration) time.Duration { return ttl - Margin(ttl) }
 
-// lease records how long a host may use its session, and when to renew it.
-type lease struct {
+// Lease records how long a host may use its session, and when to renew it.
+type Lease struct {
 	session uint64 // 0 if there is no session
 	// ttl is the session's TTL in the cluster, which can differ from the configured one after a
 	// reload.
@@ -39,55 +39,55 @@ type lease struct {
 	nextRenewalDue int64
 }
 
-// leaseRenewal describes a command that opened or renewed the session, and that this host has
+// Renewal describes a command that opened or renewed the session, and that this host has
 // applied.
-type leaseRenewal struct {
+type Renewal struct {
 	SentAt int64 // when the host first sent the command
 	Now    int64 // the current time
 }
 
-// noLease returns the lease of a host that has no session. Nothing is ever due, and it cannot be
+// None returns the lease of a host that has no session. Nothing is ever due, and it cannot be
 // extended.
-func noLease() lease { return lease{nextCheck: math.MaxInt64} }
+func None() Lease { return Lease{nextCheck: math.MaxInt64} }
 
-// openLease returns the lease of a session that has just been opened.
-func openLease(session uint64, ttl time.Duration, opening leaseRenewal) lease {
-	l := lease{session: session, ttl: int64(ttl), renewalSent: opening.SentAt}
+// Open returns the lease of a session that has just been opened.
+func Open(session uint64, ttl time.Duration, opening Renewal) Lease {
+	l := Lease{session: session, ttl: int64(ttl), renewalSent: opening.SentAt}
 	l.renewalDue = opening.SentAt + l.renewalInterval()
 	l.measureFrom(opening)
 	return l
 }
 
-// resumeLease continues the previous daemon's lease after a reload. last.SentAt is that lease's
+// Resume continues the previous daemon's lease after a reload. last.SentAt is that lease's
 // Start, so both end at the same time. A renewal is due immediately.
-func resumeLease(session uint64, ttl time.Duration, last leaseRenewal) lease {
-	l := openLease(session, ttl, last)
+func Resume(session uint64, ttl time.Duration, last Renewal) Lease {
+	l := Open(session, ttl, last)
 	l.renewalDue = last.Now
 	return l
 }
 
 // Session returns the session's ID, or 0 if there is none.
-func (l *lease) Session() uint64 { return l.session }
+func (l *Lease) Session() uint64 { return l.session }
 
 // Start returns the time from which the lease is measured.
-func (l *lease) Start() int64 { return l.start }
+func (l *Lease) Start() int64 { return l.start }
 
 // JeopardyStart returns the time from which the host must not grant locks from its cache.
-func (l *lease) JeopardyStart() int64 { return l.jeopardyStart }
+func (l *Lease) JeopardyStart() int64 { return l.jeopardyStart }
 
 // End returns the first time at which the host must not use its locks.
-func (l *lease) End() int64 { return l.end }
+func (l *Lease) End() int64 { return l.end }
 
 // HasExpired reports whether there is a session, and the host must give it up.
-func (l *lease) HasExpired(now int64) bool { return l.session != 0 && now >= l.end }
+func (l *Lease) HasExpired(now int64) bool { return l.session != 0 && now >= l.end }
 
 // IsExtendedBy reports whether a renewal that was sent at the given time is newer than the one that
 // the lease is measured from. Renewals can be applied twice, and out of order.
-func (l *lease) IsExtendedBy(sentAt int64) bool { return sentAt > l.start }
+func (l *Lease) IsExtendedBy(sentAt int64) bool { return sentAt > l.start }
 
 // Extend restarts the lease from when the renewal was sent, and reports whether it did. It ignores
 // an outdated renewal, and never revives a lease that has expired.
-func (l *lease) Extend(r leaseRenewal) bool {
+func (l *Lease) Extend(r Renewal) bool {
 	if l.session == 0 || l.HasExpired(r.Now) || !l.IsExtendedBy(r.SentAt) {
 		return false
 	}
@@ -97,11 +97,11 @@ func (l *lease) Extend(r leaseRenewal) bool {
 
 // NextCheck returns the time until which the lease keeps the status that it had when it was last
 // extended or checked. A request for a cached lock only has to compare the clock with it.
-func (l *lease) NextCheck() int64 { return l.nextCheck }
+func (l *Lease) NextCheck() int64 { return l.nextCheck }
 
 // MarkChecked records that the host has acted on the lease's status at the given time. It moves
 // NextCheck to the next transition: the start of jeopardy, or expiry.
-func (l *lease) MarkChecked(now int64) {
+func (l *Lease) MarkChecked(now int64) {
 	switch {
 	case l.session == 0:
 		l.nextCheck = math.MaxInt64
@@ -112,9 +112,9 @@ func (l *lease) MarkChecked(now int64) {
 	}
 }
 
-func (l *lease) measureFrom(r leaseRenewal) {
+func (l *Lease) measureFrom(r Renewal) {
 	l.start = r.SentAt
 	l.jeopardyStart = l.start + l.ttl/2
-	l.end = l.start + int64(leaseDuration(time.Duration(l.ttl)))
+	l.end = l.start + int64(Duration(time.Duration(l.ttl)))
 	l.MarkChecked(r.Now)
 }

@@ -1,7 +1,7 @@
 // This file decides when to send renewals. A mistake here can cost a host its lease, or the cluster
 // extra log entries, but cannot break exclusion.
 
-package lockd
+package lease
 
 import (
 	"time"
@@ -10,11 +10,11 @@ import (
 )
 
 // RenewalDue returns when to send the next renewal.
-func (l *lease) RenewalDue() int64 { return l.renewalDue }
+func (l *Lease) RenewalDue() int64 { return l.renewalDue }
 
 // TakeRenewal returns the ID of the session to renew, or 0 if no renewal is due. It assumes that
 // the caller sends the renewal, and schedules a retry in case that renewal is lost.
-func (l *lease) TakeRenewal(now int64) uint64 {
+func (l *Lease) TakeRenewal(now int64) uint64 {
 	if l.session == 0 || now < l.renewalDue {
 		return 0
 	}
@@ -29,7 +29,7 @@ func (l *lease) TakeRenewal(now int64) uint64 {
 // When other hosts renew, this host joins them immediately if its own renewal is due within half a
 // renewal interval. The leader can then batch all hosts' renewals, so an idle cluster writes only
 // one entry per interval.
-func (l *lease) AlignWithRenewals(now int64, own bool) (renewNow bool) {
+func (l *Lease) AlignWithRenewals(now int64, own bool) (renewNow bool) {
 	interval := l.renewalInterval()
 	switch {
 	case l.session == 0:
@@ -54,7 +54,7 @@ func (l *lease) AlignWithRenewals(now int64, own bool) (renewNow bool) {
 // Hosts with the same TTL all follow the oldest of their sessions, and ignore batches that do not
 // include it. Otherwise two groups of hosts could keep adopting each other's schedules. The leader
 // holds renewals back to batch them, so each group would be delayed waiting for the other.
-func (l *lease) AlignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
+func (l *Lease) AlignWithBatch(now int64, index uint64, view *state.View) (renewNow bool) {
 	own, lives := view.Session(l.session)
 	if !lives || own.Renewed >= index { // if the batch included us, AlignWithRenewals follows
 		return false
@@ -70,9 +70,9 @@ func (l *lease) AlignWithBatch(now int64, index uint64, view *state.View) (renew
 	return true
 }
 
-func (l *lease) renewalInterval() int64 { return l.ttl / renewalsPerTTL }
+func (l *Lease) renewalInterval() int64 { return l.ttl / renewalsPerTTL }
 
-func (l *lease) isRenewalInFlight() bool { return l.renewalSent > l.start }
+func (l *Lease) isRenewalInFlight() bool { return l.renewalSent > l.start }
 
 // oldestSession returns the oldest session that has the given TTL, or the zero value.
 func oldestSession(view *state.View, ttl time.Duration) state.Session {

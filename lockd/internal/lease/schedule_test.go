@@ -1,4 +1,4 @@
-package lockd
+package lease
 
 import (
 	"testing"
@@ -25,7 +25,7 @@ func TestOldestSessionSetsRenewalSchedule(t *testing.T) {
 		joins bool
 	}{{[]uint64{2}, true}, {[]uint64{2, 4}, false}, {[]uint64{1, 3}, false}} {
 		apply(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Batch: 1, Sessions: c.batch}}})
-		l := lease{session: 4, ttl: int64(ttl), renewalDue: now + 1}
+		l := Lease{session: 4, ttl: int64(ttl), renewalDue: now + 1}
 		if got := l.AlignWithBatch(now, st.View().Index(), st.View()); got != c.joins || got != (l.nextRenewalDue == now+int64(ttl/renewalsPerTTL)) {
 			t.Errorf("after a batch of %v: session 4 renews immediately = %v, with the unexpected schedule %+v", c.batch, got, l)
 		}
