@@ -5,8 +5,7 @@
 // for a request to the daemon, and invalidating pages blocks while a cached READ of the file is
 // pending. A [Queue] therefore writes them from a dedicated goroutine, and a reply that must not
 // overtake them waits for the queue. If the queue falls behind, the reply instead waits until the
-// kernel's cache has expired: see expiry.go. [KnownDirs], [AbsentNames] and [ChangedDirs] help a
-// mount skip unnecessary invalidations.
+// kernel's cache has expired: see expiry.go. Package kernelcache decides what to invalidate.
 package invalidation
 
 import (

@@ -1,13 +1,13 @@
-package invalidation
+package kernelcache
 
 import (
 	"sync"
 	"time"
 )
 
-// ChangedDirs batches the invalidations of directories that were changed through this mount. It
+// changedDirs batches the invalidations of directories that were changed through this mount. It
 // invalidates each directory at most once per changedDirsTime.
-type ChangedDirs struct {
+type changedDirs struct {
 	mu   sync.Mutex
 	dirs map[uint64]struct{}
 }
@@ -16,7 +16,7 @@ const changedDirsTime = 50 * time.Millisecond
 
 // Add schedules invalidate to be called for dir within changedDirsTime. Repeated calls for the same
 // directory in that period are coalesced.
-func (c *ChangedDirs) Add(dir uint64, invalidate func(dir uint64)) {
+func (c *changedDirs) Add(dir uint64, invalidate func(dir uint64)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.dirs == nil {
@@ -27,7 +27,7 @@ func (c *ChangedDirs) Add(dir uint64, invalidate func(dir uint64)) {
 }
 
 // Flush immediately calls invalidate for all pending directories.
-func (c *ChangedDirs) Flush(invalidate func(dir uint64)) {
+func (c *changedDirs) Flush(invalidate func(dir uint64)) {
 	c.mu.Lock()
 	dirs := c.dirs
 	c.dirs = nil

@@ -1,4 +1,4 @@
-package invalidation
+package kernelcache
 
 import (
 	"slices"
@@ -13,7 +13,7 @@ import (
 // interval of changedDirsTime. The last change must also be followed by an invalidation.
 func TestChangedDirs(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
-		var dirs ChangedDirs
+		var dirs changedDirs
 		invalidated := make(chan uint64, 1000)
 		invalidate := func(dir uint64) { invalidated <- dir }
 		for range 100 { // one change per directory per millisecond, for two periods

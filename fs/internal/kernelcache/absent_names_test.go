@@ -1,4 +1,4 @@
-package invalidation
+package kernelcache
 
 import (
 	"testing"
@@ -6,7 +6,7 @@ import (
 )
 
 func TestAbsentNameIsKnownWhileTheKernelMayCacheIt(t *testing.T) {
-	var a AbsentNames
+	var a absentNames
 	a.Add(1, "x", time.Hour, time.Minute)
 	a.Add(1, "x", time.Hour, 0)
 	switch {
