@@ -1,6 +1,9 @@
 package sim
 
 import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/internal/lease"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -136,10 +139,11 @@ func (h *host) beginSession(id uint64) {
 		return
 	}
 	h.s.tracef("%s: session %d", h.name, id)
-	h.session, h.seq, h.leaseEnd, h.guardedLease = id, 0, 0, new(guardedLease)
+	h.session, h.seq, h.guardedLease = id, 0, new(guardedLease)
 	h.reported, h.answers = nil, nil
 	h.table.StartSession(id, h.view.TokenBase())
-	h.extendLease(h.nonceSent)
+	h.lease = lease.Open(id, time.Duration(h.ttl), lease.Renewal{SentAt: h.nonceSent, Now: h.localTime()})
+	h.publishLease()
 }
 
 // rejoin requests a new session after the host lost the old one.

@@ -59,7 +59,7 @@ func (s *sim) checkExclusion() {
 			continue
 		case s.now >= h.pausedUntil:
 			h.tickIfDue() // lets the host notice an expired lease
-		case h.localTime() >= h.leaseEnd:
+		case h.localTime() >= h.lease.End():
 			continue // on resuming, it will first notice that its lease has expired
 		}
 		for l := range h.table.AllLocks() {

@@ -1,6 +1,7 @@
 // Package sim is a deterministic simulation of a whole cluster. Each simulated host has its own
-// lock table (lockd/internal/table), session tracker (lockd/expiry) and copy of the replicated
-// state (lockd/state), and all share one simulated log. The package contains only tests.
+// lock table (lockd/internal/table), lease (lockd/internal/lease), session tracker (lockd/expiry)
+// and copy of the replicated state (lockd/state), and all share one simulated log. The package
+// contains only tests.
 //
 //	processes ── request, convert, write, release ──► table ── commands ──► network ──► leader
 //	    ▲                                               ▲      lost, late,                │

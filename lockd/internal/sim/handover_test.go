@@ -3,7 +3,9 @@ package sim
 import (
 	"cmp"
 	"slices"
+	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/lease"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -87,8 +89,8 @@ func (h *host) takeOver() {
 	h.newTable()
 	h.isHandingOver = false
 	h.table.ImportSession(h.session, h.view, hostLocks, unanswered)
-	start := h.leaseEnd - h.ttl + h.ttl/40
-	h.table.RenewLease(start+h.ttl/2, h.leaseEnd)
+	h.lease = lease.Resume(h.session, time.Duration(h.ttl), lease.Renewal{SentAt: h.lease.Start(), Now: h.localTime()})
+	h.publishLease()
 
 	for _, x := range held {
 		x.Lock = table.Lock{Ino: x.Ino, PID: x.PID, UID: x.UID, User: x.lock, OutlivesName: x.OutlivesName}

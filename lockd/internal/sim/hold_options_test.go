@@ -61,7 +61,7 @@ func (k *lock) attachJob() {
 func (h *host) extendDeadlines() {
 	for _, j := range h.s.jobs {
 		if j.h == h && j.life == h.life && !j.lock.ended && j.lock.IsHeld() {
-			j.deadline = max(j.deadline, h.leaseEnd+j.maxOutage)
+			j.deadline = max(j.deadline, h.lease.End()+j.maxOutage)
 		}
 	}
 }

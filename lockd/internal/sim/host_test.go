@@ -5,13 +5,14 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/relay"
 	"github.com/lockfs/lockfs/lockd/expiry"
+	"github.com/lockfs/lockfs/lockd/internal/lease"
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // host simulates one host. It is a simplified version of lockd.Host, built around a real lock
-// table.
+// table and a real lease.
 type host struct {
 	s            *sim
 	id           int
@@ -56,8 +57,8 @@ type host struct {
 	ended    map[uint64]*statepb.EndedFile // copies of deleted files, by inode number
 
 	session       uint64
-	formerSession uint64 // an earlier session of this host that has yet to end
-	leaseEnd      int64  // local time
+	formerSession uint64      // an earlier session of this host that has yet to end
+	lease         lease.Lease // of the latest session, in local time
 	guardedLease  *guardedLease
 	nonce         uint64
 	firstNonce    uint64 // the first nonce since the daemon started
@@ -215,14 +216,18 @@ func (h *host) tickIfDue() {
 	}
 }
 
-// extendLease extends the lease as lockd does. The argument is the local time from which the
-// extended lease is measured.
-func (h *host) extendLease(from int64) {
-	if end := from + h.ttl - h.ttl/40; end > h.leaseEnd {
-		h.leaseEnd, h.guardedLease.end = end, end
-		h.table.RenewLease(from+h.ttl/2, end)
-		h.extendDeadlines()
+// extendLease passes an applied renewal to the lease. The host sent it at the given local time.
+func (h *host) extendLease(sentAt int64) {
+	if h.lease.Extend(lease.Renewal{SentAt: sentAt, Now: h.localTime()}) {
+		h.publishLease()
 	}
+}
+
+// publishLease tells the guard, the table and the holders of keyed locks about the lease.
+func (h *host) publishLease() {
+	h.guardedLease.end = h.lease.End()
+	h.table.RenewLease(h.lease.JeopardyStart(), h.lease.End())
+	h.extendDeadlines()
 }
 
 // propose assigns cmd a sequence number and adds it to the pending commands. It does not send it.

@@ -243,9 +243,9 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 	}
 	r.endedSessions[c.Session] = true
 	for _, h := range s.hosts {
-		if h.up && h.session == c.Session && h.localTime() < h.leaseEnd {
+		if h.up && h.session == c.Session && h.localTime() < h.lease.End() {
 			s.failf("session %d of %s ends (%v) and its lease goes on for %v", c.Session, h.name, c.Reason,
-				time.Duration(h.leaseEnd-h.localTime()))
+				time.Duration(h.lease.End()-h.localTime()))
 		}
 	}
 }
