@@ -25,6 +25,7 @@
 //   - No two incompatible locks are granted to descriptors on any hosts, including the intents on
 //     ancestors.
 //   - No lease outlives its session, by the host's own clock, even if the host is stopped.
+//   - No lease could outlive its session under any leader whose clock is within 1% of real time.
 //   - A lease counts from a moment before the commit of its renewal, whatever happens to batches
 //     and receipts.
 //   - A host that applies no renewal loses its lease, whatever the leader receives from it.

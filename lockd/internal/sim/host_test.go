@@ -225,6 +225,7 @@ func (h *host) extendLease(sentAt int64) {
 
 // publishLease tells the guard, the table and the holders of keyed locks about the lease.
 func (h *host) publishLease() {
+	h.checkLeaseEnd()
 	h.guardedLease.end = h.lease.End()
 	h.table.RenewLease(h.lease.JeopardyStart(), h.lease.End())
 	h.extendDeadlines()

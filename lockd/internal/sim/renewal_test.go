@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/lockfs/lockfs/lockd/expiry"
+import (
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/expiry"
+)
 
 // renew renews the host's session.
 func (h *host) renew() {
@@ -72,5 +76,20 @@ func (h *host) checkStamp(r expiry.Renewal) {
 	x, _ := h.view.Session(r.Session)
 	if commit := h.localTimeAt(h.s.raft.commitTimes[x.Renewed-1]); r.Stamp > commit {
 		h.s.failf("%s: its lease counts from %d ns after entry %d, the last renewal of session %d", h.name, r.Stamp-commit, x.Renewed, x.ID)
+	}
+}
+
+// checkLeaseEnd checks that the lease would expire before its session in the worst case: no further
+// renewal succeeds, and a leader with the fastest possible clock has been counting since the commit
+// of the last one. checkSessionEnd alone would miss a margin that is too small, because few sessions
+// expire while their host is up, and fewer still under a leader whose clock is faster.
+func (h *host) checkLeaseEnd() {
+	x, lives := h.view.Session(h.session)
+	if !lives {
+		return // checkSessionEnd has checked it
+	}
+	earliestExpiry := h.s.raft.commitTimes[x.Renewed-1] + int64(float64(x.TTL)/(1+maxDrift))
+	if excess := h.lease.End() - h.localTimeAt(earliestExpiry); excess > 0 {
+		h.s.failf("%s: its lease could outlast session %d by %v", h.name, x.ID, time.Duration(excess))
 	}
 }

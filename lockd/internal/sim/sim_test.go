@@ -15,6 +15,9 @@ const (
 	second = int64(time.Second)
 )
 
+// maxDrift is the fraction by which a host's clock may be faster or slower than real time.
+const maxDrift = 0.01
+
 // sim is one run of the simulation. Time is in nanoseconds; each host sees it through its own
 // clock.
 type sim struct {
@@ -146,7 +149,7 @@ func (s *sim) run() {
 	for i := range s.cfg.hosts {
 		h := &host{s: s, name: fmt.Sprintf("h%d", i+1), state: s.withSteps(state.New()), id: i}
 		h.lastSnapshot = h.state.View()
-		h.rate = 1 + (s.rng.Float64()-0.5)*0.02
+		h.rate = 1 + (s.rng.Float64()-0.5)*2*maxDrift
 		h.ttl = []int64{second, 2 * second, 3 * second}[s.rng.IntN(3)]
 		h.offset = s.rng.Int64N(100 * second)
 		s.hosts = append(s.hosts, h)
