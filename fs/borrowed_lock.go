@@ -38,11 +38,6 @@ func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
 	if !h.permissions.Includes(permission.Write) {
 		return syscall.EACCES
 	}
-	if n := h.currentNode(); n != nil {
-		if _, isJob := n.Xattr(state.XattrJob); isJob { // its value records the job's last start
-			return syscall.EPERM
-		}
-	}
 	c.ParkOnce() // ownLock reads from /proc
 	lender, errno := h.fs.ownLock(c, h.ino)
 	if errno == syscall.EINVAL {
@@ -76,6 +71,17 @@ func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
 		return syscall.ENOLCK
 	}
 	return 0
+}
+
+// wouldOverwriteJob reports whether a borrower that is opened with the given flags could destroy the
+// record of a job's last start, which is the first line of its value.
+func (h *handle) wouldOverwriteJob(flags uint32) bool {
+	n := h.currentNode()
+	if n == nil || flags&(syscall.O_APPEND|syscall.O_TRUNC) == syscall.O_APPEND {
+		return false
+	}
+	_, isJob := n.Xattr(state.XattrJob)
+	return isJob
 }
 
 // restoreLoan reconnects a borrower to its lock after a reload. A borrower is
