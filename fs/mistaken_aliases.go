@@ -5,7 +5,11 @@ import "github.com/lockfs/lockfs/fs/internal/alias"
 // isMistakenAlias reports whether a new file must not get a name, because that name was plainly
 // meant as an alias of an existing one. A file that already has such a name keeps working.
 func (f *FS) isMistakenAlias(parent uint64, name string) bool {
-	base, isMistaken := alias.Mistaken(name)
+	mistaken := alias.Mistaken
+	if !f.rules.hasAliases {
+		mistaken = alias.MistakenWithoutAliases
+	}
+	base, isMistaken := mistaken(name)
 	if !isMistaken {
 		return false
 	}

@@ -6,11 +6,8 @@ import (
 )
 
 // Mistaken reports whether a name that is about to be created was plainly meant as a lock alias of
-// base: orders@EX, orders@held, or orders@pw,held where there are no aliases. Creating such a file
-// would let a program run without its lock, or write where nobody looks.
-//
-// A lowercase mode without options does not count, because programs that know nothing about lockfs
-// use names such as site@nl in the posix view.
+// base, like orders@EX or orders@held. Creating such a file would let a program run without its
+// lock, or write where nobody looks.
 func Mistaken(name string) (base string, isMistaken bool) {
 	at := strings.LastIndexByte(name, '@')
 	if at <= 0 {
@@ -22,4 +19,12 @@ func Mistaken(name string) (base string, isMistaken bool) {
 	}
 	words := strings.Split(strings.ToLower(suffix), ",")
 	return base, suffixes[words[0]].Kind == Lock || slices.Contains(words, "held")
+}
+
+// MistakenWithoutAliases is like Mistaken, for a view that has no aliases. Programs that know nothing
+// about lockfs use names such as site@nl and main@PR there. So only a valid lock alias with options
+// counts, like orders@pw,held, which as a file would shadow that alias in the other views.
+func MistakenWithoutAliases(name string) (base string, isMistaken bool) {
+	base, a, errno := Parse(name)
+	return base, errno == 0 && a.Kind == Lock && strings.Contains(name[len(base):], ",")
 }
