@@ -70,7 +70,7 @@ func (h *handle) trackUncommittedSize(hasDroppedWrites bool) {
 	w := h.work
 	isWriting := w.writeBuffer.IsPending() && h.hasWriteLock()
 	h.fs.writingHandles.set(h, isWriting)
-	if !isWriting && (hasDroppedWrites || w.sizeSharing.isShared) {
+	if hasDroppedWrites || (!isWriting && w.sizeSharing.isShared) {
 		h.refreshSize()
 	}
 }
@@ -144,6 +144,7 @@ func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 			return
 		}
 		isWriter = call == process.StatOfWriter || (call != process.StatOfReader && u.writer.isHolder(in.Pid))
+		isWriter = isWriter || isCatInto(in.Pid, u.writer)
 		// An unknown call may be a permission check, whose reply the kernel must not ignore.
 		mustKeepKernelSize = call != process.UnknownCall
 	}
@@ -159,6 +160,14 @@ func (f *FS) showCallersSize(in *fuse.GetAttrIn, attr *fuse.Attr) {
 		u.noteKernelSize(size)
 	}
 	setAttrSize(attr, size)
+}
+
+// isCatInto reports whether a thread is a cat(1) whose output goes to the writer's file, as in
+// `{ cat F; echo x; } >F`. cat skips an input that is also its output, unless its size is 0, so it
+// must get the writer's size. It then reads to EOF anyway. Other programs in its place, such as
+// bash's `.` and tail(1), read only as much as the size says, and so need the committed one.
+func isCatInto(thread uint32, writer *handle) bool {
+	return process.Comm(thread) == "cat" && process.OutputsTo(thread, writer.lock.File)
 }
 
 // prepareSeekToEnd is called for the GETATTR of an lseek(2). The kernel then seeks by its own size,

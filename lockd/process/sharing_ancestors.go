@@ -1,9 +1,15 @@
 package process
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // HasOpen reports whether a process has a descriptor of a file.
 func HasOpen(pid uint32, file File) bool { return len(descriptorsOf(pid, file)) > 0 }
+
+// OutputsTo reports whether a file is a process's standard output.
+func OutputsTo(pid uint32, file File) bool { return slices.Contains(descriptorsOf(pid, file), 1) }
 
 // FindSharingAncestors returns the chain of ancestors through which a process may have inherited a
 // descriptor of the given file. The opened parameter is the time of the open, measured from boot.
