@@ -4,7 +4,7 @@
 //
 //   - A valid value is one that a writer put together. Once a write has been discarded or refused,
 //     the descriptor's offset and truncation no longer match any value, so the buffer refuses
-//     further writes until the program starts a new value.
+//     further writes until the program starts a new value. Appends need neither; see appends.go.
 //   - A write that was accepted is committed, or the value is marked invalid. See [Buffer.TakeMark].
 //
 // These are the main transitions:
@@ -50,6 +50,9 @@ type Buffer struct {
 	writers []uint64 // lock owners of the WRITEs since the last commit
 	// hasMappedWrites is set after a WRITE from a memory mapping. Such a WRITE has no lock owner.
 	hasMappedWrites bool
+
+	// mayAppend is set in states Failed and Discarded if nothing but appends was dropped.
+	mayAppend bool
 
 	isMarkDue bool
 }
@@ -123,7 +126,13 @@ func (b *Buffer) Write(e Edit, p []byte, off uint64) syscall.Errno {
 
 // Append writes p at the end of the value.
 func (b *Buffer) Append(e Edit, p []byte) syscall.Errno {
-	return b.edit(e, func() bool { return b.writeAt(p, uint64(len(b.data)), e.Limit.Size) })
+	if b.state == Discarded && b.mayAppend {
+		b.Restart()
+	}
+	return b.edit(e, func() bool {
+		b.noteAppend(e.Writer.Owner, len(p))
+		return b.writeAt(p, uint64(len(b.data)), e.Limit.Size)
+	})
 }
 
 // Rewrite starts a new value with the contents p, even after a failure.
@@ -202,6 +211,12 @@ func (b *Buffer) Refuse(w Writer, errno syscall.Errno) syscall.Errno {
 // close(2).
 func (b *Buffer) Fail(errno syscall.Errno) {
 	b.isMarkDue = b.isMarkDue || b.IsPending()
+	switch {
+	case b.IsPending():
+		b.mayAppend = b.onlyAppends
+	case b.state == None: // the draft, if any, has only the write that is being refused
+		b.mayAppend = true
+	}
 	b.draft = draft{}
 	b.state = Failed
 	b.failure = errno
@@ -234,7 +249,7 @@ func (b *Buffer) NoteReplacement() { *b = Buffer{} }
 // no failure, but later writes cannot continue the ones that it has replaced.
 func (b *Buffer) Supersede() {
 	if b.IsPending() {
-		*b = Buffer{state: Discarded}
+		*b = Buffer{state: Discarded, mayAppend: b.onlyAppends}
 	}
 }
 
@@ -275,6 +290,8 @@ func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
 // holder marks the value even if nothing is pending, because the holder's work is unfinished.
 func (b *Buffer) Kill(owner uint64, isHolder bool) {
 	switch {
+	case b.state == Dirty && b.canSeparateAppends():
+		b.killAppender(owner, isHolder)
 	case isHolder || b.hasWriter(owner):
 		b.Abandon()
 		b.removeWriter(owner)
@@ -284,6 +301,19 @@ func (b *Buffer) Kill(owner uint64, isHolder bool) {
 		b.isMarkDue = b.isMarkDue || isHolder
 	case b.state == Truncated:
 		b.state = Unconfirmed
+	}
+}
+
+// killAppender is Kill for a buffer that has only appends.
+func (b *Buffer) killAppender(owner uint64, isHolder bool) {
+	b.isMarkDue = b.isMarkDue || isHolder || b.hasWriter(owner)
+	if !b.hasWriter(owner) {
+		return
+	}
+	b.dropAppendsOf(owner)
+	b.removeWriter(owner)
+	if len(b.writers) == 0 {
+		b.Abandon()
 	}
 }
 

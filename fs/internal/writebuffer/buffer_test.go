@@ -30,6 +30,8 @@ var events = map[string]func(*Buffer){
 	"truncate":    func(b *Buffer) { b.Truncate(oldValue, true) },
 	"write":       func(b *Buffer) { _ = b.Write(editBy(parent), []byte("x"), 0) },
 	"child-write": func(b *Buffer) { _ = b.Append(editBy(child), []byte("x")) },
+	"append":      func(b *Buffer) { _ = b.Append(editBy(parent), []byte("y")) },
+	"append-much": func(b *Buffer) { _ = b.Append(editBy(parent), make([]byte, testLimit.Size)) },
 	"overflow":    func(b *Buffer) { _ = b.Write(editBy(parent), []byte("x"), 16) },
 	"resize-0":    func(b *Buffer) { _ = b.Resize(editBy(parent), 0) },
 	"resize-1":    func(b *Buffer) { _ = b.Resize(editBy(parent), 1) },
@@ -68,6 +70,14 @@ func TestTransitions(t *testing.T) {
 		{"overflow resize-0", Dirty, false},
 		{"truncate supersede", Discarded, false},
 		{"write supersede write", Discarded, false},
+		{"child-write child-kill", Discarded, true},
+		{"child-write child-kill append", Dirty, true},
+		{"child-write child-kill write", Discarded, true},
+		{"append child-kill", Dirty, false},
+		{"truncate child-write child-kill append", Discarded, true},
+		{"append-much append", Failed, false},
+		{"append append-much close append", Dirty, true},
+		{"append supersede append", Dirty, false},
 	} {
 		var b Buffer
 		isMarked := false
@@ -79,6 +89,17 @@ func TestTransitions(t *testing.T) {
 		if b.State() != test.state || isMarked != test.isMarked {
 			t.Errorf("%s: state %d, marked %v; want %d, %v", test.events, b.State(), isMarked, test.state, test.isMarked)
 		}
+	}
+}
+
+func TestKillDropsOnlyItsOwnAppends(t *testing.T) {
+	var b Buffer
+	for name := range strings.FieldsSeq("append child-write append child-write child-kill append") {
+		events[name](&b)
+		b = Import(b.Export())
+	}
+	if value, _ := b.Value(); string(value) != "oldyyy" {
+		t.Errorf("value = %q, want %q", value, "oldyyy")
 	}
 }
 

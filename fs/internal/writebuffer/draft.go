@@ -26,11 +26,12 @@ type draft struct {
 	// isBeforeLock is set if the buffer was truncated before its lock was granted. The file's value
 	// may change until the grant, so the base is not known yet.
 	isBeforeLock bool
-	onlyAppends  bool // data is the base, followed by writes with O_APPEND
+	onlyAppends  bool  // data is the base, followed by writes with O_APPEND
+	runs         []Run // who made those writes
 }
 
 // Memory returns the number of bytes allocated for the new value.
-func (d *draft) Memory() int { return cap(d.data) }
+func (d *draft) Memory() int { return cap(d.data) + cap(d.runs)*runSize }
 
 // Command returns the command that commits the buffer as the value of the file ino. It returns nil
 // if that would undo a change that someone else has made since the buffer was started.

@@ -23,6 +23,8 @@ type Handover struct {
 	ExactState  uint8
 	OnlyAppends bool
 	BaseLength  int
+	Runs        []Run
+	MayAppend   bool
 }
 
 // Export returns the buffer's state for a reload.
@@ -31,6 +33,7 @@ func (b *Buffer) Export() *Handover {
 		State: uint8(b.state), ExactState: uint8(b.state), Errno: int(b.failure),
 		Base: b.baseGeneration, BaseLength: b.baseLength, BeforeLock: b.isBeforeLock,
 		Data: b.data, OnlyAppends: b.onlyAppends, Writers: b.writers, UnknownWriter: b.hasMappedWrites,
+		Runs: b.runs, MayAppend: b.mayAppend,
 	}
 	switch b.state {
 	case Unconfirmed:
@@ -48,9 +51,9 @@ func (b *Buffer) Export() *Handover {
 func Import(x *Handover) Buffer {
 	b := Buffer{
 		state: State(cmp.Or(x.ExactState, x.State)), failure: syscall.Errno(x.Errno),
-		writers: x.Writers, hasMappedWrites: x.UnknownWriter,
+		writers: x.Writers, hasMappedWrites: x.UnknownWriter, mayAppend: x.MayAppend,
 		draft: draft{
-			data: x.Data, onlyAppends: x.OnlyAppends,
+			data: x.Data, onlyAppends: x.OnlyAppends, runs: x.Runs,
 			baseGeneration: x.Base, baseLength: x.BaseLength, isBeforeLock: x.BeforeLock,
 		},
 	}
