@@ -173,7 +173,7 @@ func (l *loan) commit(c *lockd.Call, build commitBuilder) error {
 	defer lender.mu.Unlock()
 	lender.work.writeBuffer.Supersede()
 	lender.settleBuffer()
-	lender.resetPartialRead()
+	lender.endVersion()
 	return nil
 }
 

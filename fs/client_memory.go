@@ -108,7 +108,7 @@ func (h *handle) releaseMemory() {
 			h.fs.writingHandles.set(h, false)
 		}
 		w.writeBuffer, w.pieces = writebuffer.Buffer{}, nil
-		h.resetPartialRead()
+		h.endVersion()
 		h.updateWorkCharge()
 	}
 	h.mu.Unlock()

@@ -9,6 +9,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/writebuffer"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -90,7 +91,7 @@ func (h *handle) proposeCommit(c *lockd.Call, build commitBuilder) syscall.Errno
 	}
 	h.mu.Lock()
 
-	h.resetPartialRead()
+	h.endVersion()
 	if err != nil {
 		return commitErrno(err)
 	}
@@ -165,6 +166,7 @@ func (f *FS) Fsync(cancel <-chan struct{}, in *fuse.FsyncIn) fuse.Status {
 	if errno == 0 && h.isLost(0) {
 		errno = syscall.EIO
 	}
+	h.noteSync(process.Tgid(in.Pid))
 
 	h.mu.Lock()
 	defer h.mu.Unlock()

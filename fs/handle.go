@@ -94,12 +94,11 @@ func (h *handle) isSync() bool { return h.hasFlag(openedSync) }
 // handleWork is the state of a handle's reads, writes and byte-range locks. It is allocated on
 // first use, to keep handles that only hold a lock small.
 type handleWork struct {
-	partialRead  partialRead
+	reader       reader
 	writeBuffer  writebuffer.Buffer
 	commitDoneCh chan struct{} // closed when the commit in progress finishes; nil if none
 	pieces       partialValues
 	charge       memory.Charge // for writeBuffer and pieces
-	readMemory   memory.Share  // for partialRead
 	// rangeOwners lists the FUSE lock owners that have taken byte-range locks through this handle.
 	// An owner is removed when its process closes the descriptor.
 	rangeOwners []uint64
@@ -187,7 +186,7 @@ func (h *handle) nodeID() uint64 { return h.lock.File.Ino }
 func (h *handle) noteGrant() {
 	writes := h.lock.Mode().Writes() && (!h.fs.rules.isWriteThrough || h.hasOwnMode())
 	h.mu.Lock()
-	h.resetPartialRead()
+	h.endVersion()
 	h.flags &^= grantIsSettled
 	if h.work != nil && h.work.writeBuffer.IsPending() {
 		h.settleBuffer() // an asynchronous open truncates before its grant

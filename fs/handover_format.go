@@ -12,6 +12,7 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/inotify"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/pages"
+	"github.com/lockfs/lockfs/fs/internal/readcursor"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/internal/writebuffer"
@@ -126,6 +127,8 @@ type HandleHandover struct {
 	ReadsNewest bool   // set instead of Reading if that equals the current value
 	ReadTo      uint64
 	ReadLength  uint64 // of the READ that ended at ReadTo
+	ReadEOF     *readcursor.EOFHandover
+	ReadAt      time.Duration
 
 	MayShareSize  bool // see sizeSharing
 	HasSharedSize bool

@@ -116,7 +116,7 @@ func (h *handle) readPages(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
 	if !hasStores {
 		if in.Flags&syscall.O_ACCMODE == syscall.O_RDWR { // a read-only descriptor may be in sendfile(2)
 			h.mu.Lock()
-			h.resetPartialRead()
+			h.endVersion()
 			h.ensureWork().sizeSharing.isPinned = true
 			h.mu.Unlock()
 		}

@@ -10,21 +10,6 @@ import (
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 )
 
-// partialRead holds the value that a program is reading in several READs, so that all of them
-// return parts of the same generation. It is reset when a READ returns EOF, and on each grant.
-//
-// It is not used in mount views that commit each write immediately, because a program that uses
-// such a view may read one part, take a lock, and expect the rest to be current.
-type partialRead struct {
-	value  []byte
-	next   uint64 // offset at which the last READ ended
-	length uint64 // number of bytes that it returned, or 0 if value does not have them
-}
-
-// finishedValue is a placeholder for a value that has been read to its end, and that its reader
-// cannot afford to keep. It lets the next READ return EOF.
-var finishedValue = []byte{0}
-
 // Read reads from an open file. For a file in the tree, the result includes any uncommitted writes
 // that were made through the same open file.
 //
@@ -85,6 +70,7 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 			return 0, status(err, treeCall)
 		}
 	}
+	h.endVersionIfSynced(in)
 
 	read := h.readValue
 	if isMapped {
@@ -103,86 +89,6 @@ func (h *handle) readAt(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (in
 		return 0, fuse.Status(errno)
 	}
 	return n, st
-}
-
-// continuesRead reports whether a READ is served from the same version as the previous one.
-func (h *handle) continuesRead(in *fuse.ReadIn) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.work != nil && h.isWithinLastRead(in)
-}
-
-// isWithinLastRead reports whether a READ starts where the previous one stopped, or inside of what
-// it returned. Shells and head(1) read a block, and then seek back to the end of its first line. A
-// READ that repeats the previous offset is polling for a new value. The caller must hold mu.
-func (h *handle) isWithinLastRead(in *fuse.ReadIn) bool {
-	last := &h.work.partialRead
-	if in.Offset == 0 || in.Offset > last.next || last.value == nil {
-		return false
-	}
-	maySeekBack := !isPageRead(in) && h.flags&openedSync == 0
-	return in.Offset == last.next || (maySeekBack && in.Offset > last.next-last.length)
-}
-
-// readValue reads from the write buffer if there is one. Otherwise, a READ that continues an
-// earlier one reads from the same value as before, and any other READ reads from the latest value.
-func (h *handle) readValue(buf []byte, in *fuse.ReadIn) (int, fuse.Status) {
-	off := in.Offset
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if v, ok := h.work.uncommittedValue(); ok {
-		return copyFrom(buf, h.fs.rules.shownValue(v, false), off), fuse.OK
-	}
-
-	v := h.ensureWork().partialRead.value
-	if !h.isWithinLastRead(in) {
-		n := h.currentNode()
-		if n == nil {
-			return 0, fuse.Status(syscall.ESTALE)
-		}
-		v = h.fs.rules.shownValue(n.Value, n.Invalid)
-	}
-
-	n := copyFrom(buf, v, off)
-	if n == 0 || h.fs.rules.isWriteThrough {
-		h.resetPartialRead()
-		return n, fuse.OK
-	}
-	// Only the first READ of a value can exceed the memory limit. A page read must not fail,
-	// because the program would get SIGBUS.
-	end := off + uint64(n)
-	errno := h.setPartialRead(partialRead{value: v, next: end, length: uint64(n)})
-	if errno != 0 && end == uint64(len(v)) {
-		errno = h.setPartialRead(partialRead{value: finishedValue, next: end})
-	}
-	if errno != 0 && !isPageRead(in) {
-		return 0, fuse.Status(errno)
-	}
-	return n, fuse.OK
-}
-
-// setPartialRead saves a partly read value, so that the handle's next READ continues with the same
-// version. The memory is charged to the user who opened the handle. If the user cannot afford it,
-// setPartialRead saves nothing and returns an error. The caller must hold mu.
-func (h *handle) setPartialRead(r partialRead) syscall.Errno {
-	w, kept := h.ensureWork(), r.value
-	if len(kept) <= len(finishedValue) {
-		kept = nil
-	}
-	err := h.fs.host.Memory().Share(&w.readMemory, h.lock.OpenerUID, kept)
-	w.partialRead = r
-	if err != nil {
-		w.partialRead = partialRead{}
-	}
-	return errno(err, treeCall)
-}
-
-// resetPartialRead makes the next READ return the latest value, whatever its offset. The caller
-// must hold mu.
-func (h *handle) resetPartialRead() {
-	if h.work != nil {
-		_ = h.setPartialRead(partialRead{}) // needs no memory, so cannot fail
-	}
 }
 
 // copyFrom copies v[off:] to buf and returns the number of bytes copied, which is 0 if off is past

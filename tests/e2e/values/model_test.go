@@ -10,6 +10,7 @@ type model struct {
 	value       string
 	isValid     bool
 	descriptors []descriptor
+	syncers     []int // the processes that have called fsync(2)
 }
 
 // descriptor is one process's reference to an open file.
@@ -38,9 +39,11 @@ type openFile struct {
 	lender    *openFile // set for NAME@pw,held
 	offset    int
 	draft     *draft
-	hasGap    bool // a write was discarded or refused, and no new value has been started
-	hasFailed bool // it has marked the value
-	usesEnd   bool // it has appended to, sought or moved the end of the file
+	hasGap    bool  // a write was discarded or refused, and no new value has been started
+	mayAppend bool  // the gap has cost only appends
+	refused   []int // the processes whose writes were refused, until one of them closes the file
+	hasFailed bool  // it has marked the value
+	usesEnd   bool  // it has appended to, sought or moved the end of the file
 	lastRead  readWindow
 }
 
@@ -49,13 +52,15 @@ type draft struct {
 	base        string // the value when the draft began
 	text        string
 	onlyAppends bool
-	writers     []int // empty if there was only O_TRUNC
+	writers     []int    // empty if there was only O_TRUNC
+	appends     []string // if onlyAppends, what each entry of writers has appended
 }
 
 // readWindow is the part of a version that a reader got last.
 type readWindow struct {
 	version    string
 	start, end int
+	isAtEOF    bool // version is then the value that the reader saw last
 }
 
 // holder returns the open file that keeps writers out, or nil.
@@ -95,7 +100,13 @@ func (m *model) open(d descriptor, truncates bool) {
 
 // edit returns the draft that a write through d changes, or nil if the write must fail.
 func (m *model) edit(d descriptor) *draft {
-	if d.lock != exclusive || d.hasGap {
+	if d.lock != exclusive {
+		return nil
+	}
+	if d.hasGap {
+		if len(d.refused) > 0 {
+			d.refused = append(d.refused, d.pid)
+		}
 		return nil
 	}
 	if d.draft == nil {
@@ -113,12 +124,16 @@ func padded(text string, size int) string {
 }
 
 func (m *model) write(d descriptor, text string) (isAccepted bool) {
+	if d.isAppend && d.lock == exclusive && d.mayAppend && len(d.refused) == 0 {
+		d.hasGap = false
+	}
 	next := m.edit(d)
 	if next == nil {
 		return false
 	}
 	if d.isAppend {
 		d.offset = len(next.text)
+		next.appends = append(next.appends, text)
 	}
 	end := d.offset + len(text)
 	old := padded(next.text, end)
@@ -130,6 +145,7 @@ func (m *model) write(d descriptor, text string) (isAccepted bool) {
 func (m *model) truncate(d descriptor, size int) (isAccepted bool) {
 	if size == 0 && d.lock == exclusive {
 		d.hasGap = false
+		d.refused = nil
 	}
 	d.usesEnd = d.usesEnd || size > len(m.value)
 	next := m.edit(d)
@@ -146,20 +162,27 @@ func (m *model) set(f *openFile, text string) (isAccepted bool) {
 		return false
 	}
 	f.hasGap = false
+	f.refused = nil
 	f.draft = &draft{base: m.value, text: text, writers: []int{f.opener}}
 	return m.commit(f)
 }
 
-func (m *model) exceedLimit(f *openFile) {
-	if f.lock == exclusive {
-		m.discard(f)
-		f.hasGap = true
+func (m *model) exceedLimit(d descriptor) {
+	if d.hasGap || d.lock != exclusive {
+		m.edit(d)
+		return
 	}
+	hadDraft := d.draft != nil
+	m.discard(d.openFile)
+	d.hasGap = true
+	d.mayAppend = !hadDraft
+	d.refused = []int{d.pid}
 }
 
 // discard is the second rule: whatever drops accepted writes marks the value.
 func (m *model) discard(f *openFile) {
 	if f.draft != nil {
+		f.mayAppend = f.draft.onlyAppends
 		f.draft = nil
 		f.hasGap = true
 		f.hasFailed = true
@@ -202,6 +225,7 @@ func (m *model) commit(f *openFile) bool {
 
 	if f.lender != nil && f.lender.draft != nil {
 		f.lender.hasGap = true
+		f.lender.mayAppend = f.lender.draft.onlyAppends
 		f.lender.draft = nil
 	}
 	return true
@@ -241,6 +265,9 @@ func (m *model) remove(d descriptor) (wasLast bool) {
 // close returns false if the caller's own writes could not be committed.
 func (m *model) close(d descriptor) bool {
 	isCommitted := !d.hasWritten() || m.commit(d.openFile)
+	if slices.Contains(d.refused, d.pid) {
+		d.refused = nil
+	}
 	if m.remove(d) {
 		m.commit(d.openFile)
 		m.setLock(d.openFile, lost)
@@ -281,10 +308,33 @@ func (m *model) exit(pid int) {
 	}
 }
 
+// discardWritesOf discards a killed process's draft. Appends are independent of each other, so those
+// of other processes stay.
+func (m *model) discardWritesOf(d descriptor) {
+	if old := d.draft; old != nil && old.onlyAppends {
+		kept := &draft{base: old.base, text: old.base, onlyAppends: true}
+		for i, writer := range old.writers {
+			if writer != d.pid {
+				kept.text += old.appends[i]
+				kept.writers = append(kept.writers, writer)
+				kept.appends = append(kept.appends, old.appends[i])
+			}
+		}
+		if len(kept.writers) > 0 {
+			d.draft = kept
+			return
+		}
+	}
+	m.discard(d.openFile)
+}
+
 func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
+		if d.pid == d.opener || slices.Contains(d.refused, d.pid) {
+			d.refused = nil
+		}
 		if d.lock == exclusive && (d.pid == d.opener || d.hasWritten()) {
-			m.discard(d.openFile)
+			m.discardWritesOf(d)
 			d.hasFailed = true
 			m.isValid = false
 		}
@@ -296,15 +346,41 @@ func (m *model) kill(pid int) {
 	}
 }
 
-// read is the third rule: a reader that continues, or that seeks back within what it has just read,
-// stays on its version.
+// read is the third rule: a reader that reads on stays on its version, also after EOF, unless the
+// new value only adds to it. The values here have no lines that a reader could seek back to, but a
+// gap is filled with NULs, which count as the ends of lines.
 func (m *model) read(f *openFile, count int) string {
+	last := f.lastRead
+	continues := f.offset > 0 && f.offset == last.end && last.start < last.end
+	isWithinLast := last.start < f.offset && f.offset < last.end && !last.isAtEOF
+	seeksBack := isWithinLast && f.offset+count > last.end && last.version[f.offset-1] == 0
+	hasGrown := len(m.value) > len(last.version) && strings.HasPrefix(m.value, last.version)
+
+	if continues && last.isAtEOF && (!hasGrown || len(last.version) < f.offset) {
+		f.lastRead.version = m.value
+		return ""
+	}
 	version := m.value
-	if f.lastRead.start < f.offset && f.offset <= f.lastRead.end {
-		version = f.lastRead.version
+	if (continues || seeksBack) && !hasGrown {
+		version = last.version
 	}
 	text := version[min(f.offset, len(version)):min(f.offset+count, len(version))]
+	if continues && text == "" {
+		f.lastRead.isAtEOF = true
+		return ""
+	}
+	if hasGrown && (continues || seeksBack) && !last.isAtEOF && f.offset+count <= len(last.version) {
+		version = last.version // it moves on only when it runs out
+	}
 	f.lastRead = readWindow{version: version, start: f.offset, end: f.offset + len(text)}
 	f.offset += len(text)
 	return text
+}
+
+// mayHaveEndedVersion reports whether a lock or an fsync(2) of the reader's process may give its
+// next read the latest value. scripts_test.go tests when exactly they do.
+func (m *model) mayHaveEndedVersion(d descriptor) bool {
+	continues := d.offset == d.lastRead.end && !d.lastRead.isAtEOF
+	hasSynced := slices.Contains(m.syncers, d.pid) || slices.ContainsFunc(m.descriptorsOf(d.pid), hasLock)
+	return hasSynced && !continues
 }

@@ -144,7 +144,7 @@ func (w *world) exceedLimit() {
 	} else {
 		w.expectSuccess("a huge write", w.callOn(d, "pwrite", beyondLimit, "x"), false)
 	}
-	w.model.exceedLimit(d.openFile)
+	w.model.exceedLimit(d)
 }
 
 func (w *world) seek() {
@@ -160,7 +160,11 @@ func (w *world) read() {
 		return
 	}
 	count := 20 - w.drawBelow(20)
-	w.expect("read", w.callOn(d, "read", count), quote(w.model.read(d.openFile, count)))
+	got := w.callOn(d, "read", count)
+	if trial := *d.openFile; got != quote(w.model.read(&trial, count)) && w.model.mayHaveEndedVersion(d) {
+		d.lastRead = readWindow{}
+	}
+	w.expect("read", got, quote(w.model.read(d.openFile, count)))
 }
 
 func (w *world) stat() {
@@ -171,6 +175,7 @@ func (w *world) stat() {
 func (w *world) fsync() {
 	d := w.drawDescriptor(isWriter)
 	result := w.callOn(d, "fsync")
+	w.model.syncers = append(w.model.syncers, d.pid)
 	if !d.hasGap {
 		w.expectSuccess("fsync", result, d.lock != lost && w.model.commit(d.openFile) && !d.hasGap)
 	}

@@ -1,0 +1,133 @@
+// Package readcursor decides which version of a value each read of an open file gets. It does no
+// I/O, and keeps one rule of the manual's values.md:
+//
+//	A descriptor that reads on from where it stopped stays on its version, also after EOF, unless
+//	the new value only adds to it. Any other read gets the latest value.
+//
+// A program that reads a value in several pieces therefore never mixes two values, and one that
+// reads a field by its offset never gets an old one. The daemon sees neither seeks nor the system
+// call that was used, so offsets and sizes are all that it can go by.
+package readcursor
+
+import (
+	"bytes"
+	"hash/crc32"
+)
+
+// Read is a request for part of a value.
+type Read struct {
+	Offset uint64
+	Size   uint64
+	// IsPage is set if the kernel is filling its page cache, and not passing on a program's read.
+	IsPage bool
+	// IsLinearizable is set if the program has asked for the latest value in every read.
+	IsLinearizable bool
+}
+
+// Relation says how a read relates to the previous one.
+type Relation uint8
+
+const (
+	Unrelated Relation = iota
+	Continues          // it starts where the previous read stopped
+	// SeeksBack means that it starts at a line within the previous read, and reaches beyond that
+	// read. Shells and head(1) read a block, and then seek back to the end of its first line.
+	SeeksBack
+	FollowsEOF // it asks again at the end, as buffered readers and tail -f do
+)
+
+// Cursor is where an open file's last read stopped, and in which version. The zero value is a file
+// that has not been read.
+type Cursor struct {
+	version     []byte // nil after EOF, so that an idle reader keeps no old value alive
+	start, next uint64 // the last read returned version[start:next]
+
+	isAtEOF  bool
+	lastSeen fingerprint // at EOF, the value that a later one must extend
+}
+
+// Version returns the value that the cursor keeps in memory, or nil.
+func (c Cursor) Version() []byte { return c.version }
+
+// RelationOf classifies a read.
+func (c Cursor) RelationOf(r Read) Relation {
+	switch {
+	case r.Offset == 0:
+		return Unrelated
+	case r.Offset == c.next && !c.isAtEOF:
+		return Continues
+	case r.IsPage:
+		return Unrelated
+	case r.Offset == c.next:
+		return FollowsEOF
+	case !r.IsLinearizable && c.isRestartOfLine(r):
+		return SeeksBack
+	}
+	return Unrelated
+}
+
+// isRestartOfLine also accepts lines that end with a NUL, which `read -d ""` is used for.
+func (c Cursor) isRestartOfLine(r Read) bool {
+	isWithinLastRead := c.start < r.Offset && r.Offset < c.next && c.next <= uint64(len(c.version))
+	if !isWithinLastRead || r.Offset+r.Size <= c.next {
+		return false
+	}
+	previous := c.version[r.Offset-1]
+	return previous == '\n' || previous == 0
+}
+
+// Serve returns the result of a read, and the cursor after it.
+func (c Cursor) Serve(r Read, latest []byte) (data []byte, after Cursor) {
+	version := latest
+	switch c.RelationOf(r) {
+	case Continues, SeeksBack:
+		isExhausted := r.Offset+r.Size > uint64(len(c.version))
+		if !isExhausted || !bytes.HasPrefix(latest, c.version) {
+			version = c.version
+		}
+	case FollowsEOF:
+		// The tail of another value must not be added to what the reader has. But if that value
+		// then grows, it is a log that was started anew, and tail -f must not stay silent forever.
+		if c.lastSeen.length < c.next || !c.lastSeen.isExtendedBy(latest) {
+			return nil, atEOF(c.next, latest)
+		}
+	}
+
+	length := uint64(len(version))
+	switch {
+	case r.Offset < length:
+		end := min(r.Offset+r.Size, length)
+		return version[r.Offset:end], Cursor{version: version, start: r.Offset, next: end}
+	case r.Offset == length && c.RelationOf(r) == Continues && !r.IsPage:
+		return nil, atEOF(length, version)
+	}
+	return nil, Cursor{}
+}
+
+// WithoutVersion returns a cursor that keeps no value in memory. That is only possible once the
+// version has been read to its end.
+func (c Cursor) WithoutVersion() (smaller Cursor, ok bool) {
+	if c.next != uint64(len(c.version)) {
+		return Cursor{}, false
+	}
+	return atEOF(c.next, c.version), true
+}
+
+func atEOF(offset uint64, lastSeen []byte) Cursor {
+	return Cursor{next: offset, isAtEOF: true, lastSeen: fingerprintOf(lastSeen)}
+}
+
+// fingerprint identifies a value without keeping it.
+type fingerprint struct {
+	length   uint64
+	checksum uint32
+}
+
+func fingerprintOf(value []byte) fingerprint {
+	return fingerprint{uint64(len(value)), crc32.ChecksumIEEE(value)}
+}
+
+// isExtendedBy reports whether a value is longer than the fingerprint's, and starts with it.
+func (f fingerprint) isExtendedBy(value []byte) bool {
+	return uint64(len(value)) > f.length && fingerprintOf(value[:f.length]) == f
+}
