@@ -19,6 +19,14 @@ import (
 
 // runCommand takes the lock and runs argv under it.
 func (o *options) runCommand(path string, argv []string) error {
+	if link, isRerun := o.linkOfRerun(path); isRerun {
+		signal.Stop(o.signals)
+		if o.isCancelled() {
+			return errCancelled
+		}
+		return executeRerun(link, argv)
+	}
+
 	process.DeclareJob(jobName(argv, o.shell != nil))
 	if o.outage.limit != 0 {
 		if err := checkHoldLevel(path); err != nil {
