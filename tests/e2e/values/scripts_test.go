@@ -37,6 +37,15 @@ func TestWritesAreCommittedOrMarked(t *testing.T) {
 		{"killed command in a group",
 			`{ echo a; sh -c 'echo b; kill $$' || true; echo c; } >f || echo failed; cat f; valid f`,
 			"failed old=value valid=0"},
+		{"killed command in a log",
+			`(exec >>f; echo a; sh -c 'echo b; kill $$' || true; echo c; env echo d); cat f; valid f; stat -c %s f`,
+			"old=value a c d valid=1 16"},
+		{"killed command at the end of a log",
+			`(exec >>f; sh -c 'echo b; kill $$' || true); cat f; valid f`,
+			"old=value valid=0"},
+		{"too large for a log",
+			`(exec >>f; head -c 300k /dev/zero || true; echo c); cat f`,
+			"old=value c"},
 		{"too large",
 			`{ head -c 300k /dev/zero || true; echo c; } >f || echo failed; cat f; valid f`,
 			"failed old=value valid=0"},
@@ -80,6 +89,21 @@ while not os.path.exists(os.environ["TMP"] + "/stop"): os.stat("f")' & `
 		{"loop during commits",
 			`printf '1\n2\n3\n' >f; while read -r line; do echo $line; echo something else >f; done <f`,
 			"1 2 3"},
+		{"loop that takes other locks",
+			`printf '1\n2\n3\n' >f; while read -r line; do echo $line >>g; echo something else >f; sync .; done <f; cat g`,
+			"1 2 3"},
+		{"loop under an earlier lock",
+			`printf '1\n2\n3\n' >f; exec 9>g; while read -r line; do echo $line; echo something else >f; done <f`,
+			"1 2 3"},
+		{"loop over a list that grows",
+			`printf '1\n2\n' >f; while read -r line; do echo $line; [ $line != 1 ] || echo 3 >>f; done <f`,
+			"1 2 3"},
+		{"old value as the start of the new", `{ cat f; echo a; } >f; { cat <f; echo b; } >f; cat f`, "old=value a b"},
+		{"old value sourced into the new", `{ . ./f; echo "old=new-$old"; } >f; cat f`, "old=new-value"},
+		{"buffered reader after EOF", `python3 -c 'with open("f", "rb") as file:
+    print(file.read(4096).decode())
+    with open("f", "w") as writer: writer.write("a much longer value")
+    print(len(file.read(4096)), len(file.read(4096)))'`, "old=value 0 0"},
 		{"size after a truncation",
 			`for i in {1..30}; do echo x >f; : >f; fails env test -s f; done`, ""},
 		{"seeks and appends next to stat", statLoop + `python3 -c 'import os
@@ -112,6 +136,34 @@ for _ in range(300):
 	})
 }
 
+// TestSyncingEndsAReadersVersion reads a second line in the way that a shell's loop does, after the
+// value has been replaced.
+func TestSyncingEndsAReadersVersion(t *testing.T) {
+	readAfter := func(name, statement, want string) script {
+		return script{name, `printf 'a\nold\n' >f; touch g; python3 -c 'import fcntl, os
+fd = os.open("f", os.O_RDONLY)
+os.pread(fd, 99, 0)
+os.system("printf \"a\\\\nnew\\\\n\" >f")
+` + statement + `
+print(os.pread(fd, 99, 2).decode())'`, want}
+	}
+	runScripts(t, []script{
+		readAfter("nothing", `pass`, "old"),
+		readAfter("released lock", `os.close(os.open("g@pr", os.O_RDONLY))`, "old"),
+		readAfter("own lock", `fcntl.flock(fd, fcntl.LOCK_SH)`, "new"),
+		readAfter("other lock", `os.open("g@pr", os.O_RDONLY)`, "new"),
+		readAfter("lock on another mount", `fcntl.flock(os.open(os.environ["POSIX"] + "/g", os.O_RDONLY), fcntl.LOCK_EX)`, "new"),
+		readAfter("own range", `fcntl.lockf(fd, fcntl.LOCK_SH)`, "new"),
+		readAfter("other range", `fcntl.lockf(os.open("g", os.O_RDONLY), fcntl.LOCK_SH)`, "new"),
+		readAfter("fsync of the file", `os.fsync(fd)`, "new"),
+		readAfter("fsync of a directory", `os.fsync(os.open(".", os.O_RDONLY))`, "new"),
+		{"inherited lock",
+			`printf 'a\nold\n' >f; exec 3<f; read -r line <&3; printf 'a\nnew\n' >f; flock g head -n 1 <&3`, "new"},
+		{"read that simply continues",
+			`touch g; exec 3<f; head -c 4 <&3; echo something else >f; flock g cat <&3`, "old=value"},
+	})
+}
+
 func TestMappedWritesSurviveReaders(t *testing.T) {
 	if !harness.HasSharedMappings() {
 		t.Skip("this kernel has no shared mappings of such files")
@@ -130,18 +182,30 @@ func TestWritesGoWhereTheyAreAimed(t *testing.T) {
 	runScripts(t, []script{
 		{"mistaken aliases",
 			`for name in f@EX f@Pr,wait=1 f@held f@held,pw .lock@EX $POSIX/f@pw,held; do fails flock -n $name true; done
-			touch g; fails mv g f@EX; fails ln $POSIX/g $POSIX/f@EX; fails $BIN commit . f@EX=1; ls -A`,
+			touch g; fails mv g f@EX; fails ln $POSIX/g $POSIX/f@ex,wait=1; fails $BIN commit . f@EX=1; ls -A`,
 			"f g"},
 		{"run with a mistaken alias", `$BIN run f@EX true 2>&1 | grep -o 'pass the mode with -m' || true`, "pass the mode with -m"},
 		{"similar names",
 			`touch f@home $POSIX/f@nl g@EX g; echo 1 >g@EX; sed -i s/1/2/ g@EX; cat g@EX; rm g@EX; ls`,
 			"2 f f@home f@nl g"},
+		{"names in the posix view", `cd $POSIX; touch f@PR f@held f@NL,DE f@ex,soon; ls`, "f f@NL,DE f@PR f@ex,soon f@held"},
+		{"note of a job",
+			`for i in 1 2; do $BIN run --once-per month job -c 'echo note >>"$LOCKFS_PATH@pw,held"'; done; tail -n +2 job`,
+			"note"},
 		{"record of a job",
 			`$BIN run --once-per 1d job -c 'true >"$LOCKFS_PATH@pw,held" || echo refused'; test -s job`,
 			"refused"},
 		{"run on a symbolic link",
 			`ln -s $PWD/f $TMP/link; $BIN run $TMP/link -c 'echo new >"$LOCKFS_PATH@pw,held"'; cat f`,
 			"new"},
+		{"script that reruns itself on a symbolic link", `ln -s $PWD/f $TMP/link
+			echo '[ "$LOCKFS_PATH" = $TMP/link ] || exec $BIN run -n $1 $TMP/link -- sh "$0" "$@"
+				flock -n f true || echo locked' >$TMP/job
+			for flag in -x -s -F -o --max-outage=1m; do sh $TMP/job $flag; done`,
+			"locked locked locked locked locked"},
+		{"nested run on a symbolic link",
+			`ln -s $PWD/f $TMP/link; $BIN run $TMP/link $BIN run -n $TMP/link echo inside || echo busy`,
+			"busy"},
 		{"thread with a lost lock", `python3 -c 'import errno, os, threading
 os.open("f@ex,ttl=1s", os.O_RDONLY)
 successor = threading.Thread(target=os.open, args=("f@ex,wait=1m", os.O_RDONLY))
@@ -162,6 +226,11 @@ func TestWatchersOutliveTheirFile(t *testing.T) {
 			is_heard() { until grep -q '^value.*/f ' $TMP/log; do echo x >f; sleep 0.02; done; }
 			after() { "$@"; until grep -q -e ^removed -e ^renamed $TMP/log; do sleep 0.02; done; : >$TMP/log; is_heard; : >$TMP/log; }
 			is_heard; after sed -i s/x/y/ f; after mv f g; after rm f; kill $watcher`, ""})
+		scripts = append(scripts, script{"renamed " + path, `mkdir todo doing; mv f todo; path=` + path + `
+			$BIN events -f ${path%f}todo/f >>$TMP/log & watcher=$!
+			is_heard() { until grep -q "^value.*/$1 " $TMP/log; do echo x >$1; sleep 0.02; done; }
+			is_heard todo/f; mv todo/f doing; is_heard doing/f; : >$TMP/log; is_heard todo/f
+			rm -r todo; : >$TMP/log; is_heard doing/f; kill $watcher`, ""})
 	}
 	runScripts(t, scripts)
 }
