@@ -6,6 +6,7 @@ SBIN       ?= /sbin
 FUZZTIME   ?= 1m
 HISTORIES  ?= 30m
 OLDER      ?= 5m
+SEARCH     ?= 20m
 SEEDS      ?= 20000
 CLUSTER_SEEDS ?= 2000
 REMOVE     ?= .
@@ -130,10 +131,11 @@ kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kerne
 	@tests/system/kernels/run.sh
 
 .PHONY: test-releases
-test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last; needs root
+test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last, and compare generated programs with 0.8 and 0.9 for SEARCH (20m); needs root
 	$(LONG_TEST) -tags oldreleases -run . ./tests/support/released
 	$(LONG_TEST) -tags oldreleases -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
 	$(LONG_TEST) -tags oldreleases -run . ./tests/e2e/upgrade
+	$(LONG_TEST) -v -run . ./tests/e2e/compatibility -search-time $(SEARCH)
 
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed
