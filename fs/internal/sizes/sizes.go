@@ -20,10 +20,16 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/lockfs/lockfs/fs/internal/fusemount"
 	"github.com/lockfs/lockfs/fs/internal/pause"
 	"github.com/lockfs/lockfs/fs/internal/thread"
 )
+
+// Mount is the mount on which a StaleSet makes its system calls.
+type Mount interface {
+	// OpenRoot opens the root directory with O_PATH. It returns false if the mount is no longer at
+	// its mount point.
+	OpenRoot() (fd int, ok bool)
+}
 
 // StaleSet tracks a mount's files whose cached size may be stale, and refreshes them in batches
 // called rounds. Files can be added before Start is called, but are not refreshed until then.
@@ -31,7 +37,7 @@ type StaleSet struct {
 	Gate pause.Gate // entered before each round
 
 	// These fields, which Start sets, are used to make system calls on the mount.
-	mount  *fusemount.Mount
+	mount  Mount
 	pathOf func(node uint64) string
 	thread *thread.Thread // makes the system calls
 	stop   <-chan struct{}
@@ -55,7 +61,7 @@ type StaleSet struct {
 // Start starts the thread that refreshes the kernel's cached file sizes. The pathOf function must
 // return a node's path relative to the mount's root. The caller must close the stop channel when
 // the mount ends.
-func (s *StaleSet) Start(mount *fusemount.Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
+func (s *StaleSet) Start(mount Mount, pathOf func(node uint64) string, stop <-chan struct{}) (err error) {
 	s.mount = mount
 	s.pathOf = pathOf
 	s.stop = stop
