@@ -34,6 +34,9 @@ func (s *State) Apply(index uint64, entry []byte) ([]Change, error) {
 
 // AppendApplied is like Apply, but appends to changes. Changes account for most of the memory that
 // an entry allocates, so a caller that applies many entries should reuse the slice.
+//
+// Entries whose changes accumulate in one slice form a batch, and an empty slice starts the next
+// batch. [View.DeletedNode] covers the whole batch, so it can answer for every change in the slice.
 func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ []Change, err error) {
 	defer func() {
 		if cause := recover(); cause != nil {
@@ -55,6 +58,9 @@ func (s *State) AppendApplied(changes []Change, index uint64, entry []byte) (_ [
 		return nil, fmt.Errorf("lockfs: apply entry %d: %w; install the version of lockfs that the other hosts run", index, err)
 	}
 
+	if len(changes) == 0 {
+		s.cur.deletedNodes = nil
+	}
 	wasDeferred := s.cur.HasDeferredSearch()
 	s.entryIndex, s.cur.index = index, index
 	s.suspicionCount = 0

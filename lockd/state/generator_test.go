@@ -81,8 +81,8 @@ func (g *commandGenerator) drawEntry(index uint64) []*statepb.Command {
 }
 
 // noteEnded remembers recently deleted files in g.ended, so that later commands can try to recreate
-// them. The state cannot supply them later, because it lists only the deletions since its previous
-// view.
+// them. The state cannot supply them later, because it lists only the deletions of the current
+// batch.
 func (g *commandGenerator) noteEnded() {
 	for _, ino := range slices.Sorted(maps.Keys(g.state.cur.deletedNodes)) {
 		if e := g.state.cur.deletedNodes[ino]; !slices.Contains(g.ended, e) && len(g.ended) < 16 {

@@ -76,3 +76,57 @@ func TestRaisedLevelIsRecordedFirst(t *testing.T) {
 		}
 	}
 }
+
+// A host takes the last value of a removed file from the view that comes with the removal, to serve
+// the processes that still have the file open. Checkpoints in the same batch must not hide it.
+func TestBatchKeepsDeletedNodesAcrossCheckpoints(t *testing.T) {
+	var checkpoints []*state.View
+	m := NewStateMachine(StateEvents{
+		Host: &levelHost{}, OnCommitted: func(uint64, uint64) {}, OnApplied: func(AppliedEntries) {}, OnRestored: func(*state.View) {},
+		OnCheckpoint: func(view *state.View, _ int) { checkpoints = append(checkpoints, view) },
+		Fail:         func(err error) { t.Fatal(err) },
+	})
+	m.Replace(state.New())
+
+	var index, seq uint64
+	entry := func(c *statepb.Command) *raft.Log {
+		index++
+		if c.Session != 0 {
+			seq++
+			c.Seq = seq
+		}
+		return &raft.Log{Index: index, Data: state.EncodeEntry([]*statepb.Command{c})}
+	}
+	create := func(name string) *raft.Log {
+		return entry(&statepb.Command{Session: 1, Op: &statepb.Command_Make{Make: &statepb.Make{Parent: state.Root, Name: []byte(name)}}})
+	}
+	remove := func(name string) *raft.Log {
+		op := &statepb.Remove{Parent: state.Root, Name: []byte(name), Posix: true, Drop: true}
+		return entry(&statepb.Command{Session: 1, Op: &statepb.Command_Remove{Remove: op}})
+	}
+	renew := func() *raft.Log {
+		return entry(&statepb.Command{Op: &statepb.Command_Renew{Renew: &statepb.Renew{Renewals: []*statepb.Renewal{{Session: 1}}}}})
+	}
+
+	openSession := entry(&statepb.Command{Op: &statepb.Command_OpenSession{OpenSession: &statepb.OpenSession{Host: "a", Nonce: 1}}})
+	m.ApplyBatch([]*raft.Log{openSession, create("first"), create("second")})
+	first, second := m.View().Lookup(state.Root, "first"), m.View().Lookup(state.Root, "second")
+
+	m.ApplyBatch([]*raft.Log{remove("first"), renew(), remove("second"), renew()})
+	if len(checkpoints) != 2 {
+		t.Fatalf("the batch has %d checkpoints, want 2", len(checkpoints))
+	}
+	for _, want := range []*state.Node{first, second} {
+		if got, _ := m.View().DeletedNode(want.Ino); got == nil {
+			t.Errorf("the batch's view lacks the deleted file %q", want.Name)
+		}
+	}
+	if got, _ := checkpoints[0].DeletedNode(second.Ino); got != nil {
+		t.Error("a later deletion has changed the view of the first checkpoint")
+	}
+
+	m.Apply(renew())
+	if got, _ := m.View().DeletedNode(first.Ino); got != nil {
+		t.Error("the next batch still keeps the deleted file in memory")
+	}
+}

@@ -57,12 +57,12 @@ func (h *host) applyEntries(n int) {
 	for at, end := int(h.view.Index()), int(h.view.Index())+n; at < end; {
 		var changes []state.Change
 		for to := min(end, at+1+s.rng.IntN(4)); at < to; at++ {
-			c, err := h.state.Apply(uint64(at+1), s.raft.log[at])
+			extended, err := h.state.AppendApplied(changes, uint64(at+1), s.raft.log[at])
 			if err != nil {
 				s.failf("%s: apply: %v", h.name, err)
 			}
-			s.raft.compareHost(h, uint64(at+1), c)
-			changes = append(changes, c...)
+			s.raft.compareHost(h, uint64(at+1), extended[len(changes):])
+			changes = extended
 		}
 
 		h.view = h.state.View()
