@@ -160,7 +160,11 @@ func parallel(b *testing.B, f func()) {
 }
 
 // appliedHost is a Host that signals ch whenever entries are applied.
-type appliedHost struct{ ch chan struct{} }
+type appliedHost struct {
+	noLocks
+
+	ch chan struct{}
+}
 
 func (h appliedHost) HandleEntry(uint64, []state.Change, *state.View) {
 	select {
@@ -176,7 +180,7 @@ func BenchmarkApplied(b *testing.B) {
 	n, err := Open(c)
 	must(b, err)
 	defer n.Close()
-	h := appliedHost{make(chan struct{}, 1)}
+	h := appliedHost{ch: make(chan struct{}, 1)}
 	must(b, n.Start(h))
 	<-n.ready
 	must(b, propose(n, openSession("a", 1)))

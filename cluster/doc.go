@@ -50,6 +50,7 @@
 // The Node itself does the rest:
 //
 //	connect the components           node.go, wakeups.go
+//	call the lock manager            host.go
 //	open, start and stop             open.go, config.go, listener.go, raft_start.go, shutdown.go
 //	stop if this host has diverged   divergence.go
 //	stop if the cluster is replaced  retirement.go

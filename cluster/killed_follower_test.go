@@ -163,6 +163,8 @@ func (f *follower) kill() *storage.Contents {
 // killedHost is the Host of a follower subprocess. It prints the index and digest of each applied
 // state.
 type killedHost struct {
+	noLocks
+
 	mode     string
 	restored int
 }

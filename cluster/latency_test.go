@@ -11,7 +11,11 @@ import (
 )
 
 // moments is a Host that reports when each entry was applied.
-type moments struct{ applied chan moment }
+type moments struct {
+	noLocks
+
+	applied chan moment
+}
 
 type moment struct {
 	index uint64
@@ -88,7 +92,7 @@ func BenchmarkSlowDisks(b *testing.B) {
 func benchmarkCluster(b *testing.B, fault storage.Fault) {
 	c := newTestCluster(b, 3, testOptions{
 		config: func(_ int, c *Config) { c.Logger, c.fault = slog.New(slog.DiscardHandler), fault },
-		host:   func(*testNode) Host { return moments{make(chan moment, 1024)} },
+		host:   func(*testNode) Host { return moments{applied: make(chan moment, 1024)} },
 	})
 	leader, follower := c.leader(), c.followers()[0]
 	here, there := leader.host.(moments), follower.host.(moments)

@@ -11,12 +11,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockHolder is implemented by a Host that can serve ConfirmLock requests from other hosts.
-type lockHolder interface {
-	// HoldsLock reports whether a process on this host holds the lock l.
-	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
-}
-
 // ConfirmLock asks another host whether one of its processes holds the lock l.
 func (n *Node) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) (held bool, err error) {
 	err = n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) error {
@@ -36,11 +30,7 @@ func (s *service) ConfirmLock(ctx context.Context, req *clusterpb.ConfirmLockReq
 	if !mode.Valid() {
 		return nil, status.Errorf(codes.InvalidArgument, "there is no lock mode %d", req.Mode)
 	}
-	h, is := s.node.host.(lockHolder)
-	if !is {
-		return nil, status.Error(codes.Unavailable, "this host has no locks")
-	}
-	held, err := h.HoldsLock(ctx, lockd.LockRef{Ino: req.Ino, Mode: mode, Token: req.Token})
+	held, err := s.node.host.HoldsLock(ctx, lockd.LockRef{Ino: req.Ino, Mode: mode, Token: req.Token})
 	if err != nil {
 		return nil, status.FromContextError(err).Err()
 	}

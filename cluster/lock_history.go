@@ -12,11 +12,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 )
 
-// historyReader is implemented by a Host that can serve its lock history to other hosts.
-type historyReader interface {
-	ReadHistory(q history.Query) (history.Result, error)
-}
-
 // History fetches the lock history of another host.
 func (n *Node) History(ctx context.Context, host string, q history.Query) (a history.Result, err error) {
 	var x *clusterpb.HistoryAnswer
@@ -42,11 +37,7 @@ func (s *service) History(ctx context.Context, req *clusterpb.HistoryRequest) (*
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	h, is := s.node.host.(historyReader)
-	if !is {
-		return nil, status.Error(codes.Unavailable, "this host has no locks")
-	}
-	a, err := h.ReadHistory(history.Query{Since: time.Unix(0, req.SinceUnixNs), Path: req.Path})
+	a, err := s.node.host.ReadHistory(history.Query{Since: time.Unix(0, req.SinceUnixNs), Path: req.Path})
 	if err != nil {
 		return nil, status.Error(codes.Internal, err.Error())
 	}

@@ -11,13 +11,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// lockRevoker is implemented by a Host that can serve RevokeLock requests from other hosts.
-type lockRevoker interface {
-	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
-	// held it.
-	RevokeLocal(r lockd.Revocation) (held bool)
-}
-
 // RevokeLock revokes a lock held by a process on another host, and reports whether the process held
 // it.
 func (n *Node) RevokeLock(ctx context.Context, host string, r lockd.Revocation) (held bool, err error) {
@@ -40,12 +33,8 @@ func (s *service) RevokeLock(ctx context.Context, req *clusterpb.RevokeLockReque
 	if err := s.node.checkMember(ctx); err != nil {
 		return nil, err
 	}
-	h, is := s.node.host.(lockRevoker)
-	if !is {
-		return nil, status.Error(codes.Unavailable, "this host has no locks")
-	}
 	lock := lockd.LockRef{Ino: req.Ino, Mode: queue.Mode(min(req.Mode, 255)), Token: req.Token}
-	return &clusterpb.RevokeLockAnswer{Held: h.RevokeLocal(lockd.Revocation{
+	return &clusterpb.RevokeLockAnswer{Held: s.node.host.RevokeLocal(lockd.Revocation{
 		LockRef: lock, PID: req.Pid, PseudoPID: req.Unseen, RangeOwner: req.RangeOwner,
 		Reason: req.Reason, ReportID: req.ReportId,
 	})}, nil

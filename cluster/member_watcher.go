@@ -212,15 +212,9 @@ func (w *memberWatcher) releaseIdleLocks() {
 			}
 		}
 	}
-	if h, is := w.host.(idleReleaser); is && withSession <= voters/2 {
-		h.ReleaseCachedLocks()
+	if withSession <= voters/2 {
+		w.host.ReleaseCachedLocks()
 	}
-}
-
-// idleReleaser is implemented by a Host that can release its cached locks on request.
-type idleReleaser interface {
-	// ReleaseCachedLocks makes the host release its cached locks. It must be quick.
-	ReleaseCachedLocks()
 }
 
 // dropRemovedHosts closes the connections to removed hosts. They learn of their removal when they

@@ -17,9 +17,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// Host is notified of every state change. It is implemented by *lockd.Host.
-type Host = replication.Host
-
 // Node is this host's side of the cluster, including raft and the local copy of the log. It starts
 // and stops the components that do the work, and delegates the daemon's calls to them. A component
 // may use only the components that are listed before it in this struct. Each component refers to

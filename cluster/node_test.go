@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -19,16 +20,23 @@ import (
 var (
 	_ lockd.Log = (*Node)(nil)
 	_ Host      = (*lockd.Host)(nil)
-
-	// lockd.Host must also implement the interfaces that are optional for a Host.
-	_ leaderObserver = (*lockd.Host)(nil)
-	_ idleReleaser   = (*lockd.Host)(nil)
-	_ leaseHolder    = (*lockd.Host)(nil)
-	_ lockHolder     = (*lockd.Host)(nil)
 )
+
+// noLocks is the part of a Host that a test without a lock manager has no use for.
+type noLocks struct{}
+
+func (noLocks) RenewLease(uint64, int64)                               {}
+func (noLocks) SetLeader(string)                                       {}
+func (noLocks) SetQuarantined(bool)                                    {}
+func (noLocks) ReleaseCachedLocks()                                    {}
+func (noLocks) HoldsLock(context.Context, lockd.LockRef) (bool, error) { return false, nil }
+func (noLocks) RevokeLocal(lockd.Revocation) bool                      { return false }
+func (noLocks) ReadHistory(history.Query) (history.Result, error)      { return history.Result{}, nil }
 
 // testHost is a Host that records the notifications it receives.
 type testHost struct {
+	noLocks
+
 	mu       sync.Mutex
 	changed  chan struct{} // closed and replaced at every call
 	changes  []state.Change

@@ -115,17 +115,9 @@ func (r *relayState) followerIDs() []string {
 	return slices.Collect(maps.Keys(r.followers))
 }
 
-// leaderObserver is implemented by a Host that wants to know which host is the leader.
-type leaderObserver interface {
-	// SetLeader is called with the leader's name, or "" if there is none. It must return quickly.
-	SetLeader(name string)
-}
-
 // reportLeader passes the leader's name to the local lock manager, and to the hosts that use this
 // host as their relay.
 func (r *relayState) reportLeader(name string) {
 	r.setLeader(name)
-	if h, is := r.local.host.(leaderObserver); is {
-		h.SetLeader(name)
-	}
+	r.local.host.SetLeader(name)
 }

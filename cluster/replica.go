@@ -82,18 +82,9 @@ func (r *replica) explainProposalError(err error) error {
 	return err
 }
 
-// leaseHolder must be implemented by a Host that calls Node.Renew.
-type leaseHolder interface {
-	// RenewLease extends the session's lease. The stamp argument is the timestamp that the Host
-	// passed to Node.Renew. The lease is measured from that time.
-	RenewLease(session uint64, stamp int64)
-}
-
 func (r *replica) renewLease(session uint64, stamp int64) {
 	r.leases.Add(1)
-	if h, is := r.host.(leaseHolder); is {
-		h.RenewLease(session, stamp)
-	}
+	r.host.RenewLease(session, stamp)
 }
 
 // EntriesAfter returns the entries in the range (index, last] that contain commands.

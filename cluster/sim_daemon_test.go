@@ -29,6 +29,8 @@ import (
 // the disk that its successor uses, and stops in the background. Whatever it does meanwhile is
 // ignored.
 type simDaemon struct {
+	noLocks
+
 	sim     *simulation
 	name    string
 	config  Config

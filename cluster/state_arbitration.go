@@ -45,12 +45,6 @@ var ErrQuarantined = errors.New("this host grants no locks, because its state di
 	"agrees with either; start the voters that are down, or keep this host running, remove it with lockfs leave --force NAME " +
 	"on the leader, and rejoin it with lockfs join --reset")
 
-// quarantineObserver is implemented by a Host whose locks can outlast its lease.
-type quarantineObserver interface {
-	// SetQuarantined is called when the quarantine starts or ends. It must return quickly.
-	SetQuarantined(isQuarantined bool)
-}
-
 // stateArbiter decides what this host does when its state differs from another host's.
 type stateArbiter struct {
 	*localHost
@@ -284,9 +278,7 @@ func (a *stateArbiter) saveQuarantine(index uint64) {
 
 func (a *stateArbiter) setQuarantined(isQuarantined bool) {
 	a.isQuarantined.Store(isQuarantined)
-	if h, is := a.host.(quarantineObserver); is {
-		h.SetQuarantined(isQuarantined)
-	}
+	a.host.SetQuarantined(isQuarantined)
 }
 
 const mismatchMessage = "the state of this host differs from that of another one"
