@@ -2,8 +2,11 @@ package cluster
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/gossip"
@@ -14,9 +17,12 @@ import (
 // A reset discards the host's vote. If the cluster needs that vote for a quorum, it can neither
 // admit the new host nor remove the old one, so it stays down for good. This typically happens when
 // someone repeats the command with which a second host first joined.
+//
+// A cluster that is down may instead be starting afresh, with a reset on every host. The first host
+// cannot know that, so it goes ahead if the other voters have a quorum without it.
 
 // checkReset refuses to reset an intact voter that would rejoin its own cluster, unless that cluster
-// has removed it. The data directory must be locked.
+// has removed it, or is down and can do without its vote. The data directory must be locked.
 func (c Config) checkReset() error {
 	if len(c.Join) == 0 {
 		return nil
@@ -35,15 +41,16 @@ func (c Config) checkReset() error {
 		return err
 	}
 	defer port.Close()
-	hosts, isReplaced := askFormerCluster(port, was)
+	former := askFormerCluster(port, was)
+	isUnreachable := former.hosts == nil && !former.isReplaced
 
 	const advice = "; start this host without --reset; if it must become a new host, remove it with lockfs leave first, " +
 		"or move its data directory away if you are abandoning that cluster"
 	switch {
-	case isStoppedVoter(port, hosts, was.Identity.Host):
+	case isStoppedVoter(port, former.hosts, was.Identity.Host):
 		return &kindError{ErrRefused, "this host is already a voter in the cluster of --join, which may need " +
 			"the vote that --reset would discard" + advice}
-	case hosts == nil && !isReplaced:
+	case isUnreachable && (former.isRefusing || needsVote(was)):
 		return &kindError{ErrRefused, "this host has already joined the cluster of --join, which cannot be reached with these settings, " +
 			"and may need the vote that --reset would discard" + advice}
 	}
@@ -74,34 +81,56 @@ func mayNamePeer(join, peers []string) bool {
 	return false
 }
 
-// askFormerCluster returns the newest list of hosts that any of the stored voters and spares has, or
-// nil if none responds. It also reports whether a host outside that cluster has replaced one of them.
-func askFormerCluster(port *wire.Port, was *storage.Contents) (newest *clusterpb.HostsAnswer, isReplaced bool) {
+// needsVote reports whether the other voters, as the data directory knows them, have no majority
+// without this host.
+func needsVote(was *storage.Contents) bool {
+	voters := was.Voters()
+	others := len(voters) - 1
+	return slices.Contains(voters, raft.ServerID(was.Identity.Host)) && others <= len(voters)/2
+}
+
+// formerCluster is what responds at the stored addresses of a cluster's voters and spares.
+type formerCluster struct {
+	hosts      *clusterpb.HostsAnswer // the newest list that any of them has; nil if none has answered
+	isReplaced bool                   // a host outside that cluster has one of the addresses
+	isRefusing bool                   // a host is running, but does not accept this host's credentials
+}
+
+func askFormerCluster(port *wire.Port, was *storage.Contents) formerCluster {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
-	answers := make([]*clusterpb.HostsAnswer, len(was.Roots))
-	isStranger := make([]bool, len(was.Roots))
+	answers := make([]formerCluster, len(was.Roots))
 	var calls sync.WaitGroup
 	for i, address := range was.Roots {
-		calls.Go(func() {
-			c, err := port.Connect(ctx, address)
-			if err != nil {
-				isStranger[i] = wire.IsRefusal(err, wire.OtherCluster)
-				return
-			}
-			defer c.Close()
-			isStranger[i] = c.Peer().Cluster != was.Identity.Cluster
-			answers[i], _ = clusterpb.NewClusterClient(c).Hosts(ctx, &clusterpb.HostsRequest{}) // nil after an error
-		})
+		calls.Go(func() { answers[i] = askFormerPeer(ctx, port, address, was.Identity.Cluster) })
 	}
 	calls.Wait()
 
+	var all formerCluster
 	for _, a := range answers {
-		if a != nil && a.Index >= newest.GetIndex() {
-			newest = a
+		if a.hosts != nil && a.hosts.Index >= all.hosts.GetIndex() {
+			all.hosts = a.hosts
+		}
+		all.isReplaced = all.isReplaced || a.isReplaced
+		all.isRefusing = all.isRefusing || a.isRefusing
+	}
+	return all
+}
+
+func askFormerPeer(ctx context.Context, port *wire.Port, address, cluster string) formerCluster {
+	c, err := port.Connect(ctx, address)
+	if refused, ok := errors.AsType[*wire.RefusedError](err); ok {
+		return formerCluster{
+			isReplaced: refused.Code == wire.OtherCluster,
+			isRefusing: slices.Contains([]wire.Code{wire.Certificate, wire.NeedTLS, wire.NoTLS, wire.OtherUser}, refused.Code),
 		}
 	}
-	return newest, slices.Contains(isStranger, true)
+	if err != nil {
+		return formerCluster{}
+	}
+	defer c.Close()
+	hosts, _ := clusterpb.NewClusterClient(c).Hosts(ctx, &clusterpb.HostsRequest{}) // nil after an error
+	return formerCluster{hosts: hosts, isReplaced: c.Peer().Cluster != cluster}
 }
 
 // isStoppedVoter reports whether the host with the given ID is a voter that is not running. If it is

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"crypto/tls"
 	"errors"
 	"os"
 	"path/filepath"
@@ -16,6 +17,17 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 			must(b.all.t, os.WriteFile(filepath.Join(b.config.Dir, name), []byte("x"), 0o600))
 		}
 	}
+	// addHost adds a third host while b runs, and waits until b knows the hosts' roles.
+	addHost := func(a, b *gossiper, vote VotePreference, roles string) {
+		b.start().ready()
+		c := a.all.host("c", a)
+		c.config.Vote = vote
+		c.start().ready()
+		b.are(roles)
+		time.Sleep(time.Second)
+	}
+	authority := newTestCA(t)
+	const threeVoters = "a:voter b:voter c:voter"
 	for _, test := range []struct {
 		name      string
 		prepare   func(a, b *gossiper) // b is stopped
@@ -28,6 +40,29 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 			a.stop()
 			b.config.Join = append(b.config.Join, b.config.Gossip)
 		}, true},
+		{"two other voters run", func(a, b *gossiper) {
+			addHost(a, b, VoteIfNeeded, threeVoters)
+			b.stop()
+		}, true},
+		{"two other voters are down", func(a, b *gossiper) {
+			addHost(a, b, VoteIfNeeded, threeVoters)
+			a.all.stopAll()
+		}, false},
+		{"two other voters are down, and only a snapshot lists them", func(a, b *gossiper) {
+			addHost(a, b, VoteIfNeeded, threeVoters)
+			must(a.all.t, b.Snapshot())
+			a.all.stopAll()
+		}, false},
+		{"two other voters reject the credentials", func(a, b *gossiper) {
+			addHost(a, b, VoteIfNeeded, threeVoters)
+			b.stop()
+			own := authority.issue(t, b.config.Bind)
+			b.config.TLS = func() *tls.Config { return own }
+		}, true},
+		{"the other voter and a spare are down", func(a, b *gossiper) {
+			addHost(a, b, VoteNever, "a:voter b:voter c:nonvoter")
+			a.all.stopAll()
+		}, true},
 		{"damaged", overwrite("lockfs.db"), false},
 		{"diverged", overwrite(storage.DivergedName), false},
 		{"for a cluster of its own", func(_, b *gossiper) { b.config.Join = nil }, false},
@@ -37,9 +72,7 @@ func TestResetKeepsAVoteThatTheClusterNeeds(t *testing.T) {
 			a.start().ready()
 		}, false},
 		{"removed in its absence", func(a, b *gossiper) {
-			b.start().ready()
-			a.all.host("c", a).start().ready()
-			a.are("a:voter b:voter c:voter")
+			addHost(a, b, VoteIfNeeded, threeVoters)
 			b.stop()
 			must(a.all.t, a.RemoveHost(a.all.t.Context(), "b", true))
 		}, false},

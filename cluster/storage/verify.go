@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -35,6 +36,7 @@ type Contents struct {
 	appliedMark       AppliedMark
 	list              types.PersistentState
 	values            map[string][]byte // lockfs.db's values, keyed by "bucket/key"
+	configuration     []byte            // data of the last configuration entry after the snapshot, or nil
 
 	first    uint64 // index of the first log entry; 0 if there is none
 	lastTerm uint64
@@ -223,6 +225,24 @@ func (c *Contents) ignoreLog() {
 	c.lastTerm = 0
 	c.entries = 0
 	c.bytes = 0
+	c.configuration = nil
+}
+
+// Voters returns the voters in the newest Raft configuration that the directory has.
+func (c *Contents) Voters() (voters []raft.ServerID) {
+	var servers []raft.Server
+	switch {
+	case c.configuration != nil:
+		servers = raft.DecodeConfiguration(c.configuration).Servers
+	case c.Snapshot != nil:
+		servers = c.Snapshot.Configuration.Servers
+	}
+	for _, s := range servers {
+		if s.Suffrage == raft.Voter {
+			voters = append(voters, s.ID)
+		}
+	}
+	return voters
 }
 
 // wasInstalled reports whether the latest snapshot came from the leader or a restore, and so
@@ -289,6 +309,9 @@ func (c *Contents) readSegment(path string, info types.SegmentInfo, tail bool) e
 		if l.Index > after {
 			c.entries++
 			c.bytes += entryBytes(l)
+			if l.Type == raft.LogConfiguration {
+				c.configuration = bytes.Clone(l.Data)
+			}
 		}
 		return nil
 	})
