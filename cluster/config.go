@@ -122,6 +122,7 @@ type Config struct {
 
 	listenTCP       func(bind string) (net.Listener, error) // nil: net.Listen
 	gossipTransport memberlist.Transport                    // see gossip.Config.Transport
+	resolver        *net.Resolver                           // see gossip.Config.Resolver
 	deschedule      func()                                  // see raftadapter.TransportConfig
 }
 

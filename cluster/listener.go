@@ -98,7 +98,7 @@ func (c Config) listenGossip(l *listenPort) (*gossip.Gossip, error) {
 	g, err := gossip.Listen(gossip.Config{
 		Bind: c.Gossip, Advertise: ip, Keys: c.GossipKeys, Secrets: c.Secrets, Cluster: c.ClusterID,
 		Join: c.Join, Logger: c.Logger, Fast: c.fastGossip, Transport: c.gossipTransport,
-		OwnUserOnly: c.OwnUserOnly && c.GossipKeys == nil,
+		OwnUserOnly: c.OwnUserOnly && c.GossipKeys == nil, Resolver: c.resolver,
 	})
 	if err != nil {
 		return nil, listenError(c.Gossip, "--gossip", err)

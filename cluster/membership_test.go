@@ -129,11 +129,22 @@ func TestInitWhereThereIsAClusterAlready(t *testing.T) {
 // A host's own name often resolves even while DNS is down.
 func TestInitRefusesIfTheOtherHostsDoNotResolve(t *testing.T) {
 	a := newGossipers(t).host("a")
-	a.config.Join = []string{a.config.Gossip, "malformed..name:7421"} // fails without a DNS query
+	a.config.Join = []string{a.config.Gossip, "b.test:7421"}
+	a.config.resolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
+		return nil, errors.New("the DNS server is down")
+	}}
 	a.start()
 	if err := storage.RequestInit(a.config.Dir); err == nil || !strings.Contains(err.Error(), "cannot be resolved") {
 		t.Errorf("RequestInit = %v, want an error that a name cannot be resolved", err)
 	}
+}
+
+func TestInitBeforeTheOtherHostsHaveNames(t *testing.T) {
+	a := newGossipers(t).host("a")
+	a.config.Join = []string{a.config.Gossip, "malformed..name:7421"} // is not found, without a DNS query
+	a.start()
+	must(t, storage.RequestInit(a.config.Dir))
+	a.ready()
 }
 
 func TestInitBlamesDNSIfOnlyTheClusterCanFindThisHost(t *testing.T) {

@@ -32,7 +32,7 @@ func (c Config) checkReset() error {
 		return nil
 	}
 	isForOtherCluster := c.ClusterID != "" && c.ClusterID != was.Identity.Cluster
-	if isForOtherCluster || !mayNamePeer(c.Join, was.Peers) {
+	if isForOtherCluster || !c.mayNamePeer(was.Peers) {
 		return nil
 	}
 
@@ -69,11 +69,11 @@ func readIntactMember(dir string) *storage.Contents {
 
 // mayNamePeer reports whether a join address resolves to one of the peers' gossip addresses, or does
 // not resolve at all.
-func mayNamePeer(join, peers []string) bool {
+func (c Config) mayNamePeer(peers []string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), statusTimeout)
 	defer cancel()
-	for _, address := range join {
-		resolved, err := gossip.Resolve(ctx, address)
+	for _, address := range c.Join {
+		resolved, err := gossip.Resolve(ctx, c.resolver, address)
 		if err != nil || slices.ContainsFunc(resolved, func(a string) bool { return slices.Contains(peers, a) }) {
 			return true
 		}

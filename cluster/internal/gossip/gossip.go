@@ -38,6 +38,8 @@ type Config struct {
 	// Transport, if not nil, replaces the real network with a simulated one. Bind is then this
 	// host's address on that network.
 	Transport memberlist.Transport
+	// Resolver looks up the names in Join. If it is nil, the default resolver does.
+	Resolver *net.Resolver
 }
 
 // Gossip uses long intervals, so that an idle cluster costs almost nothing. An idle host probes one

@@ -50,8 +50,8 @@ func (g *Gossip) CallerWithOtherKey() string {
 
 // Rejoin runs a round of join attempts immediately, so that JoinError and Members are up to date.
 // It returns an error if ctx is done first, if a host accepts the connection but does not respond,
-// or if a name does not resolve and no other host has responded. After an error, JoinError and
-// Members may be missing a reachable host.
+// or if DNS may be hiding the hosts (see mayHideHosts) and none has responded. After an error,
+// JoinError and Members may be missing a reachable host.
 func (g *Gossip) Rejoin(ctx context.Context) error {
 	ended := make(chan error, 1)
 	select {
@@ -100,7 +100,8 @@ func (g *Gossip) JoinCandidates() []Member {
 func (g *Gossip) keepJoined() {
 	pause, ended := minJoinPause, make(chan error, 1)
 	for {
-		named, known := g.resolveAll(g.config.Join), g.resolveAll(g.joinAddresses())
+		named, lookupErrors := g.resolveAll(g.config.Join)
+		known, _ := g.resolveAll(g.joinAddresses())
 		if g.joinPointsAtOwnCluster(slices.Concat(named...), slices.Concat(known...)) && !g.mayBeCopy() {
 			g.check.finish() // so that a host that is down does not delay startup
 		}
@@ -110,7 +111,7 @@ func (g *Gossip) keepJoined() {
 		strangers, joined, err := g.joinEach(missing)
 		g.noteJoinResponses(named, joined)
 		g.checkCluster(slices.Concat(named...), slices.Concat(known...), strangers)
-		if err == nil && len(named) < len(g.config.Join) && !g.hasJoinResponse.Load() {
+		if err == nil && mayHideHosts(named, lookupErrors) && !g.hasJoinResponse.Load() {
 			err = errUnresolved
 		}
 		ended <- err
@@ -260,19 +261,36 @@ func explainJoinError(address string, err error) (unjoinableHost, bool) {
 }
 
 // resolveAll resolves each address to its IP addresses. It logs and omits those that do not
-// resolve.
-func (g *Gossip) resolveAll(addresses []string) (all [][]string) {
+// resolve, and returns their errors.
+func (g *Gossip) resolveAll(addresses []string) (all [][]string, errs []error) {
 	for _, a := range addresses {
 		ctx, cancel := context.WithTimeout(context.Background(), tcpTimeout)
-		resolved, err := Resolve(ctx, a)
+		resolved, err := Resolve(ctx, g.config.Resolver, a)
 		cancel()
 		if err != nil {
 			g.ratelog.Warn("resolve "+a, "cannot resolve a join address", "address", a, "err", err)
+			errs = append(errs, err)
 			continue
 		}
 		all = append(all, resolved)
 	}
-	return all
+	return all, errs
+}
+
+// mayHideHosts reports whether running hosts may be behind the names that resolveAll has omitted.
+//
+// A name that does not exist is like a host that is down, because a machine often gets its name only
+// when it is created. That answer is not trusted if no address resolves at all, which suggests a
+// typo or the wrong DNS server. Any other error says nothing about the host.
+func mayHideHosts(resolved [][]string, errs []error) bool {
+	for _, err := range errs {
+		dnsError, isDNSError := errors.AsType[*net.DNSError](err)
+		isNonexistent := isDNSError && dnsError.IsNotFound
+		if !isNonexistent || len(resolved) == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // missingAddresses returns the resolved join addresses that still need a join attempt, because
@@ -303,8 +321,8 @@ func (g *Gossip) missingAddresses(addresses [][]string) (missing []string) {
 	return missing
 }
 
-// Resolve returns all IP addresses of HOST:PORT, each with the port.
-func Resolve(ctx context.Context, address string) (all []string, err error) {
+// Resolve returns all IP addresses of HOST:PORT, each with the port. The resolver may be nil.
+func Resolve(ctx context.Context, resolver *net.Resolver, address string) (all []string, err error) {
 	host, port, err := net.SplitHostPort(address)
 	if err != nil {
 		return nil, err
@@ -312,7 +330,7 @@ func Resolve(ctx context.Context, address string) (all []string, err error) {
 	if net.ParseIP(host) != nil {
 		return []string{address}, nil
 	}
-	ips, err := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	ips, err := resolver.LookupIP(ctx, "ip", host)
 	if err != nil {
 		return nil, err
 	}
