@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/atomicfile"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/cluster/internal/replication"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
@@ -21,10 +22,14 @@ import (
 // also prevents the host from starting again. If it did start, either its log would be overwritten,
 // or it would win an election and cause the other hosts to stop.
 //
-// Three checks detect lost entries before the leader overwrites them, which would leave no
-// difference between the states. Where the logs overlap, the transport compares their terms. If the
-// leader's log ends before this host's, checkLeaderHasApplied detects that. If it starts after this
-// host's log ends, the leader sends a snapshot, which state.View.CanDescendFrom checks.
+// The comparison of states comes too late to save lost entries, because by then the host has applied
+// the cluster's history on top of them. Three checks come earlier. Where the logs overlap, the
+// transport compares their entries. If the leader's log ends before this host's,
+// checkLeaderHasApplied detects that. If it starts after this host's log ends, the leader sends a
+// snapshot, which state.View.CanDescendFrom checks.
+//
+// One case is left to the comparison of states: the leader's snapshot ends at this host's last
+// entry, with the same term, and the leader has compacted the entries up to there.
 
 // stopAsDiverged stops a host whose history differs from the cluster's, and saves its state to a
 // snapshot file in the data directory.
@@ -87,15 +92,37 @@ func (r *replica) checkLeaderHasApplied(ctx context.Context) {
 	}
 }
 
-// markStop records the last applied entry at shutdown, so that no leader can overwrite it after a
-// restart. Raft must already have stopped.
+// markSnapshot saves the first distinctive entry at or after the newest snapshot's index as a
+// storage.AppliedMark.
+//
+// A host that keeps its log in memory loses the log when it restarts. It uses the mark to check
+// that the cluster's log still matches its own history.
+func (r *replica) markSnapshot() {
+	for index := r.data.Stats().SnapshotIndex; r.data.IsMarkOutdated() && index <= r.committed.Load(); index++ {
+		var l raft.Log
+		if r.data.Log.GetLog(index, &l) == nil && replication.IsDistinctive(&l) {
+			r.saveMark(&l)
+			return
+		}
+	}
+}
+
+// markStop saves a storage.AppliedMark at shutdown. If the log is on disk, that is the last applied
+// entry, so that no leader can overwrite it after a restart. Raft must already have stopped.
 func (r *replica) markStop() {
 	var l raft.Log
-	if r.Err() != nil || !r.data.IsLogOnDisk() || r.data.Log.GetLog(r.committed.Load(), &l) != nil {
-		return
+	switch {
+	case r.Err() != nil:
+	case !r.data.IsLogOnDisk():
+		r.markSnapshot()
+	case r.data.Log.GetLog(r.committed.Load(), &l) == nil:
+		r.saveMark(&l)
 	}
-	if err := r.data.SaveAppliedMark(&l); err != nil {
-		r.log.Warn("cannot record which entries this host has applied", "err", err)
+}
+
+func (r *replica) saveMark(l *raft.Log) {
+	if err := r.data.SaveAppliedMark(l); err != nil {
+		r.rateLog.Warn("mark", "cannot record which entries this host has applied", "err", err)
 	}
 }
 

@@ -193,6 +193,9 @@ func (n *Node) noteCommit(index, term uint64) {
 	n.replica.hints.NoteCommit(index, term)
 	n.replica.committed.Store(index)
 	n.relayState.noteCommit()
+	if n.data.IsMarkOutdated() {
+		signal(n.wakeups.markSnapshot)
+	}
 }
 
 // handleApplied processes a batch of applied entries before the Host sees them. It runs on the

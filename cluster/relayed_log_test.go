@@ -3,7 +3,10 @@ package cluster
 import (
 	"bytes"
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -28,9 +31,12 @@ func sessionEntries(first uint64, terms ...uint64) (list []*raft.Log) {
 
 // startWithUncommittedEntries returns a host that has acknowledged five entries in term 1. Its
 // commit index is 1, so the last four entries are uncommitted.
-func startWithUncommittedEntries(t *testing.T) *Node {
+func startWithUncommittedEntries(t *testing.T, options ...func(*Config)) *Node {
 	config := testConfig(t, t.TempDir()+"/data")
 	config.memberOf = storage.NewID()
+	for _, apply := range options {
+		apply(&config)
+	}
 	n, err := Open(config)
 	must(t, err)
 	t.Cleanup(func() { must(t, n.Close()) })
@@ -115,4 +121,55 @@ func TestEntriesBeforeTheSnapshotAreAccepted(t *testing.T) {
 		}
 	}
 	mustHaveApplied(t, n, "[1/1 2/2 3/2 4/2 5/2]")
+}
+
+// A host must reject a message whose first entry would overwrite one of its own. This makes the
+// leader resend one earlier entry, which the host compares with its own to detect diverged logs. If
+// the same message arrives again, the host must accept it, because the leader may have compacted
+// the earlier entry.
+func TestConflictWithoutOverlapIsRejectedOnce(t *testing.T) {
+	n := startWithUncommittedEntries(t)
+	for attempt, want := range []bool{false, true} {
+		response, err := n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: 2,
+			PrevLogEntry: 3, PrevLogTerm: 1, Entries: sessionEntries(4, 2),
+		}, 6*requestTimeout)
+		must(t, err)
+		if got := response.(*raft.AppendEntriesResponse).Success; got != want {
+			t.Errorf("attempt %d: success = %v, want %v", attempt+1, got, want)
+		}
+	}
+}
+
+// A follower must never acknowledge entries that it did not store. In this test, the transport
+// decides to reject a conflicting message while raft is still processing an earlier one. The
+// rejection must stand even if the earlier message removes the conflict.
+func TestRejectedMessageIsNeverAcknowledged(t *testing.T) {
+	var isArmed atomic.Bool
+	blocked := make(chan struct{})
+	n := startWithUncommittedEntries(t, func(c *Config) {
+		c.fault = func(op storage.Operation) error {
+			if op.Kind == storage.OpStore && isArmed.Swap(false) {
+				close(blocked)
+				time.Sleep(300 * time.Millisecond) // a slow disk, while raft stores the new term
+			}
+			return nil
+		}
+	})
+	send := func(term, previous uint64, entries []*raft.Log) (isAcknowledged bool) {
+		response, err := n.replica.trans.InjectRequest(&raft.AppendEntriesRequest{
+			RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}, Term: term,
+			PrevLogEntry: previous, PrevLogTerm: 1, Entries: entries,
+		}, 6*requestTimeout)
+		return err == nil && response.(*raft.AppendEntriesResponse).Success
+	}
+
+	isArmed.Store(true)
+	var oldLeader sync.WaitGroup
+	defer oldLeader.Wait()
+	oldLeader.Go(func() { send(2, 2, sessionEntries(3, 1, 2)) })
+	<-blocked
+	if send(3, 3, sessionEntries(4, 2, 3)) && n.Status().Last != 5 {
+		t.Errorf("entry 5 is acknowledged, but the log ends at entry %d", n.Status().Last)
+	}
 }

@@ -36,6 +36,7 @@ var removals = []removal{
 	{"commit index", adapter + "append_entries.go", []string{"if r.LeaderCommitIndex <= last {", "if true {"}},
 	{"committed entries", adapter + "append_entries.go", []string{"if r.PrevLogEntry > committed {", "if true {"}},
 	{"rolled-back disk", adapter + "contradiction.go", []string{"if index == 0 {", "if true {"}},
+	{"overlapping entry", adapter + "overlap.go", []string{"if req.PrevLogEntry <= 1 || (", "if true || ("}},
 	{"applied before a restart", adapter + "applied_index.go", []string{"return min(applied, end), nil", "return 0 * applied, nil"}},
 	{"applied in another term", adapter + "contradiction.go", []string{
 		"own.Term != entry.term", "false",
@@ -70,6 +71,14 @@ var removals = []removal{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
 }
 
+// scenarios names the simulation that detects a removal, where random faults cannot: after them, the
+// comparison of states stops the same host, and only the arranged order of events shows that it has
+// stopped too late.
+var scenarios = map[string]string{
+	"rolled-back disk":  "TestContradictedHostSavesItsOwnHistory",
+	"overlapping entry": "TestSplitEndsWhereverTheLogsMeet",
+}
+
 // TestRemovedCorrections checks that the simulation would notice if one of our workarounds for the
 // raft library were missing. Each element of the removals list is a patch that disables one
 // workaround.
@@ -77,13 +86,21 @@ var removals = []removal{
 // By default, the test checks only that every patch still applies. If a patch's name matches
 // LOCKFS_CLUSTER_REMOVE, the test also builds the simulation with that patch, and runs seeds until
 // one fails. LOCKFS_CLUSTER_SEEDS limits the number of seeds. If they all pass, the test fails,
-// because the simulation lacks a fault that exercises the workaround.
+// because the simulation lacks a fault that exercises the workaround. A removal that is listed in
+// scenarios must fail that simulation instead.
 func TestRemovedCorrections(t *testing.T) {
 	pattern := os.Getenv("LOCKFS_CLUSTER_REMOVE")
 	for _, r := range removals {
 		source := r.apply(t)
 		if pattern != "" && regexp.MustCompile(pattern).MatchString(r.name) {
-			t.Run(r.name, func(t *testing.T) { r.runUntilNoticed(t, r.build(t, source)) })
+			t.Run(r.name, func(t *testing.T) {
+				program := r.build(t, source)
+				if scenario := scenarios[r.name]; scenario != "" {
+					r.runScenario(t, program, scenario)
+				} else {
+					r.runUntilNoticed(t, program)
+				}
+			})
 		}
 	}
 }
@@ -113,6 +130,15 @@ func (r removal) build(t *testing.T, source string) string {
 		t.Fatalf("build without the correction: %v\n%s", err, out)
 	}
 	return program
+}
+
+func (r removal) runScenario(t *testing.T, program, scenario string) {
+	log, err := exec.CommandContext(t.Context(), program, "-test.run=^"+scenario+"$", "-test.timeout="+seedTimeout.String()).CombinedOutput()
+	if err == nil {
+		t.Fatalf("%s passes without the correction", scenario)
+	}
+	keepLog(t, "without "+r.name, log)
+	fmt.Printf("without %q: %s: %s\n", r.name, scenario, firstFailure(log))
 }
 
 func (r removal) runUntilNoticed(t *testing.T, program string) {

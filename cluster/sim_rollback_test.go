@@ -176,6 +176,21 @@ func (s *simulation) checkKeepsLostFile(h *simHost, lostIndex uint64) {
 	}
 }
 
+// awaitOwnHistorySaved waits until a host with the lost history has stopped. It checks that the host
+// has saved that history, which ends at the given entry, with none of the cluster's entries on top.
+func (s *simulation) awaitOwnHistorySaved(h *simHost, end logEnd) {
+	s.within(commitLimit, "the stop of the host with the lost history", h.isDown)
+	saved, err := os.ReadFile(filepath.Join(h.disk.dir, storage.DivergedName))
+	if !bytes.Contains(saved, []byte(lostFile)) {
+		s.fail("%s has not saved the lost file (%v)", h, err)
+	}
+	info, err := storage.VerifySnapshot(bytes.NewReader(saved))
+	must(s.t, err)
+	if info.Index > end.index {
+		s.fail("%s has saved the state at entry %d, but its own history ends at entry %d", h, info.Index, end.index)
+	}
+}
+
 // haveOneHistory reports whether the running hosts all have the same state. It ignores a host that
 // has no lease and cannot get one, because it is in quarantine or there is no leader.
 func (s *simulation) haveOneHistory() bool {
@@ -228,10 +243,45 @@ func TestNoSplitOutlastsARolledBackDisk(t *testing.T) {
 	}
 }
 
+// If a follower's log ends at the leader's first entry, the leader cannot send that entry for
+// comparison. It must send a snapshot, or a diverged follower would keep its own state.
+func TestFollowerWithNothingToCompareGetsASnapshot(t *testing.T) {
+	simulateFault(t, 3, func(o *simOptions) { o.ttl = 10 * time.Minute }, func(s *simulation, hosts []*simHost) {
+		leader, followers := s.settle()
+		s.pause(5 * time.Second) // until the short session of the last write has expired
+		behind := followers[0]
+		end := behind.node().replica.raft.LastIndex()
+		behind.kill()
+		for leader.node().replica.raft.LastIndex() < end+s.options.limits.TrailingEntries-1 {
+			proposeEmpty(leader.node(), 1)
+			s.pause(100 * time.Millisecond)
+		}
+
+		others := []*simHost{leader, followers[1]}
+		for _, h := range others {
+			must(t, h.node().Snapshot())
+			if first, err := h.node().data.Log.FirstIndex(); err != nil || first != end {
+				s.fail("the log of %s starts at %d (%v), want %d", h, first, err, end)
+			}
+		}
+		for _, h := range others {
+			h.kill() // drops the compacted entries from its cache
+		}
+		for _, h := range hosts {
+			h.start()
+		}
+		s.awaitCommit(commitLimit)
+		s.awaitCatchUp(commitLimit, hosts...)
+		if behind.node().Status().Snapshot == 0 {
+			s.fail("%s has caught up without a snapshot", behind)
+		}
+	})
+}
+
 // A host that keeps its log in memory must notice if the cluster has lost entries that the host had
 // applied. In this test, the host restarts from a snapshot that includes the lost entries. The
-// cluster's new log is longer, and has the same term at the snapshot's index. Only the states
-// differ.
+// cluster's new log is longer, and has the same term at the snapshot's index. Only the checksum in the
+// host's storage.AppliedMark shows the difference in time.
 func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 	simulateFault(t, 4, func(o *simOptions) { o.spares, o.ttl = NoSpares, 30*time.Second }, func(s *simulation, hosts []*simHost) {
 		absent, followers := s.settle()
@@ -261,11 +311,7 @@ func TestHostWithoutItsLogNoticesLostHistory(t *testing.T) {
 		}
 
 		worker.start()
-		s.within(commitLimit, "the stop of the host with the lost history", worker.isDown)
-		saved, err := os.ReadFile(filepath.Join(worker.disk.dir, storage.DivergedName))
-		if !bytes.Contains(saved, []byte(lostFile)) {
-			s.fail("%s has not saved the lost file (%v)", worker, err)
-		}
+		s.awaitOwnHistorySaved(worker, lost)
 	})
 }
 
@@ -299,5 +345,38 @@ func TestHostAheadOfTheLeaderNoticesLostHistory(t *testing.T) {
 		if !bytes.Contains(saved, []byte(lostFile)) {
 			s.fail("%s has not saved the lost file (%v)", keeper, err)
 		}
+	})
+}
+
+// A host must stop before it applies any entry of a log that contradicts its own. In this test, the
+// cluster's log reaches the end of the host's in a later term. The comparison of states would stop
+// the host too, but only after those entries have changed its copy of the lost history.
+func TestContradictedHostSavesItsOwnHistory(t *testing.T) {
+	simulateFault(t, 3, func(o *simOptions) { o.ttl, o.limits = 30*time.Second, storage.Limits{} }, func(s *simulation, _ []*simHost) {
+		absent, followers := s.settle()
+		restored, keeper := followers[0], followers[1]
+		image := s.backUpDisk(restored, absent)
+		s.createLostFile(followers)
+		proposeEmpty(s.leaderAmong(followers).node(), 200) // leaves the new history room for an election
+		s.pause(2 * time.Second)
+		lost := keeper.node().replica.logEnd()
+
+		s.history.hasLostEntries.Store(true)
+		keeper.powerOff()
+		restored.powerOff()
+		restored.disk = image
+		side := []*simHost{restored, absent}
+		restored.start()
+		absent.start()
+		s.awaitProgress(side)
+		for s.leaderAmong(side).node().replica.logEnd().term <= lost.term {
+			(&randomRun{simulation: s}).restart(s.leaderAmong(side))
+			s.awaitProgress(side)
+		}
+		proposeEmpty(s.leaderAmong(side).node(), int(lost.index))
+		s.awaitProgress(side)
+
+		keeper.start()
+		s.awaitOwnHistorySaved(keeper, lost)
 	})
 }

@@ -18,11 +18,15 @@ func (r *replica) takeSnapshots() {
 		select {
 		case <-r.stop:
 			return
+		case <-r.wakeups.markSnapshot:
+			r.markSnapshot()
+			continue
 		case <-r.data.SnapshotWanted():
 		}
 
 		err := r.takeSnapshot()
 		if err == nil || errors.Is(err, raft.ErrRaftShutdown) {
+			r.markSnapshot()
 			continue
 		}
 

@@ -18,6 +18,7 @@ type wakeups struct {
 	reannounce   chan struct{}
 	checkLeader  chan struct{} // for watchLeader: the leader may be gone
 	sessionEnded chan struct{} // for lingerForQuorum
+	markSnapshot chan struct{} // for takeSnapshots: an entry after the newest snapshot was committed
 	// programsChanged wakes the watchFormatLevel goroutine. It is signaled when a member's lockfs
 	// version may have changed, or when the format level has been raised.
 	programsChanged chan struct{}
@@ -29,6 +30,7 @@ func newWakeups() wakeups {
 		linkChanged: make(chan raft.Observation, 1), peersChanged: newSignal(),
 		reviewMembers: newSignal(), reannounce: newSignal(), checkLeader: newSignal(),
 		sessionEnded: newSignal(), programsChanged: newSignal(), followersChanged: newSignal(),
+		markSnapshot: newSignal(),
 	}
 }
 

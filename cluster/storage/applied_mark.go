@@ -6,15 +6,18 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// An AppliedMark identifies the last log entry that this host had applied when it stopped. The zero
-// value identifies no entry.
+// An AppliedMark identifies a log entry that this host has applied. It survives both restarts and
+// log compaction, so that a restarted host can detect that the cluster has a different entry at
+// that index. The zero value identifies no entry.
 type AppliedMark struct {
 	Index uint64 `json:"index"`
+	Term  uint64 `json:"term"`
+	Sum   uint32 `json:"sum"` // CRC-32C of the entry's data
+}
 
-	// Only older versions use these fields. After a downgrade, they would take a mark without them
-	// as proof that the host has diverged.
-	Term uint64 `json:"term"`
-	Sum  uint32 `json:"sum"` // CRC-32C of the entry's data
+// MarkOf returns the AppliedMark that identifies a log entry.
+func MarkOf(l *raft.Log) AppliedMark {
+	return AppliedMark{Index: l.Index, Term: l.Term, Sum: crc32.Checksum(l.Data, castagnoli)}
 }
 
 // AppliedMark returns the entry that SaveAppliedMark last recorded, possibly before a restart.
@@ -26,10 +29,14 @@ func (d *Directory) SaveAppliedMark(l *raft.Log) error {
 	if l.Index <= d.AppliedMark().Index {
 		return nil
 	}
-	mark := AppliedMark{Index: l.Index, Term: l.Term, Sum: crc32.Checksum(l.Data, castagnoli)}
+	mark := MarkOf(l)
 	if err := d.Store.putJSON(bucketLog, keyApplied, mark); err != nil {
 		return err
 	}
 	d.appliedMark.Store(&mark)
 	return nil
 }
+
+// IsMarkOutdated reports whether the latest snapshot is newer than the log entry that
+// SaveAppliedMark last recorded. It never blocks.
+func (d *Directory) IsMarkOutdated() bool { return d.AppliedMark().Index < d.trigger.index.Load() }

@@ -67,6 +67,15 @@ const (
 // follower.
 func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
+	if err := t.sendLargeOverlap(id, at, req); err != nil {
+		return err
+	}
+	return t.sendUntilAnswered(id, at, req, resp)
+}
+
+// sendUntilAnswered sends req, and retries as described at AppendEntries.
+func (t *Transport) sendUntilAnswered(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) error {
 	for pause := minSendPause; ; pause = min(2*pause, maxSendPause) {
 		err := t.sendParts(id, at, req, resp)
 		if err == nil || len(req.Entries) == 0 {
@@ -89,6 +98,10 @@ func (t *Transport) AppendEntries(id raft.ServerID, at raft.ServerAddress, req *
 // sendParts makes one attempt to send req, split into messages of at most MessageBytes.
 func (t *Transport) sendParts(id raft.ServerID, at raft.ServerAddress, req *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
+	if t.isOverlapCompacted(req) {
+		return t.stepBackToSnapshot(id, at, req, resp)
+	}
+
 	start := time.Now()
 	part, rest := splitMessage(req)
 	err := t.sendPart(id, at, part, resp)
@@ -116,7 +129,7 @@ func (t *Transport) sendPart(id raft.ServerID, at raft.ServerAddress, req *raft.
 	if err := t.awaitSendable(id, req); err != nil {
 		return err
 	}
-	if err := t.NetworkTransport.AppendEntries(id, at, t.withCommit(id, req), resp); err != nil {
+	if err := t.sendWithOverlap(id, at, t.withCommit(id, req), resp); err != nil {
 		return err
 	}
 	switch {

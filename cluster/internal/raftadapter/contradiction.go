@@ -1,10 +1,13 @@
 package raftadapter
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/lockfs/lockfs/cluster/storage"
 )
 
 // Raft assumes that voters never lose data. A voter restored from an older disk has lost entries
@@ -15,10 +18,13 @@ import (
 //   - Terms never decrease along a log, so the last applied entry bounds the terms of earlier and
 //     later entries.
 //   - An applied entry is never replaced, even after a restart (applied_index.go).
+//   - Two entries with the same index and term have the same contents and append time. To give the
+//     follower an entry to compare, a leader or relay that contacts it starts one entry early
+//     (overlap.go). A leader whose log is too short for that sends a snapshot.
+//   - A host that restarts without its log compares the one entry in its storage.AppliedMark.
 //
-// These checks keep the leader from overwriting the only copy of the lost entries. Package cluster
-// covers logs that do not overlap (divergence.go), and histories that differ although their terms
-// match (state_comparison.go).
+// These checks stop a host before its copy of the lost entries changes, which may be the only one.
+// Package cluster covers the cases in which the two logs do not overlap (divergence.go).
 
 // ErrContradiction means that a leader's or relay's log conflicts with entries that this host has
 // applied or stored. After this error, the transport accepts no more entries.
@@ -71,8 +77,12 @@ func (t *Transport) findContradiction(r *raft.AppendEntriesRequest) uint64 {
 		return r.PrevLogEntry
 	}
 
+	stored, mark := t.raft().LastIndex(), t.config.Mark
 	for _, l := range r.Entries {
-		if t.hasAppliedOtherTerm(entryID{l.Index, l.Term}, applied) {
+		switch {
+		case t.hasAppliedOtherTerm(entryID{l.Index, l.Term}, applied),
+			l.Index <= stored && t.hasOtherContents(l),
+			l.Index == mark.Index && storage.MarkOf(l) != mark:
 			return l.Index
 		}
 	}
@@ -106,4 +116,18 @@ func (t *Transport) lastApplied() entryID {
 		return entryID{l.Index, l.Term}
 	}
 	return entryInStats(t.raft().Stats(), "last_snapshot")
+}
+
+// hasOtherContents reports whether this host's log has an entry with the same index and term as l,
+// but with different contents.
+func (t *Transport) hasOtherContents(l *raft.Log) bool {
+	var own raft.Log
+	if t.log.cache.GetLog(l.Index, &own) != nil || own.Term != l.Term {
+		return false
+	}
+	if own.Type != l.Type || !bytes.Equal(own.Data, l.Data) {
+		return true
+	}
+	haveTimes := !own.AppendedAt.IsZero() && !l.AppendedAt.IsZero() // relayed entries have no time
+	return haveTimes && own.AppendedAt.UnixNano() != l.AppendedAt.UnixNano()
 }

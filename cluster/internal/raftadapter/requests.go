@@ -48,7 +48,7 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 		if len(r.ID) > 0 && r.Term >= t.raft().CurrentTerm() {
 			t.contactBeforeVotes.Store(nil)
 		}
-		rpc.Command = skipCommitted(limitCommit(r), t.raft().AppliedIndex())
+		rpc.Command = skipCommitted(limitCommit(t.demandOverlap(r)), t.raft().AppliedIndex())
 	case *raft.RequestVoteRequest:
 		t.correctVoteRequest(r)
 	case *raft.RequestPreVoteRequest:

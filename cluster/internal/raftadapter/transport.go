@@ -51,6 +51,10 @@ type Transport struct {
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
+	// lastDemand holds the PrevLogEntry and Term of the last message that was rejected to make the
+	// leader resend an earlier entry (see demandOverlap). The leader may have compacted that entry,
+	// so a repeat of the message must be accepted. The field is guarded by requestTurn.
+	lastDemand entryID
 
 	requests chan raft.RPC // consumed by raft
 	// requestTurn is a semaphore of capacity 1, held while submitting requests to raft.
@@ -83,7 +87,8 @@ type TransportConfig struct {
 	// Disconnect closes the connections to a host. It is called when a snapshot transfer from that
 	// host stalls.
 	Disconnect func(host raft.ServerID, reason string)
-	// Mark identifies a log entry that this host applied before it restarted.
+	// Mark identifies a log entry that this host applied before it restarted. If the leader has a
+	// different entry at that index, the two logs have diverged.
 	Mark storage.AppliedMark
 	// OnContradiction is called when this host turns out to have diverged from the cluster. It
 	// receives the reason, is called at most once, and must not block.

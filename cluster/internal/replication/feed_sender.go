@@ -11,6 +11,7 @@ import (
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
 	"github.com/lockfs/lockfs/cluster/internal/raftadapter"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // feedBytes is the maximum amount of entry or snapshot data in one message. Messages are kept small
@@ -44,11 +45,14 @@ type FeedSender struct {
 
 // Run streams the committed log to a follower until the stream ends. The argument is the follower's
 // commit index.
+//
+// Run starts with entries that both hosts have, so that the follower can check that the logs have
+// not diverged. If this relay has compacted them all, Run starts with a snapshot instead.
 func (s *FeedSender) Run(after uint64) error {
 	heartbeat := time.NewTicker(s.Heartbeat)
 	defer heartbeat.Stop()
 
-	s.next = after + 1
+	s.next = s.findOverlap(after)
 	s.ticks = heartbeat.C
 
 	ready := make(chan struct{})
@@ -71,6 +75,29 @@ func (s *FeedSender) Run(after uint64) error {
 		}
 	}
 	return err
+}
+
+// findOverlap returns the index at which to start for a follower with the given commit index. That
+// is the last distinctive entry that both hosts have or, if there is none, the first of this log.
+func (s *FeedSender) findOverlap(after uint64) uint64 {
+	start := max(after, 1)
+	for index := min(after, s.Committed()); index > 0; index-- {
+		var l raft.Log
+		if s.Log.GetLog(index, &l) != nil {
+			break
+		}
+		start = index
+		if IsDistinctive(&l) {
+			break
+		}
+	}
+	return start
+}
+
+// IsDistinctive reports whether an entry has commands. Only such an entry can tell two histories
+// apart, because they can easily have identical empty entries at the same index.
+func IsDistinctive(l *raft.Log) bool {
+	return l.Type == raft.LogCommand && len(l.Data) > len(state.EncodeEntry(nil))
 }
 
 func (s *FeedSender) sendRoute() error {
@@ -128,7 +155,12 @@ func (s *FeedSender) sendSnapshot() error {
 		return err
 	}
 
+	// A follower that skips the snapshot has compared only the term of the snapshot's last entry,
+	// so resend that entry if we still have it.
 	s.next = meta.Index + 1
+	if s.Log.GetLog(meta.Index, new(raft.Log)) == nil {
+		s.next = meta.Index
+	}
 	return s.sendData(data, meta.Size)
 }
 

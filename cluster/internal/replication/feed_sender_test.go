@@ -28,16 +28,20 @@ func (firstFeed) Send(m *clusterpb.Feed) error {
 	return nil
 }
 
-func TestFeedStartsWithTheFirstMissingEntry(t *testing.T) {
+// A relay must first send something that the follower can compare with its own history: a
+// nonempty entry that both hosts have, or else a snapshot. If the follower's log ends just before
+// the relay's log starts, they share no entry, so the relay must send a snapshot.
+func TestFeedStartsWithSomethingToCompare(t *testing.T) {
 	log, snapshots := raft.NewInmemStore(), raft.NewInmemSnapshotStore()
 	sink, err := snapshots.Create(raft.SnapshotVersionMax, 6, 1, raft.Configuration{}, 1, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(sink.Close(), log.StoreLogs([]*raft.Log{{Index: 5}, {Index: 6}, {Index: 7}})); err != nil {
+	entries := []*raft.Log{{Index: 5}, {Index: 6, Data: []byte("some commands")}, {Index: 7}}
+	if err := errors.Join(sink.Close(), log.StoreLogs(entries)); err != nil {
 		t.Fatal(err)
 	}
-	for after, want := range map[uint64]string{0: "snapshot 6", 3: "snapshot 6", 4: "entry 5", 6: "entry 7"} {
+	for after, want := range map[uint64]string{0: "snapshot 6", 4: "snapshot 6", 5: "entry 5", 6: "entry 6", 7: "entry 6", 9: "entry 6"} {
 		sender := FeedSender{
 			Stream: firstFeed{}, Log: log, Snapshots: snapshots, Heartbeat: time.Hour,
 			Term: func() uint64 { return 1 }, Committed: func() uint64 { return 7 },
