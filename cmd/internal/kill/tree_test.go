@@ -12,28 +12,11 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
-// TestMain runs the tests as PID 1 of a new PID namespace, so that a bug cannot kill unrelated
-// processes.
-func TestMain(m *testing.M) {
-	if os.Getpid() == 1 {
-		os.Exit(m.Run())
-	}
-	args := []string{"--pid", "--fork", "--mount-proc", "--kill-child"}
-	if os.Getuid() != 0 {
-		args = append(args, "--map-root-user")
-	}
-	if exec.Command("unshare", append(args, "true")...).Run() != nil {
-		os.Exit(m.Run()) // startScript skips the tests that kill
-	}
-	cmd := exec.Command("unshare", append(args, os.Args...)...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	if err := cmd.Run(); err != nil {
-		fmt.Println(err)
-		os.Exit(1)
-	}
-}
+func TestMain(m *testing.M) { os.Exit(fixture.RunInPIDNamespace(m)) }
 
 // A script is a running shell whose descendants all share its standard output.
 type script struct {
@@ -44,9 +27,7 @@ type script struct {
 // startScript starts a shell script, and waits for its first line of output.
 func startScript(t *testing.T, text string) (s script, line string) {
 	t.Helper()
-	if os.Getpid() != 1 {
-		t.Skip("needs permission to create a PID namespace")
-	}
+	fixture.NeedPIDNamespace(t)
 	cmd := exec.Command("sh", "-c", text)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	out, err := cmd.StdoutPipe()
