@@ -88,13 +88,21 @@ func (t *Tree) Signal(sig unix.Signal) {
 func (t *Tree) signalEach(send func(*Process)) {
 	// Record all members first, because a parent that dies of the signal orphans its children.
 	predatesSignal := t.walk(nil, nil)
+	addChildren := func(p *Process) {
+		for _, child := range p.Children() {
+			predatesSignal[child] = true
+		}
+	}
+	// That walk can miss a process whose parent exited meanwhile. A subreaper has it by now.
+	for _, root := range slices.Concat(t.Parents, t.Roots) {
+		addChildren(root)
+	}
+
 	t.walk(func(p *Process) {
 		if !predatesSignal[p.PID] {
 			return
 		}
-		for _, child := range p.Children() {
-			predatesSignal[child] = true
-		}
+		addChildren(p)
 		send(p)
 	}, nil)
 }

@@ -107,6 +107,35 @@ func TestSignalSparesTheCleanUpThatItCauses(t *testing.T) {
 	s.end(t, tree)
 }
 
+// The test process is PID 1, so it inherits orphans as the reaper of `lockfs run` does.
+func TestSignalReachesAProcessThatIsOrphanedDuringTheWalk(t *testing.T) {
+	s, orphan := startScript(t, `sleep 1000 & echo $!; wait`)
+	self, err := OpenSelf()
+	must(t, err)
+	defer self.Close()
+	tree := &Tree{Parents: []*Process{self}}
+
+	// Kill the shell after our children have been listed, but before its own are.
+	original := hasChildrenFiles
+	defer func() { hasChildrenFiles = original }()
+	listings := 0
+	hasChildrenFiles = func() bool {
+		listings++
+		if listings == 2 {
+			must(t, s.signal(unix.SIGKILL))
+			must(t, unix.Waitid(unix.P_PID, s.PID, nil, unix.WEXITED|unix.WNOWAIT, nil))
+		}
+		return original()
+	}
+
+	var signaled []string
+	tree.signalEach(func(p *Process) { signaled = append(signaled, strconv.Itoa(p.PID)) })
+	if !slices.Contains(signaled, orphan) {
+		t.Errorf("signaled processes = %v, want the orphan %s among them", signaled, orphan)
+	}
+	s.end(t, tree)
+}
+
 func TestCallerAndSparedProcessesSurvive(t *testing.T) {
 	spared, line := startScript(t, `sleep 1000 & echo $!; wait`)
 	s, _ := startScript(t, `echo started; exec sleep 1000`)
