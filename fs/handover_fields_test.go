@@ -1,0 +1,31 @@
+package fs
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/lockfs/lockfs/fs/internal/controldir"
+	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/tests/support/handoverfields"
+)
+
+func TestEveryFieldIsHandedOverOrListed(t *testing.T) {
+	handoverfields.Check(t, "testdata/handover_fields.txt", handoverfields.Types{
+		State: []reflect.Type{
+			reflect.TypeFor[Mounted](),
+			reflect.TypeFor[aliasNode](),
+
+			// The kinds of open files; see exportFile.
+			reflect.TypeFor[handle](),
+			reflect.TypeFor[dirHandle](),
+			reflect.TypeFor[fixedListing](),
+			reflect.TypeFor[virtualfile.Text](),
+			reflect.TypeFor[virtualfile.NoticeStream](),
+			reflect.TypeFor[feed.Feed](),
+			reflect.TypeFor[controldir.CommandStream](),
+			reflect.TypeFor[controldir.SnapshotStream](),
+		},
+		Handover: []reflect.Type{reflect.TypeFor[Handover]()},
+	})
+}
