@@ -50,7 +50,8 @@ func (m *hostMutex) Unlock() {
 
 func TestMisuseOfTheMutexPanics(t *testing.T) {
 	for name, misuse := range map[string]func(h *Host){
-		"not held": func(h *Host) { h.runAfter(0, func() {}) },
+		"not held":                    func(h *Host) { h.runAfter(0, func() {}) },
+		"not held in package holders": func(h *Host) { h.holders.Forget(1) },
 		"held": func(h *Host) {
 			h.mu.Lock()
 			h.mu.assertFreeWithin(time.Millisecond)
