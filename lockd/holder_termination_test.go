@@ -2,6 +2,8 @@ package lockd_test
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -279,5 +281,71 @@ func TestLockIsFreeAfterARevocationWithNotice(t *testing.T) {
 		if left := r.h.Locks(plain); len(left) != 0 {
 			t.Errorf("locks after the revocation = %+v, want none", left)
 		}
+	})
+}
+
+func TestRevocationWaitsOncePerProcess(t *testing.T) {
+	const processCount, keysPerProcess = 4, 5
+	for _, from := range []string{"the same host", "another host"} {
+		for _, mode := range []queue.Mode{queue.EX, queue.PR} {
+			t.Run(fmt.Sprint(mode, " from ", from), func(t *testing.T) {
+				fenceBubble(t, func(r *fenceRig) {
+					var keys []uint64
+					for i := range uint32(processCount * keysPerProcess) {
+						key := r.make(fmt.Sprint("/keys/", i))
+						if mode == queue.PR {
+							key = r.make("/keys/shared") // as for revoke --all
+						}
+						r.must(r.h.SetGrace(r.lock(key, mode, 1+i%processCount), ioc.NoticeGrace))
+						keys = append(keys, key)
+					}
+					keys = slices.Compact(keys)
+					time.Sleep(time.Second) // until the locks are reported
+
+					revoker := r.h
+					if from == "another host" {
+						revoker = r.other
+					}
+					var listed []lockd.LockInfo
+					for _, key := range keys {
+						listed = append(listed, revoker.Locks(key)...)
+					}
+					start := time.Now()
+					for i := range listed {
+						r.must(revoker.Revoke(call(9), &listed[i], "test"))
+					}
+					if took, want := time.Since(start), processCount*time.Second; took.Round(time.Second) != want {
+						t.Errorf("revoking %d locks took %v, want %v", len(listed), took, want)
+					}
+
+					start = time.Now()
+					r.lockOnce(r.other, keys[len(keys)-1]).mustEnd(nil)
+					if waited := time.Since(start); waited.Round(time.Second) != time.Second {
+						t.Errorf("the next holder got the last lock after %v, want 1s", waited)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestUnrelatedRevocationWaitsForTheProcessAgain(t *testing.T) {
+	fenceBubble(t, func(r *fenceRig) {
+		lockKey := func(path string) uint64 {
+			key := r.make(path)
+			r.must(r.h.SetGrace(r.lock(key, queue.EX, 1), ioc.NoticeGrace))
+			return key
+		}
+		mustBeFreeAfterRevocation := func(key uint64, which string) {
+			r.revokeFirst(key)
+			if left := r.h.Locks(key); len(left) != 0 {
+				t.Errorf("locks after the revocation of %s = %+v, want none", which, left)
+			}
+		}
+		oldKey := lockKey("/old")
+		mustBeFreeAfterRevocation(lockKey("/first"), "the first key")
+		mustBeFreeAfterRevocation(lockKey("/new"), "a key that was taken since")
+		time.Sleep(time.Minute)
+		mustBeFreeAfterRevocation(oldKey, "an old key, a minute later")
 	})
 }
