@@ -48,7 +48,8 @@ func (h *Host) scheduleSharedOvertake(l *Lock) {
 }
 
 const (
-	firstKeyPause   = 2 * time.Second
+	// firstKeyPause is short, so that a nested key with a timeout of a second survives it.
+	firstKeyPause   = 250 * time.Millisecond
 	longestKeyPause = time.Minute
 	keyPauseTick    = 250 * time.Millisecond
 )

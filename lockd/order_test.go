@@ -177,3 +177,16 @@ func TestNestedKeysPassARequestForTheirDirectory(t *testing.T) {
 		})
 	}
 }
+
+func TestNestedKeyWithAShortTimeoutSurvivesTheFirstPause(t *testing.T) {
+	for host := range 2 {
+		hosts(t, 2, func(m *many) {
+			outer := m.has(0, 1, m.make("/d/outer"), queue.EX)
+			inner := lockd.Request{Ino: m.make("/d/inner"), Mode: queue.EX, Flags: queue.NoDlckWt, Wait: time.Second}
+			backup := m.lineUp(host, 2, m.make("/d/"), queue.PR)
+			m.h.Release(m.requestFrom(0, 1, inner).mustEnd(nil).l)
+			m.h.Release(outer)
+			backup.mustEnd(nil)
+		})
+	}
+}
