@@ -123,7 +123,7 @@ func (p *proposer) execute(c *Call, cmd *statepb.Command, x *pendingCommand, lim
 	}
 
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.host.unlock()
 	// The result may have arrived while we were acquiring the mutex.
 	if !x.IsAwaited() {
 		return x.Result()
@@ -163,7 +163,7 @@ func awaitAdmission(c *Call, t *windowTicket, timeout <-chan time.Time) bool {
 // submit queues a command and returns a channel that is closed when its result is available.
 func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	p.mu.Lock()
-	defer p.unlock()
+	defer p.host.unlock()
 	switch {
 	case !p.phase.isActive():
 		return nil, ErrClosed

@@ -17,11 +17,18 @@ type (
 	commandQueue   = pending.Queue[*Lock]
 )
 
+// proposerHost is what proposer needs from the Host.
+type proposerHost interface {
+	unlock()
+	holdUntilApplied(l *Lock, cmd *statepb.Command) <-chan struct{}
+}
+
 // proposer assigns sequence numbers to this host's commands and proposes them to the log in order,
 // batching several into one entry. Commands stay in a [pending.Queue] until their results arrive;
 // see command_results.go.
 type proposer struct {
 	*core
+	host    proposerHost
 	table   *table.Table
 	session *session
 	remote  *remoteNotices
@@ -127,10 +134,10 @@ func (p *proposer) handleProposalResult(q *commandQueue, start int64, err error)
 		p.runAfter(pause, func() {
 			p.mu.Lock()
 			q.FinishBackoff()
-			p.unlock()
+			p.host.unlock()
 		})
 	}
-	p.unlock()
+	p.host.unlock()
 }
 
 // queueCommand appends a command to the current session's queue. If there is no session, it saves

@@ -30,9 +30,19 @@ const (
 	fewSuspicions = 64
 )
 
+// deadlockHost is what deadlockDetector needs from the Host.
+type deadlockHost interface {
+	unlock()
+	collectTableOutput()
+	withdrawRequest(l *Lock, w *waiter, err error)
+	startOwnLockSearch(l *Lock)
+	waitCountOf(process uint32) int
+}
+
 // deadlockDetector monitors the local waits that may be part of a deadlock, and fails the victims.
 type deadlockDetector struct {
 	*core
+	host     deadlockHost
 	session  *session
 	proposer *proposer
 	notifier *notifier
@@ -117,7 +127,7 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, times cycleTimes, woken c
 			case stands && answer.Wrong:
 				d.retractReleasable(x, times.firstSeen)
 			}
-			d.unlock()
+			d.host.unlock()
 		}
 		timer.Reset(every)
 		select {

@@ -13,9 +13,9 @@ import (
 )
 
 // core is the state shared by all components of a [Host]. Its mutex guards the fields of every
-// component unless noted otherwise.
+// component unless noted otherwise. It does not lead back to the Host: a component that has to call
+// the Host declares an interface for that.
 type core struct {
-	host   *Host // for the few operations that span components, such as unlock
 	cfg    Config
 	log    *slog.Logger
 	memory *memory.Ledger
@@ -47,10 +47,6 @@ const (
 
 // isActive reports whether the host has been started and is not closed. It may be draining.
 func (p hostPhase) isActive() bool { return p != phaseNew && p != phaseClosed }
-
-// unlock releases mu after flushing the commands, events and notices that the critical section
-// produced.
-func (c *core) unlock() { c.host.flushAndUnlock() }
 
 // View returns the state as of the last entry that this host has applied.
 func (c *core) View() *state.View { return c.view.Load() }

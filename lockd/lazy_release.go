@@ -87,7 +87,7 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	}
 	z.timer = time.AfterFunc(lazyReleaseDelay, func() {
 		p.mu.Lock()
-		defer p.unlock()
+		defer p.host.unlock()
 		z.stopDelaying()
 	})
 }

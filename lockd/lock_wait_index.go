@@ -135,3 +135,5 @@ func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[
 		}
 	}
 }
+
+func (h *Host) waitCountOf(process uint32) int { return h.waiting.byProcess[process].Len() }

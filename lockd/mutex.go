@@ -4,7 +4,7 @@ import "sync"
 
 // hostMutex is the type of core.mu. There are two ways to release it:
 //
-//   - core.unlock first flushes the commands, events and notices that the critical section
+//   - Host.unlock first flushes the commands, events and notices that the critical section
 //     produced. It is always correct.
 //   - Unlock flushes nothing, and is only for critical sections that produce no output.
 //
@@ -13,7 +13,7 @@ import "sync"
 type hostMutex struct {
 	noAssertions //nolint:unused // the tests hide its methods
 	sync.Mutex
-	host *Host // used by the checks in tests
+	hasUnflushedOutput func() bool // for the check in tests; may be nil
 }
 
 type noAssertions struct{} //nolint:unused // as above

@@ -32,19 +32,12 @@ func (m *hostMutex) assertFreeWithin(limit time.Duration) {
 	m.Mutex.Unlock()
 }
 
-// Unlock panics if the caller should have used core.unlock instead. That is the case if the table
-// has unhandled proposals or events. It is also the case if notices need delivering or the ticker
-// needs waking, unless another goroutine is already delivering notices and will take care of both.
+// Unlock panics if the caller should have used Host.unlock instead.
 func (m *hostMutex) Unlock() {
-	h := m.host
-	hasOutput := false
-	if h != nil && h.phase != phaseClosed {
-		isDue := h.notifier.queuedCount() > 0 || h.ticker.wakeDue
-		hasOutput = h.table.HasOutput() || (isDue && !h.notifier.isDelivering)
-	}
+	hasOutput := m.hasUnflushedOutput != nil && m.hasUnflushedOutput()
 	m.Mutex.Unlock()
 	if hasOutput {
-		panic("mu.Unlock leaves output behind: call core.unlock")
+		panic("mu.Unlock leaves output behind: call Host.unlock")
 	}
 }
 

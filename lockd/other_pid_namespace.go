@@ -96,7 +96,7 @@ func (d *deadlockDetector) limitOtherNamespaceWait(l *Lock, flags queue.Flags) {
 func (d *deadlockDetector) watchOtherNamespaceWait(l *Lock, w *waiter, before []blockingGrant, ended uint64) {
 	d.runAfter(d.cfg.OtherNamespaceWait, func() {
 		d.mu.Lock()
-		defer d.unlock()
+		defer d.host.unlock()
 		if l.wait != w {
 			return
 		}

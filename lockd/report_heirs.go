@@ -54,7 +54,7 @@ func (rp *reporter) reportHeirs() {
 				rp.reportAgain(l)
 			}
 		}
-		rp.unlock()
+		rp.host.unlock()
 	}
 	rp.exitedProcessLocks = locks
 }

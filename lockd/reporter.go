@@ -50,9 +50,16 @@ const (
 	maxCommLength  = 64
 )
 
+// reporterHost is what reporter needs from the Host.
+type reporterHost interface {
+	unlock()
+	searchAsDetachedHeir(l *Lock)
+}
+
 // reporter tells the cluster about local locks and waits that are older than reportAfter.
 type reporter struct {
 	*core
+	host     reporterHost
 	session  *session
 	ticker   *ticker
 	proposer *proposer
@@ -248,7 +255,7 @@ func (rp *reporter) sendDueReports() (more bool) {
 	list := rp.takeDue()
 	hasWork := len(list) > 0 || (mayWithdraw && len(rp.withdrawn) > 0)
 	rp.isSending, rp.unsent = hasWork, list
-	rp.unlock()
+	rp.host.unlock()
 	if !hasWork {
 		return false
 	}
@@ -265,7 +272,7 @@ func (rp *reporter) sendDueReports() (more bool) {
 		}
 		rp.queueReports(withdrawn, list)
 	}
-	rp.unlock()
+	rp.host.unlock()
 	return true
 }
 

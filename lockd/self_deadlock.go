@@ -66,11 +66,11 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 		hasWaitElapsed := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
 		if own == nil {
 			d.stopSelfDeadlockWatch(l)
-			d.unlock()
+			d.host.unlock()
 			return
 		}
 		check := d.planSelfDeadlockCheck(l, own, hasWaitElapsed && !l.wait.ignoresDeadlockWait)
-		d.unlock()
+		d.host.unlock()
 
 		if d.isSelfDeadlocked(check) {
 			d.mu.Lock()
@@ -79,7 +79,7 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 			if again, now := d.findSelfDeadlock(l); again == own && now == orders {
 				d.breakSelfDeadlock(l, own)
 			}
-			d.unlock()
+			d.host.unlock()
 		}
 		timer.Reset(check.interval)
 		select {
@@ -116,7 +116,7 @@ type selfDeadlockCheck struct {
 // that Config.DeadlockWait applies to the request and has elapsed. Planning an inspection can use
 // up the turn of the request's group. The caller must hold the mutex.
 func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) selfDeadlockCheck {
-	waits := d.host.waiting.byProcess[l.wait.process].Len()
+	waits := d.host.waitCountOf(l.wait.process)
 	check := selfDeadlockCheck{
 		isOverdueCycle: isOverdue && isBreakableConversionCycle(l, own),
 		uid:            l.entry.UID,
