@@ -47,7 +47,7 @@ func (h *Host) AwaitObservers(wait func()) {
 // session therefore identifies the command, and with it the caller.
 func (h *Host) originsOf(changes []state.Change) []any {
 	o := &h.observers
-	session := h.session.currentID.Load()
+	session := h.session.loadID()
 	o.origins = o.origins[:0]
 	made := false // this session has changed the tree since its last CommandDone
 	for i := range changes {

@@ -176,7 +176,7 @@ func (p *proposer) submit(x *pendingCommand) (done <-chan struct{}, err error) {
 	if x.Session != 0 && x.Session != p.session.id() {
 		return nil, ErrLost
 	}
-	if p.session.isClosing && p.session.id() == 0 { // the command would wait for a session in vain
+	if p.session.isClosing() && p.session.id() == 0 { // the command would wait for a session in vain
 		return nil, ErrClosed
 	}
 	done = x.Await()

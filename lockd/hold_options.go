@@ -105,9 +105,9 @@ func (h *Host) DenyKeyedLocks() {
 	h.deniesKeyedLocks.Store(true)
 	h.mu.Lock()
 	defer h.unlock()
-	h.session.isClosing = true
-	h.revokeAllLocks("the host shuts down") // first, because a lost session allows no grace period
-	h.loseSession("the host shuts down")
+	h.session.beginClosing(shutdownReason)
+	h.revokeAllLocks(shutdownReason) // first, because a lost session allows no grace period
+	h.session.lose(shutdownReason)
 	h.proposer.failAll(ErrClosed)
 }
 
@@ -117,7 +117,7 @@ func (h *Host) DenyKeyedLocks() {
 func (h *Host) SetQuarantined(isQuarantined bool) {
 	h.mu.Lock()
 	defer h.unlock()
-	if isQuarantined || !h.session.isClosing { // DenyKeyedLocks is final
+	if isQuarantined || !h.session.isClosing() { // DenyKeyedLocks is final
 		h.deniesKeyedLocks.Store(isQuarantined)
 	}
 }

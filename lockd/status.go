@@ -74,15 +74,13 @@ func (h *Host) Status() Status {
 	s.Nodes, s.Bytes = v.Counts()
 	h.lockAndUpdateTime()
 	defer h.unlock()
-	s.Session = h.session.id()
-	s.Jeopardy = h.session.isInJeopardy
+	h.session.addToStatus(&s)
 	s.Draining = h.phase == phaseDraining
 	s.Leader = h.leader
 	s.Locks = h.table.Len()
 	s.Waiting = h.table.WaitingCount()
 	s.Cached = h.table.CachedCount()
 	s.Deadlocks = h.deadlocks.brokenCount
-	s.Losses = h.session.losses
 	s.Counters = h.counts
 	s.Counters.Subscribers = h.notifier.subs.Len()
 	s.Pending = h.proposer.pendingCount()

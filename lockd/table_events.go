@@ -55,11 +55,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 		}
 		n := h.lockNotice(notice.Lost, l)
 		n.Mode, n.Token = l.Mode(), l.Token()
-		why := h.session.lossReason
-		if h.session.id() != 0 {
-			why = "the file was removed, or moved below what excludes the lock"
-		}
-		h.markLost(l, n, why)
+		h.markLost(l, n, h.session.explainLostLock())
 	case table.Jeopardy:
 		h.setJeopardy(true)
 	case table.Safe:
@@ -70,7 +66,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 // setJeopardy records, logs and announces that the host has entered jeopardy, or has left it after
 // a renewal.
 func (h *Host) setJeopardy(on bool) {
-	h.session.isInJeopardy = on
+	h.session.setJeopardy(on)
 	kind := notice.Safe
 	if on {
 		kind = notice.Jeopardy

@@ -58,15 +58,7 @@ func (h *Host) runTicker() {
 		}
 
 		h.mu.Lock()
-		h.advanceTime(now)
-		var session uint64
-		if alive {
-			session = h.session.lease.TakeRenewal(now)
-		}
-		needsSession := h.session.id() == 0 && h.phase != phaseClosed && !h.session.isClosing
-		if needsSession && now-h.session.openAttempt.sent >= int64(reopenAfter) {
-			h.session.open()
-		}
+		session := h.session.tick(now, alive)
 		h.reservations.dropExpired(now)
 		h.sweepAbandonedKeys(now)
 		period := h.tickPeriod(now)
@@ -84,23 +76,14 @@ func (h *Host) runTicker() {
 	}
 }
 
-// tickPeriod returns the time until the next tick. There is always a tick when jeopardy starts and
-// when the lease expires.
+// tickPeriod returns the time until the next tick.
 func (h *Host) tickPeriod(now int64) time.Duration {
-	period := maxTick
-	if h.session.id() == 0 || now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {
+	period := min(maxTick, h.session.timeUntilTick(now))
+	if now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {
 		period = min(period, fastTick)
 	}
 	if h.reporter.reportedWaits.First() != nil {
 		period = min(period, recheckTick)
-	}
-	if l := &h.session.lease; l.Session() != 0 {
-		period = min(period, time.Duration(l.NextCheck()-now))
-		if left := time.Duration(l.RenewalDue() - now); left > 0 {
-			period = min(period, left)
-		} else { // the renewal is overdue because a probe is failing
-			period = min(period, fastTick)
-		}
 	}
 	return max(period, time.Millisecond)
 }
