@@ -255,10 +255,18 @@ func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait wai
 func (h *Host) countCommit(l *Lock, by int) {
 	h.mu.Lock()
 	defer h.unlock()
-	counts := h.proposer.commitCounts
-	counts[l] += by
-	if counts[l] == 0 {
-		delete(counts, l)
+	h.proposer.countCommit(l, by)
+	if !h.proposer.hasCommits(l) {
 		h.revokeExpired(l)
 	}
 }
+
+func (p *proposer) countCommit(l *Lock, by int) {
+	p.commitCounts[l] += by
+	if p.commitCounts[l] == 0 {
+		delete(p.commitCounts, l)
+	}
+}
+
+// hasCommits reports whether any command is in flight under l.
+func (p *proposer) hasCommits(l *Lock) bool { return p.commitCounts[l] != 0 }

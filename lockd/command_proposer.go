@@ -67,6 +67,9 @@ func (p *proposer) run() {
 	}
 }
 
+// wakeUp makes the run goroutine look for work. It needs no mutex.
+func (p *proposer) wakeUp() { wake(p.wake) }
+
 // hasWork reports whether an entry can be proposed now.
 func (p *proposer) hasWork() bool {
 	return len(p.control) > 0 || p.canProposeQueued()
@@ -176,6 +179,17 @@ func (p *proposer) queueInternal(cmd *statepb.Command) {
 	p.queue.Add(x)
 	cmd.Session, cmd.Seq = p.queue.Session(), x.Seq
 	p.delayIfLazy(cmd)
+}
+
+// queueTogether queues two small internal commands that start a new log entry, so that its size
+// limit and step budget cannot separate them.
+func (p *proposer) queueTogether(first, second *statepb.Command) {
+	if p.queue == nil {
+		return
+	}
+	p.queueInternal(first)
+	p.queue.Find(first.Seq).StartsEntry = true
+	p.queueInternal(second)
 }
 
 // addLimits copies this host's lock limits into a persistent-lock or byte-range command, because

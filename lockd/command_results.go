@@ -9,11 +9,15 @@ import "github.com/lockfs/lockfs/lockd/state"
 // are still pending fail with errResultMissed, because their results were in entries that this host
 // skipped.
 func (p *proposer) deliverResult(c *state.Change) {
-	q := p.queue
-	if q == nil || q.Session() != c.Session {
-		if q = p.formerQueue; q == nil || q.Session() != c.Session {
-			return
-		}
+	var q *commandQueue
+	switch {
+	case p.queue != nil && p.queue.Session() == c.Session:
+		q = p.queue
+		p.remote.noteResult(c.Seq)
+	case p.isFormerSession(c.Session):
+		q = p.formerQueue
+	default:
+		return
 	}
 	for x := q.First(); x != nil && x.Seq < c.Seq; x = q.First() {
 		q.TakeCompleted(x.Seq).Finish(Result{Session: q.Session()}, errResultMissed)
@@ -31,11 +35,21 @@ func (p *proposer) resendAll(session uint64) {
 	}
 }
 
-// restore reconciles q with a snapshot, and reports whether the queue's session still exists.
+// restore reconciles the pending commands with a snapshot. It calls onEnded for the current and for
+// the former session, if the snapshot lacks them.
+func (p *proposer) restore(v *state.View, onEnded func(session uint64)) {
+	for _, q := range []*commandQueue{p.queue, p.formerQueue} {
+		if q != nil && !p.restoreQueue(q, v) {
+			onEnded(q.Session())
+		}
+	}
+}
+
+// restoreQueue reconciles q with a snapshot, and reports whether the queue's session still exists.
 // Commands that the snapshot already covers fail with errResultMissed, because their results are
 // unknown. The rest are proposed again, in case the state has rejected them as out of sequence. A
 // snapshot does not show such rejections.
-func (p *proposer) restore(q *commandQueue, v *state.View) (exists bool) {
+func (p *proposer) restoreQueue(q *commandQueue, v *state.View) (exists bool) {
 	s, exists := v.Session(q.Session())
 	if !exists {
 		for x := range q.All() {

@@ -15,7 +15,7 @@ func (h *Host) hasDeferredWork() bool {
 }
 
 func (h *Host) canNotifyDeferred() bool {
-	return h.table.HasDeferredNotices() && !h.areNoticesPaused && len(h.notifier.outbox) < maxQueuedNotices
+	return h.table.HasDeferredNotices() && !h.areNoticesPaused && !h.notifier.isBacklogged()
 }
 
 // scheduleDeferredWork starts a goroutine to process the next batch of deferred grants and notices,

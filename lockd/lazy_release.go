@@ -92,6 +92,9 @@ func (p *proposer) delayIfLazy(cmd *statepb.Command) {
 	})
 }
 
+// hurryLazyReleases ends the delay, because another host may be waiting for one of the releases.
+func (p *proposer) hurryLazyReleases() { p.lazy.stopDelaying() }
+
 // stopDelaying lets the queued lazy releases be proposed immediately.
 func (z *lazyReleases) stopDelaying() { z.first, z.last = 0, 0 }
 
@@ -112,10 +115,10 @@ func (p *proposer) pendingLazyReleases() []lazyRelease {
 
 // findLazyRelease returns the latest pending lazy release of a file. If ino is a directory, it
 // considers all files in that directory.
-func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	for _, r := range slices.Backward(h.proposer.pendingLazyReleases()) {
+func (p *proposer) findLazyRelease(ino uint64) (lazyRelease, bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, r := range slices.Backward(p.pendingLazyReleases()) {
 		if r.file == ino || r.dir == ino {
 			return r, true
 		}
@@ -127,7 +130,7 @@ func (h *Host) findLazyRelease(ino uint64) (lazyRelease, bool) {
 // still pending. The host's view shows the file until the release is applied. Any command executed
 // after this call is applied after the release.
 func (h *Host) IsReleasingLazily(file uint64) bool {
-	_, found := h.findLazyRelease(file)
+	_, found := h.proposer.findLazyRelease(file)
 	return found
 }
 
@@ -136,7 +139,7 @@ func (h *Host) IsReleasingLazily(file uint64) bool {
 // once the release is older than Config.OpTimeout, and the files may or may not still exist. It
 // returns false only if the caller is interrupted.
 func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
-	r, found := h.findLazyRelease(ino)
+	r, found := h.proposer.findLazyRelease(ino)
 	if !found {
 		return true
 	}

@@ -39,7 +39,7 @@ func (h *Host) revokeExpired(l *Lock) {
 	if t := l.ttl(); t == nil || !t.isExpired {
 		return
 	}
-	if h.proposer.commitCounts[l] == 0 {
+	if !h.proposer.hasCommits(l) {
 		h.revokeLock(l, "its TTL expired")
 	}
 }

@@ -65,8 +65,7 @@ func newRevokeKey(p *state.PersistentLock, reason string, force bool) *statepb.C
 // removeOrphanLock removes an orphan lock, or returns state.NotFound.
 //
 // A keyed lock needs two commands, one to remove the key and one to remove the lock. They must be
-// applied together, so both stay queued even if the caller gives up. They also start a new log
-// entry, so that its size limit and step budget cannot separate them.
+// applied together, so both stay queued even if the caller gives up.
 func (h *Host) removeOrphanLock(c *Call, p *state.PersistentLock) error {
 	remove := &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
 	if p.Key() == 0 {
@@ -74,11 +73,7 @@ func (h *Host) removeOrphanLock(c *Call, p *state.PersistentLock) error {
 		return err
 	}
 	h.mu.Lock()
-	if q, removeKey := h.proposer.queue, newRevokeKey(p, "", true); q != nil {
-		h.proposer.queueInternal(removeKey)
-		q.Find(removeKey.Seq).StartsEntry = true
-		h.proposer.queueInternal(remove)
-	}
+	h.proposer.queueTogether(newRevokeKey(p, "", true), remove)
 	h.unlock()
 	_, err := h.Barrier(c)
 	if err == nil && h.View().FindKeyedLock(p.Ino, p.Key()) != nil {

@@ -82,7 +82,7 @@ func (h *Host) Status() Status {
 	s.Cached = h.table.CachedCount()
 	s.Deadlocks = h.deadlocks.brokenCount
 	s.Counters = h.counts
-	s.Counters.Subscribers = h.notifier.subs.Len()
+	h.notifier.addToStatus(&s)
 	s.Pending = h.proposer.pendingCount()
 	return s
 }

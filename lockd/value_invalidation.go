@@ -86,7 +86,7 @@ func (h *Host) StartInvalidation(l *Lock, done func()) {
 		return
 	}
 	marked := h.invalidateValueUnderLock(l)
-	wake(h.proposer.wake)
+	h.proposer.wakeUp()
 	h.goroutines.Go(func() {
 		defer done()
 		select {
