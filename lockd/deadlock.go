@@ -35,8 +35,6 @@ type deadlockHost interface {
 	unlock()
 	collectTableOutput()
 	withdrawRequest(l *Lock, w *waiter, err error)
-	startOwnLockSearch(l *Lock)
-	waitCountOf(process uint32) int
 }
 
 // deadlockDetector monitors the local waits that may be part of a deadlock, and fails the victims.
@@ -49,6 +47,7 @@ type deadlockDetector struct {
 	reporter *reporter
 	table    *table.Table
 	threads  *threadRegistry
+	ownLocks *ownLockFinder
 
 	processCheckTurn chan struct{} // semaphore of size 1; see runStuckQuery
 	userCheckTurns   pace.Turns

@@ -59,10 +59,3 @@ func (h *Host) notifyDeferred() {
 		})
 	}
 }
-
-// isPacingAllowed reports whether long-running work may pause between batches. It may not while a
-// reload is waiting for the work to finish, or after the host has been closed.
-func (h *Host) isPacingAllowed() bool {
-	h.mu.AssertHeld()
-	return h.progressSignal.Load() == nil && h.phase != phaseClosed
-}

@@ -96,6 +96,13 @@ func (c *core) noteProgress() {
 	}
 }
 
+// isPacingAllowed reports whether long-running work may pause between batches. It may not while a
+// reload is waiting for the work to finish, or after the host has been closed.
+func (c *core) isPacingAllowed() bool {
+	c.mu.AssertHeld()
+	return c.progressSignal.Load() == nil && c.phase != phaseClosed
+}
+
 // wake signals a channel of capacity 1 without blocking.
 func wake(ch chan struct{}) {
 	select {

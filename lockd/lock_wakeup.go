@@ -65,7 +65,7 @@ func (w *waiter) isPendingOn(l *Lock) bool { return !w.finished && l.wait == w }
 // caller, or sends notice.Failed if an asynchronous request has failed.
 func (h *Host) finishWait(l *Lock, err error) {
 	w := l.wait
-	h.waiting.drop(l)
+	h.ownLocks.dropWait(l)
 	h.memory.Set(&w.charge, 0)
 	l.wait = nil
 	if w.isBeyondLimit {

@@ -133,7 +133,7 @@ func (h *Host) tickKeyPause(dir uint64, p *keyPause) {
 func (h *Host) resumeKeys(p *keyPause) {
 	for _, w := range p.requests {
 		w.isKeyPaused = false
-		h.startOwnLockSearch(w.report.lock)
+		h.ownLocks.startSearch(w.report.lock)
 	}
 	p.isActive = false
 	p.requests = nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/memory"
+	"github.com/lockfs/lockfs/lockd/pace"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -25,6 +26,37 @@ const maxLookups = 3
 // is charged per entry in a table.ProcessIndex, and per entry in any table.OwnLocks list that is
 // longer than fewConflicts.
 const ownLockBytes = 128
+
+// ownLockHost is what ownLockFinder needs from the Host.
+type ownLockHost interface {
+	unlock()
+	collectTableOutput()
+	withdrawRequest(l *Lock, w *waiter, err error)
+	scheduleSharedOvertake(l *Lock)
+}
+
+// ownLockFinder finds the locks and requests that belong to a requesting process, and tells the
+// table about them. Its methods need core.mu.
+type ownLockFinder struct {
+	*core
+	host         ownLockHost
+	table        *table.Table
+	processLocks *processLocks
+
+	waiting waitingLocks
+
+	// Each user may run one short and one long search at a time. A short search gives up if there
+	// are many locks to examine, whereas a long one examines them all.
+	shortTurns, longTurns pace.Turns
+}
+
+// addWait makes l's waiting request known to searches, until dropWait is called.
+func (f *ownLockFinder) addWait(l *Lock) { f.waiting.add(l) }
+
+func (f *ownLockFinder) dropWait(l *Lock) { f.waiting.drop(l) }
+
+// waitCountOf returns the number of a process's waiting requests.
+func (f *ownLockFinder) waitCountOf(process uint32) int { return f.waiting.byProcess[process].Len() }
 
 // conflictingLock is a lock that may block a request. It includes the lock's descriptor, which is
 // used to find out which process holds the lock.
@@ -41,7 +73,7 @@ type conflictingLock struct {
 //
 // The caller must hold the mutex. While collectOwnLocks reads /proc, it releases the mutex and lets
 // the mount keep reading requests (see Call.Park).
-func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.OwnLocks, isComplete bool) {
+func (f *ownLockFinder) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.OwnLocks, isComplete bool) {
 	w := l.wait
 	pid := cmp.Or(w.owner, l.tgid, l.entry.PID) // an asynchronous request's thread may have exited
 	if c != nil && c.PID != 0 {
@@ -53,18 +85,18 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 	seen := make(map[*table.Lock]bool)
 	isDetached := w.isDetached
 	// A try-lock is never reported, so check here whether its process is a detached heir.
-	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && h.table.PotentialConflictCount(&l.entry, mode) >= reportCrowdSize
-	rivals := h.findNewConflicts(l, mode, nil, seen)
+	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && f.table.PotentialConflictCount(&l.entry, mode) >= reportCrowdSize
+	rivals := f.findNewConflicts(l, mode, nil, seen)
 
 	for i := range maxLookups {
-		h.unlock()
+		f.host.unlock()
 		c.ParkOnce()
-		owner := h.processes().Owner(pid, w.file(l))
+		owner := f.processes().Owner(pid, w.file(l))
 		if mayBeDetached {
 			owner.AddFormerParents()
 		}
 		if i == 0 && mayBeDetached {
-			isDetached = h.reporter.inspectRequester(owner, inspectLimits{files: maxRivals, crowdSize: reportCrowdSize, uid: limits.uid}).isFullScanCharged
+			isDetached = f.processLocks.inspectRequester(owner, inspectLimits{files: maxRivals, crowdSize: reportCrowdSize, uid: limits.uid}).isFullScanCharged
 		}
 		if isDetached {
 			owner.CompareWithAll()
@@ -75,17 +107,17 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 				own.Locks = append(own.Locks, r.lock)
 			}
 		}
-		by := h.reporter.inspectRequester(owner, limits)
+		by := f.processLocks.inspectRequester(owner, limits)
 
-		h.mu.Lock()
+		f.mu.Lock()
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
 		w.owner = by.process
 		w.isDetached = w.isDetached || isDetached
-		hasManyRivals := h.table.PotentialConflictCount(&l.entry, mode) > fewConflicts
+		hasManyRivals := f.table.PotentialConflictCount(&l.entry, mode) > fewConflicts
 		if hasManyRivals && (l.entry.Task == 0 || l.tgid == by.process) {
-			by.processIndex = h.updateProcessIndex(by.process, l.entry.UID)
+			by.processIndex = f.processLocks.updateProcessIndex(by.process, l.entry.UID)
 			own.Index = cmp.Or(by.processIndex, own.Index)
 			w.hasSample = true
 		}
@@ -93,16 +125,16 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 			break // updateProcessIndex also releases the mutex
 		}
 
-		if !hasManyRivals && by.hasMoreFiles && len(h.waiting.byFile) <= maxRivals {
+		if !hasManyRivals && by.hasMoreFiles && len(f.waiting.byFile) <= maxRivals {
 			// With few conflicts, the files are needed only to find waiting requests, so use the
 			// files that have waiters instead.
-			by.files = slices.Collect(maps.Keys(h.waiting.byFile))
+			by.files = slices.Collect(maps.Keys(f.waiting.byFile))
 			by.hasMoreFiles = false
 		}
-		if by.hasMoreFiles || (hasManyRivals && h.mayInheritMoreThan(by, maxRivals)) {
+		if by.hasMoreFiles || (hasManyRivals && f.processLocks.mayInheritMoreThan(by, maxRivals)) {
 			return own, false
 		}
-		if rivals = h.findNewConflicts(l, mode, by, seen); len(rivals) == 0 {
+		if rivals = f.findNewConflicts(l, mode, by, seen); len(rivals) == 0 {
 			break
 		}
 		if len(rivals) > maxRivals {
@@ -111,7 +143,7 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 	}
 
 	if l.wait == w && len(own.Locks) > fewConflicts {
-		own.Locks = h.limitOwnLocks(l, own.Locks)
+		own.Locks = f.limitOwnLocks(l, own.Locks)
 	}
 	return own, true
 }
@@ -119,14 +151,14 @@ func (h *Host) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int)
 // limitOwnLocks bounds the memory used by a long list of the requesting process's locks. If
 // possible, it reduces the list to a representative sample (see table.Table.SampleOwnLocks). The
 // user is charged for the resulting list, and l's request fails if that exceeds the user's limit.
-func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
+func (f *ownLockFinder) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
-	if !h.View().HasChildren(l.entry.Ino) {
-		own, w.hasSample = h.table.SampleOwnLocks(&l.entry, own), true
+	if !f.View().HasChildren(l.entry.Ino) {
+		own, w.hasSample = f.table.SampleOwnLocks(&l.entry, own), true
 	}
 	w.charge.UID = l.entry.UID
-	if h.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
-		h.withdrawRequest(l, w, memory.ErrLimit)
+	if f.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
+		f.host.withdrawRequest(l, w, memory.ErrLimit)
 	}
 	return own
 }
@@ -134,9 +166,9 @@ func (h *Host) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 // findNewConflicts returns the locks that conflict with l's request and might belong to the
 // requesting process. It skips the locks that are already in the given set, and adds the returned
 // ones to that set.
-func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
-	for _, t := range h.findPotentialConflicts(l, mode, by) {
-		if !seen[t] && h.mayBeOwn(l, mode, t.User.(*Lock)) {
+func (f *ownLockFinder) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen map[*table.Lock]bool) (rivals []conflictingLock) {
+	for _, t := range f.findPotentialConflicts(l, mode, by) {
+		if !seen[t] && f.mayBeOwn(l, mode, t.User.(*Lock)) {
 			seen[t] = true
 			rivals = append(rivals, conflictingLock{lock: t, desc: descriptorOf(t)})
 		}
@@ -146,8 +178,8 @@ func (h *Host) findNewConflicts(l *Lock, mode queue.Mode, by *requester, seen ma
 
 // mayBeOwn reports whether it matters who owns a conflicting lock. The result is false if that lock
 // would block l's request even within one process.
-func (h *Host) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
-	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !h.areConflictingTasks(l, mode, rival)
+func (f *ownLockFinder) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
+	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !f.areConflictingTasks(l, mode, rival)
 }
 
 // hasOutlivedDescriptor reports whether l is becoming an orphan, or is being kept while its holder
@@ -162,16 +194,16 @@ func (l *Lock) hasOutlivedDescriptor() bool {
 //
 // Otherwise the tasks count as one owner. The task that holds a lock might be waiting for the other
 // task, so blocking that one could cause a deadlock.
-func (h *Host) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
+func (f *ownLockFinder) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
 	areDifferentTasks := l.entry.Task != 0 && rival.entry.Task != 0 && l.entry.Task != rival.entry.Task
 	if !areDifferentTasks || l.tgid != rival.tgid {
 		return false
 	}
 	other := queue.Join(rival.entry.Mode, rival.entry.Wanted)
-	if isAbove(h.View(), rival.entry.Ino, l.entry.Ino) && !queue.Compatible(other, mode.Intent()) {
+	if isAbove(f.View(), rival.entry.Ino, l.entry.Ino) && !queue.Compatible(other, mode.Intent()) {
 		return true
 	}
-	return isAbove(h.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
+	return isAbove(f.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
 // waitsForSameResource reports whether rival is a new request that is queued on the resource that l

@@ -20,34 +20,29 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// searchTurns limits the concurrent searches for the locks that belong to a requesting process.
-// Each user may run one short and one long search at a time. A short search gives up if there are
-// many locks to examine, whereas a long one examines them all.
-type searchTurns struct{ short, long pace.Turns }
-
-// findOwnLocks returns the locks that conflict with l's request but belong to the requesting
+// find returns the locks that conflict with l's request but belong to the requesting
 // process. Call it before adding the request to the table. If the result is incomplete, call
-// startOwnLockSearch once the request is queued.
+// startSearch once the request is queued.
 //
-// Each user's expensive searches run one at a time, so findOwnLocks may have to wait. It may also
+// Each user's expensive searches run one at a time, so it may have to wait. It may also
 // release the mutex temporarily.
-func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
-	if l.entry.PID == 0 || !h.table.DependsOnOwners(&l.entry, mode) {
+func (f *ownLockFinder) find(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
+	if l.entry.PID == 0 || !f.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
 	}
 
-	short := func() { own, isComplete = h.collectOwnLocks(c, l, mode, fewConflicts) }
+	short := func() { own, isComplete = f.collectOwnLocks(c, l, mode, fewConflicts) }
 	began := time.Now()
 	wait := func(free <-chan struct{}) bool {
-		awaitTurn := awaitTurnUntil(time.After(h.cfg.TryLockTimeout - time.Since(began)))
+		awaitTurn := awaitTurnUntil(time.After(f.cfg.TryLockTimeout - time.Since(began)))
 		return awaitTurn(free)
 	}
 
 	w := l.wait
-	count := h.table.PotentialConflictCount(&l.entry, mode)
-	needsTurn := count >= CrowdSize || (count > fewConflicts && h.searchTurns.long.IsTaken(l.entry.UID))
+	count := f.table.PotentialConflictCount(&l.entry, mode)
+	needsTurn := count >= CrowdSize || (count > fewConflicts && f.longTurns.IsTaken(l.entry.UID))
 	if needsTurn {
-		h.runInTurn(c, l, &h.searchTurns.short, wait, short)
+		f.runInTurn(c, l, &f.shortTurns, wait, short)
 	} else {
 		short()
 	}
@@ -55,16 +50,16 @@ func (h *Host) findOwnLocks(c *Call, l *Lock, mode queue.Mode) (own table.OwnLoc
 		return own, true
 	}
 
-	h.runInTurn(c, l, &h.searchTurns.long, wait, func() { own, isComplete = h.collectOwnLocks(c, l, mode, math.MaxInt) })
+	f.runInTurn(c, l, &f.longTurns, wait, func() { own, isComplete = f.collectOwnLocks(c, l, mode, math.MaxInt) })
 	return own, isComplete
 }
 
-// startOwnLockSearch starts a background search for the conflicting locks that belong to a waiting
+// startSearch starts a background search for the conflicting locks that belong to a waiting
 // request's process. The result is passed to the table. If a search for this request is already
 // running, another one follows when it finishes.
-func (h *Host) startOwnLockSearch(l *Lock) {
+func (f *ownLockFinder) startSearch(l *Lock) {
 	w := l.wait
-	if w == nil || w.isKeyPaused || h.phase == phaseClosed || l.entry.PID == 0 {
+	if w == nil || w.isKeyPaused || f.phase == phaseClosed || l.entry.PID == 0 {
 		return
 	}
 	w.needsAnotherSearch = true
@@ -74,30 +69,30 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 
 	w.stopSearch = make(chan struct{})
 	wait := awaitTurnUntil(w.stopSearch)
-	isWaiting := func() bool { return l.wait == w && l.entry.IsWaiting() && h.phase != phaseClosed }
+	isWaiting := func() bool { return l.wait == w && l.entry.IsWaiting() && f.phase != phaseClosed }
 	search := func(maxRivals int) {
 		w.needsAnotherSearch = false
 		if !isWaiting() {
 			return
 		}
-		own, isComplete := h.collectOwnLocks(nil, l, l.entry.Wanted, maxRivals)
+		own, isComplete := f.collectOwnLocks(nil, l, l.entry.Wanted, maxRivals)
 		w.needsAnotherSearch = w.needsAnotherSearch || !isComplete
 		if isComplete && isWaiting() {
-			h.table.SetOwnLocks(&l.entry, own)
-			h.collectTableOutput()
-			h.scheduleSharedOvertake(l)
+			f.table.SetOwnLocks(&l.entry, own)
+			f.host.collectTableOutput()
+			f.host.scheduleSharedOvertake(l)
 		}
 		w.needsLongSearch = !isComplete
 	}
 
-	h.goroutines.Go(func() {
-		h.mu.Lock()
-		defer h.unlock()
+	f.goroutines.Go(func() {
+		f.mu.Lock()
+		defer f.host.unlock()
 		for w.needsAnotherSearch && isWaiting() {
 			if w.needsLongSearch {
-				h.runInTurn(nil, l, &h.searchTurns.long, wait, func() { search(math.MaxInt) })
+				f.runInTurn(nil, l, &f.longTurns, wait, func() { search(math.MaxInt) })
 			} else { // take a turn, because a reload starts a search for every request
-				h.runInTurn(nil, l, &h.searchTurns.short, wait, func() { search(fewConflicts) })
+				f.runInTurn(nil, l, &f.shortTurns, wait, func() { search(fewConflicts) })
 			}
 		}
 		w.stopSearch = nil
@@ -110,10 +105,10 @@ func (h *Host) startOwnLockSearch(l *Lock) {
 // descriptors if they were moved to other numbers.
 //
 // Only the first call for each request has any effect.
-func (h *Host) searchAsDetachedHeir(l *Lock) {
+func (f *ownLockFinder) searchAsDetachedHeir(l *Lock) {
 	if w := l.wait; w != nil && !w.isDetached {
 		w.isDetached = true
-		h.startOwnLockSearch(l)
+		f.startSearch(l)
 	}
 }
 
@@ -128,17 +123,17 @@ const searchAgainAfter = 50 * time.Millisecond
 // than maxOwnWaits waiting requests, these lists are truncated and may omit the new lock. The
 // requests could then wait for it forever, so searchAgainAfterGrant schedules a rebuild of their
 // lists.
-func (h *Host) searchAgainAfterGrant(process uint32) {
-	if isDue, hasCutLists := h.waiting.truncatedLists[process]; isDue || !hasCutLists {
+func (f *ownLockFinder) searchAgainAfterGrant(process uint32) {
+	if isDue, hasCutLists := f.waiting.truncatedLists[process]; isDue || !hasCutLists {
 		return
 	}
-	h.waiting.truncatedLists[process] = true
-	h.runAfter(searchAgainAfter, func() {
-		h.mu.Lock()
-		defer h.unlock()
-		for l := range h.waiting.byProcess[process].All {
-			h.waiting.truncatedLists[process] = false
-			h.startOwnLockSearch(l)
+	f.waiting.truncatedLists[process] = true
+	f.runAfter(searchAgainAfter, func() {
+		f.mu.Lock()
+		defer f.host.unlock()
+		for l := range f.waiting.byProcess[process].All {
+			f.waiting.truncatedLists[process] = false
+			f.startSearch(l)
 		}
 	})
 }
@@ -146,19 +141,19 @@ func (h *Host) searchAgainAfterGrant(process uint32) {
 // runInTurn calls the search function as soon as it is the turn of l's user. The mutex is released
 // while waiting, and held again during the search. The wait function does the waiting, and may give
 // up. The search is skipped in that case, and also if l's request has finished in the meantime.
-func (h *Host) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
+func (f *ownLockFinder) runInTurn(c *Call, l *Lock, turns *pace.Turns, wait pace.WaitFunc, search func()) {
 	w, uid := l.wait, l.entry.UID
-	h.unlock()
+	f.host.unlock()
 	c.ParkOnce()
 	turn := turns.Enter(uid, wait)
-	h.mu.Lock()
+	f.mu.Lock()
 	if turn == nil {
 		return
 	}
 	if l.wait == w {
 		search()
 	}
-	turn.Leave(h.isPacingAllowed())
+	turn.Leave(f.isPacingAllowed())
 }
 
 // awaitTurnUntil returns a pace.WaitFunc that gives up when the given channel is closed or delivers

@@ -49,23 +49,12 @@ func (rp *reporter) newLockReport(l *Lock, base time.Time) unsentReport {
 		rp.lastID++
 		old, l.reportID = l.reportID, rp.lastID
 	}
-	rp.indexOpenFile(l)
+	rp.processLocks.indexOpenFile(l)
 	return unsentReport{lock: l, replaces: old, report: &statepb.Reported{
 		Ino: l.entry.Ino, Id: l.reportID, Kind: uint32(state.ReportHeld), Mode: uint32(l.entry.Mode), Flags: uint32(l.entry.Flags),
 		Pid: l.entry.PID, Tgid: l.tgid, Uid: l.entry.UID, Since: base.Add(time.Duration(l.entry.Since)).UnixNano(), Token: l.entry.Token,
 		Started: l.pseudoPID(),
 	}}
-}
-
-// indexOpenFile records which file a reported lock's descriptor refers to, so that the lock can be
-// found from a process's open files. The device is recorded because inode numbers are unique only
-// within a file system. A file other than the locked resource, such as an alias, needs a separate
-// index.
-func (rp *reporter) indexOpenFile(l *Lock) {
-	rp.devices[l.File.Dev] = true
-	if l.File.Ino != l.entry.Ino {
-		rp.byOtherFile.add(l.File, l)
-	}
 }
 
 // newWaitReport starts the report for a waiting lock or byte-range request. addProcesses fills in
@@ -171,13 +160,7 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 	defer rp.mu.Unlock()
 	for i := range list {
 		if l := list[i].lock; l != nil && l.reportID == list[i].report.Id {
-			rp.byRequester.drop(l.tgid, l)
-			rp.processIndexes.setProcess(l, list[i].report.Tgid)
-			rp.byRequester.add(l.tgid, l)
-			if opener := list[i].opener; opener != 0 && opener != l.tgid {
-				l.ensureRare().opener = opener
-				rp.byOpener.add(opener, l)
-			}
+			rp.processLocks.indexByProcess(l, list[i].report.Tgid, list[i].opener)
 		}
 	}
 }

@@ -149,7 +149,7 @@ func (rp *reporter) ancestorLocks(pids []uint32) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		left := maxDelayedLocks
 		for _, pid := range pids {
-			for _, set := range [...]lockSet{rp.byRequester[pid], rp.byOpener[pid]} {
+			for _, set := range [...]lockSet{rp.processLocks.requestedBy(pid), rp.processLocks.openedBy(pid)} {
 				for l := range set.All {
 					left--
 					if left < 0 {
@@ -282,7 +282,7 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 	}
 	var locks []candidate
 	owner := rp.processes().Owner(of.process, requestFile)
-	by := rp.inspectRequester(owner, inspectLimits{files: math.MaxInt, crowdSize: reportCrowdSize, uid: of.uid})
+	by := rp.processLocks.inspectRequester(owner, inspectLimits{files: math.MaxInt, crowdSize: reportCrowdSize, uid: of.uid})
 
 	rp.mu.Lock()
 	add := func(from iter.Seq[*Lock], most int) {
@@ -296,11 +296,11 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 			}
 		}
 	}
-	add(rp.locksOpenInProcess(by), math.MaxInt)
+	add(rp.processLocks.locksOpenInProcess(by), math.MaxInt)
 	if !owner.HasAllFiles() || by.hasCrowd {
-		add(rp.byOpener[owner.Process()].All, maxDelayedLocks)
+		add(rp.processLocks.openedBy(owner.Process()).All, maxDelayedLocks)
 		if of.except == 0 {
-			add(rp.byRequester[owner.Process()].All, maxDelayedLocks)
+			add(rp.processLocks.requestedBy(owner.Process()).All, maxDelayedLocks)
 		}
 	}
 	rp.mu.Unlock()
@@ -313,21 +313,4 @@ func (rp *reporter) locksOfProcess(of processLockQuery, requestFile process.File
 		}
 	}
 	return delayedLocks{inherited: sortKeys(keys), comparisonDeficit: by.comparisonDeficit, isDetached: by.isFullScanCharged && len(keys) > 0}
-}
-
-// locksOpenOnFile yields the held locks whose descriptors refer to the given file.
-func (rp *reporter) locksOpenOnFile(file process.File) iter.Seq[*Lock] {
-	rp.mu.AssertHeld()
-	return func(yield func(*Lock) bool) {
-		for t := range rp.table.HeldLocks(file.Ino) {
-			if l := t.User.(*Lock); l.File == file && !yield(l) {
-				return
-			}
-		}
-		for l := range rp.byOtherFile[file].All {
-			if !yield(l) {
-				return
-			}
-		}
-	}
 }

@@ -30,7 +30,7 @@ func (rp *reporter) watchHeirs() {
 		case <-ticker.C:
 			rp.reportHeirs()
 			rp.mu.Lock()
-			rp.processIndexes.sweepExited()
+			rp.processLocks.sweepExited()
 			rp.mu.Unlock()
 		}
 	}
@@ -47,10 +47,9 @@ func (rp *reporter) reportHeirs() {
 		heir := rp.processes().FindHeir(x.descriptor, rp.otherFiles(x.descriptor))
 		rp.mu.Lock()
 		if l.reportID == x.reportID {
-			rp.byRequester.drop(l.tgid, l) // even without an heir, to avoid searching again
+			rp.processLocks.forgetRequester(l) // even without an heir, to avoid searching again
 			if heir != 0 {
-				rp.processIndexes.setProcess(l, heir)
-				rp.byRequester.add(heir, l)
+				rp.processLocks.indexByProcess(l, heir, 0)
 				rp.reportAgain(l)
 			}
 		}
@@ -69,21 +68,16 @@ type exitedProcessLock struct {
 // locksOfExitedProcesses returns up to maxHeirs reported locks whose processes have exited.
 func (rp *reporter) locksOfExitedProcesses() map[*Lock]exitedProcessLock {
 	rp.mu.Lock()
-	pids := make([]uint32, 0, len(rp.byRequester))
-	for pid := range rp.byRequester {
-		if pid != 0 {
-			pids = append(pids, pid)
-		}
-	}
+	pids := rp.processLocks.requesters()
 	rp.mu.Unlock()
 
 	var found map[*Lock]exitedProcessLock
 	for _, pid := range pids {
-		if len(found) >= maxHeirs || rp.processes().Tgid(pid) != 0 {
+		if pid == 0 || len(found) >= maxHeirs || rp.processes().Tgid(pid) != 0 {
 			continue
 		}
 		rp.mu.Lock()
-		for l := range rp.byRequester[pid].All {
+		for l := range rp.processLocks.requestedBy(pid).All {
 			if l.entry.IsHeld() && l.reportID != 0 && len(found) < maxHeirs {
 				if found == nil {
 					found = make(map[*Lock]exitedProcessLock)

@@ -150,3 +150,18 @@ func (t *waitReport) drop() {
 	w.Remove(&t.links, func(t *waitReport) *intrusive.Links[waitReport] { return &t.links })
 	t.list = nil
 }
+
+// newestLocks yields the locks whose reports have not been sent yet, and which may therefore be
+// missing from the per-process indexes of processLocks.
+func (rp *reporter) newestLocks(yield func(*Lock) bool) {
+	for l := rp.locks.First(); l != nil; l = l.links.Next() {
+		if !yield(l) {
+			return
+		}
+	}
+	for i := range rp.unsent {
+		if l := rp.unsent[i].lock; l != nil && !yield(l) {
+			return
+		}
+	}
+}

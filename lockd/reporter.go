@@ -15,8 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -53,18 +51,19 @@ const (
 // reporterHost is what reporter needs from the Host.
 type reporterHost interface {
 	unlock()
-	searchAsDetachedHeir(l *Lock)
 }
 
 // reporter tells the cluster about local locks and waits that are older than reportAfter.
 type reporter struct {
 	*core
-	host     reporterHost
-	session  *session
-	ticker   *ticker
-	proposer *proposer
-	mounts   *mounts
-	table    *table.Table
+	host         reporterHost
+	session      *session
+	ticker       *ticker
+	proposer     *proposer
+	mounts       *mounts
+	table        *table.Table
+	processLocks *processLocks
+	ownLocks     *ownLockFinder
 
 	wake               chan struct{}               // wakes the run goroutine; capacity 1
 	exitedProcessLocks map[*Lock]exitedProcessLock // used only by the watchHeirs goroutine
@@ -93,17 +92,6 @@ type reporter struct {
 	isUrgent  bool // report everything immediately, regardless of age
 	isSending bool // sendDueReports is reading /proc for the reports in unsent
 	unsent    []unsentReport
-
-	// The following maps are for looking up reported locks by process or by file.
-	byRequester locksByProcess // by the process that requested the lock
-	byOpener    locksByProcess // by the process that opened the descriptor, if different
-	// byOtherFile indexes locks by the file that their descriptor is open on, if that file is not
-	// the resource itself. Examples are an alias and a directory's .lock file.
-	byOtherFile locksByFile
-	devices     map[uint64]bool // the devices of their open files
-
-	processIndexes     processIndexSet
-	comparisonLimiters map[uint32]*rate.Limiter // by user; see chargeForFullScan
 
 	// byReportID caches the held locks of crowded resources, to speed up a burst of calls to
 	// findHeld. It is discarded after crowdIndexTTL, and may contain locks that have been released.
@@ -327,7 +315,7 @@ func (rp *reporter) findOutdatedWaits(now int64) (waits []*waitReport) {
 			continue
 		}
 		hasChanged := t.isOutdated || (t.lock != nil && rp.hasMoved(t))
-		if hasChanged || rp.reserveComparisons(t, promised) || rp.hasNewAncestorLocks(t, now) {
+		if hasChanged || rp.processLocks.reserveComparisons(t, promised) || rp.hasNewAncestorLocks(t, now) {
 			waits = append(waits, t)
 		}
 	}
@@ -383,7 +371,7 @@ func (rp *reporter) queueReports(withdrawn []*statepb.ReportKey, list []unsentRe
 			x.wait.isOutdated = false
 			rp.addDelayedLocks(x)
 			if x.delayed.isDetached && x.wait.lock != nil {
-				rp.host.searchAsDetachedHeir(x.wait.lock)
+				rp.ownLocks.searchAsDetachedHeir(x.wait.lock)
 			}
 			rp.reportCost += fewDelayedLocks + int(x.wait.share.locks)
 		}

@@ -93,7 +93,7 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 func (d *deadlockDetector) stopSelfDeadlockWatch(l *Lock) {
 	l.isSelfDeadlockWatched = false
 	if l.wait != nil && l.wait.hasSample {
-		d.host.startOwnLockSearch(l)
+		d.ownLocks.startSearch(l)
 	}
 }
 
@@ -116,7 +116,7 @@ type selfDeadlockCheck struct {
 // that Config.DeadlockWait applies to the request and has elapsed. Planning an inspection can use
 // up the turn of the request's group. The caller must hold the mutex.
 func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) selfDeadlockCheck {
-	waits := d.host.waitCountOf(l.wait.process)
+	waits := d.ownLocks.waitCountOf(l.wait.process)
 	check := selfDeadlockCheck{
 		isOverdueCycle: isOverdue && isBreakableConversionCycle(l, own),
 		uid:            l.entry.UID,

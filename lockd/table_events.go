@@ -20,7 +20,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 	switch e.Kind {
 	case table.Granted:
 		h.handleGrant(l, e)
-		h.searchAgainAfterGrant(l.tgid)
+		h.ownLocks.searchAgainAfterGrant(l.tgid)
 	case table.Persisting:
 		if l.wait != nil {
 			h.reporter.removeWait(&l.wait.report)
@@ -40,7 +40,7 @@ func (h *Host) handleTableEvent(e *table.Event) {
 			h.notifier.notifyBlocking(l, e)
 		}
 	case table.Waiting:
-		h.startOwnLockSearch(l)
+		h.ownLocks.startSearch(l)
 	case table.Deadlock:
 		h.deadlocks.handleSelfDeadlock(l)
 	case table.Lost:

@@ -43,6 +43,15 @@ const (
 	maxOwnWaits = 128
 )
 
+func newWaitingLocks() waitingLocks {
+	return waitingLocks{
+		byFile:         make(locksByFile),
+		byProcess:      make(locksByProcess),
+		byTarget:       make(locksBy[waitTarget]),
+		truncatedLists: make(map[uint32]bool),
+	}
+}
+
 func (w *waitingLocks) add(l *Lock) {
 	if !l.wait.isFromOpen {
 		w.byFile.add(l.File, l)
@@ -135,5 +144,3 @@ func (w *waitingLocks) waitersOnSamePath(v *state.View, of waitTarget) iter.Seq[
 		}
 	}
 }
-
-func (h *Host) waitCountOf(process uint32) int { return h.waiting.byProcess[process].Len() }

@@ -80,14 +80,14 @@ func (t *processIndexSet) updateCharge(y *chargedProcessIndex) {
 
 // ensureProcessIndex returns the index of a process's locks, creating it if necessary. It returns
 // nil if the process has no index and holds too few locks to need one (see fewConflicts).
-func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
-	t := &rp.processIndexes
+func (pl *processLocks) ensureProcessIndex(process, uid uint32) *chargedProcessIndex {
+	t := &pl.processIndexes
 	if t.byProcess[process] != nil || process == 0 {
 		return t.byProcess[process]
 	}
 
-	locks := slices.Collect(rp.byRequester[process].All)
-	for l := range rp.newestLocks {
+	locks := slices.Collect(pl.byRequester[process].All)
+	for l := range pl.reports.newestLocks {
 		if l.tgid == process && l.entry.IsHeld() {
 			locks = append(locks, l)
 		}
@@ -108,31 +108,31 @@ func (rp *reporter) ensureProcessIndex(process, uid uint32) *chargedProcessIndex
 // client memory.
 //
 // The caller must hold the mutex, which is released between batches.
-func (h *Host) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
-	h.mu.AssertHeld()
-	t := &h.reporter.processIndexes
-	y := h.reporter.ensureProcessIndex(process, uid)
+func (pl *processLocks) updateProcessIndex(process, uid uint32) *table.ProcessIndex {
+	pl.mu.AssertHeld()
+	t := &pl.processIndexes
+	y := pl.ensureProcessIndex(process, uid)
 	count := 0
 	for l := range t.unindexed[process].All { // safe even though the map may change between batches
-		if t.byProcess[process] != y || h.memory.Check(y.charge.UID, (y.Size()+1)*ownLockBytes) != nil {
+		if t.byProcess[process] != y || pl.memory.Check(y.charge.UID, (y.Size()+1)*ownLockBytes) != nil {
 			break
 		}
 		isHeldByProcess := l.tgid == process && l.entry.IsHeld()
-		if isHeldByProcess && h.table.ProcessIndexOf(&l.entry) == nil && !l.hasOutlivedDescriptor() {
-			h.table.AddToProcessIndex(&y.ProcessIndex, &l.entry)
+		if isHeldByProcess && pl.table.ProcessIndexOf(&l.entry) == nil && !l.hasOutlivedDescriptor() {
+			pl.table.AddToProcessIndex(&y.ProcessIndex, &l.entry)
 			t.updateCharge(y)
 		}
-		if h.table.ProcessIndexOf(&l.entry) == &y.ProcessIndex {
+		if pl.table.ProcessIndexOf(&l.entry) == &y.ProcessIndex {
 			t.unindexed.drop(process, l)
 		}
 		count++
 		if count%CrowdSize == 0 {
-			h.unlock()
-			h.mu.Lock()
+			pl.host.unlock()
+			pl.mu.Lock()
 		}
 	}
 
-	h.collectTableOutput()
+	pl.host.collectTableOutput()
 	if y = t.byProcess[process]; y == nil {
 		return nil
 	}

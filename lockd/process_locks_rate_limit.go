@@ -29,12 +29,12 @@ const (
 //
 // For a possible heir, files with fewer than limits.freeScanSize locks are scanned free of charge.
 // chargeForFullScan raises by.crowdSize so that they do not count as crowds.
-func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
-	rp.mu.AssertNotHeld()
-	rp.mu.Lock()
-	defer rp.mu.Unlock()
+func (pl *processLocks) chargeForFullScan(by *requester, lineage []uint32, limits inspectLimits) bool {
+	pl.mu.AssertNotHeld()
+	pl.mu.Lock()
+	defer pl.mu.Unlock()
 
-	largest := rp.largestUnexplainedCrowd(by, lineage)
+	largest := pl.largestUnexplainedCrowd(by, lineage)
 	if largest > 0 {
 		by.crowdSize = max(by.crowdSize, limits.freeScanSize)
 	}
@@ -44,11 +44,11 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 
 	cost := 0
 	for _, file := range by.files {
-		if rp.isCrowdFor(by, file) {
-			cost += rp.lockCountOn(file)
+		if pl.isCrowdFor(by, file) {
+			cost += pl.lockCountOn(file)
 		}
 	}
-	if !rp.comparisonLimiter(limits.uid).AllowN(time.Now(), cost) {
+	if !pl.comparisonLimiter(limits.uid).AllowN(time.Now(), cost) {
 		by.comparisonDeficit = cost
 	}
 	return by.comparisonDeficit == 0
@@ -59,16 +59,16 @@ func (rp *reporter) chargeForFullScan(by *requester, lineage []uint32, limits in
 //
 // Each lock that the process or an ancestor holds on a file explains one of the process's
 // descriptors for that file. Any descriptor left over may carry some other process's lock.
-func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
+func (pl *processLocks) largestUnexplainedCrowd(by *requester, lineage []uint32) (largest int) {
 	unexplained := make(map[process.File]int)
 	for i, file := range by.files {
-		if rp.isCrowdFor(by, file) {
+		if pl.isCrowdFor(by, file) {
 			unexplained[file] = min(by.descriptors[i], fewConflicts)
 		}
 	}
 
 	left := fewConflicts // bound the search: the lineage may have a million other locks
-	for l := range rp.reportedLocksOf(lineage) {
+	for l := range pl.reportedLocksOf(lineage) {
 		switch unexplained[l.File] {
 		case 0:
 			left--
@@ -83,33 +83,33 @@ func (rp *reporter) largestUnexplainedCrowd(by *requester, lineage []uint32) (la
 	}
 
 	for file := range unexplained {
-		largest = max(largest, rp.lockCountOn(file))
+		largest = max(largest, pl.lockCountOn(file))
 	}
 	return largest
 }
 
 // isCrowdFor reports whether the file has at least by.crowdSize locks. It also checks the device,
 // because a file on another file system may have the same inode number.
-func (rp *reporter) isCrowdFor(by *requester, file process.File) bool {
-	return rp.devices[file.Dev] && rp.lockCountOn(file) >= by.crowdSize
+func (pl *processLocks) isCrowdFor(by *requester, file process.File) bool {
+	return pl.devices[file.Dev] && pl.lockCountOn(file) >= by.crowdSize
 }
 
 // reserveComparisons reports whether a waiting request can retry a rate-limited search for
 // inherited locks. If so, it adds the cost of the search to the promised map. That map tracks, by
 // UID, how much of each user's rate limit is already reserved for retries.
-func (rp *reporter) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
-	rp.mu.AssertHeld()
+func (pl *processLocks) reserveComparisons(t *waitReport, promised map[uint32]int) bool {
+	pl.mu.AssertHeld()
 	if t.comparisonDeficit == 0 {
 		return false
 	}
 	uid := t.uid()
-	if rp.comparisonLimiter(uid).Tokens() < float64(promised[uid]+t.comparisonDeficit) {
+	if pl.comparisonLimiter(uid).Tokens() < float64(promised[uid]+t.comparisonDeficit) {
 		return false
 	}
 	promised[uid] += t.comparisonDeficit
 	return true
 }
 
-func (rp *reporter) comparisonLimiter(uid uint32) *rate.Limiter {
-	return getOrCompute(rp.comparisonLimiters, uid, func() *rate.Limiter { return rate.NewLimiter(comparisonsPerSecond, comparisonBurst) })
+func (pl *processLocks) comparisonLimiter(uid uint32) *rate.Limiter {
+	return getOrCompute(pl.comparisonLimiters, uid, func() *rate.Limiter { return rate.NewLimiter(comparisonsPerSecond, comparisonBurst) })
 }
