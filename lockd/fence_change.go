@@ -14,16 +14,20 @@ import (
 // returns ErrBusy if the node or a descendant is locked, or if an ancestor is locked in PR, PW or
 // EX.
 func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
-	if !h.View().LevelPermitsXattr(state.XattrFence) {
+	return h.nodeChanger.changeFence(c, ino, cmd)
+}
+
+func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) error {
+	if !nc.View().LevelPermitsXattr(state.XattrFence) {
 		return ErrFormatLevel
 	}
 
 	// Try without the lock first: the state accepts the command if it changes nothing.
-	if _, err := h.Execute(c, cmd); err != state.Busy {
+	if _, err := nc.host.Execute(c, cmd); err != state.Busy {
 		return err
 	}
 
-	l, err := h.tryInternalLock(c, ino, queue.EX)
+	l, err := nc.tryInternalLock(c, ino, queue.EX)
 	if err != nil {
 		return err
 	}
@@ -32,38 +36,38 @@ func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	} else {
 		cmd.GetRemoveXattr().HoldsLock = true
 	}
-	_, err = h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: h.cfg.OpTimeout})
+	_, err = nc.proposer.execute(c, cmd, &pendingCommand{Lock: l}, waitLimits{timeout: nc.cfg.OpTimeout})
 	// After a timeout the command may still be applied, so the lock must be kept until then.
-	h.runWhenOutcomeKnown(err, func() { h.Release(l) })
+	nc.runWhenOutcomeKnown(err, func() { nc.host.Release(l) })
 	return err
 }
 
 // tryInternalLock attempts a try-lock on the daemon's own behalf. The lock belongs to no process
 // and is never fenced.
-func (h *Host) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
+func (nc *nodeChanger) tryInternalLock(c *Call, ino uint64, mode queue.Mode) (*Lock, error) {
 	c.ParkOnce()
 	l := &Lock{rare: &rareFields{isInternal: true}}
-	return l, h.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
+	return l, nc.host.Lock(nil, l, Request{Ino: ino, Mode: mode, Flags: queue.NoQueue})
 }
 
 // runWhenOutcomeKnown calls f once a command has either been applied or failed for good. err is the
 // error that the command returned. Normally f is called immediately. After ErrNoQuorum, however,
 // the command may still be applied later. In that case, a goroutine proposes a no-op behind the
 // command, and calls f when the no-op has been applied.
-func (h *Host) runWhenOutcomeKnown(err error, f func()) {
-	session := h.Session()
+func (nc *nodeChanger) runWhenOutcomeKnown(err error, f func()) {
+	session := nc.session.loadID()
 	if err != ErrNoQuorum || session == 0 {
 		f()
 		return
 	}
-	h.mu.Lock()
-	defer h.unlock()
-	if h.phase == phaseClosed {
+	nc.mu.Lock()
+	defer nc.host.unlock()
+	if nc.phase == phaseClosed {
 		return
 	}
-	h.goroutines.Go(func() {
+	nc.goroutines.Go(func() {
 		defer f()
 		// An error means that the session has ended, and its commands with it.
-		_, _ = h.proposer.execute(nil, newBarrier(), &pendingCommand{Session: session}, waitLimits{cancel: h.stopped, staysQueued: true})
+		_, _ = nc.proposer.execute(nil, newBarrier(), &pendingCommand{Session: session}, waitLimits{cancel: nc.stopped, staysQueued: true})
 	})
 }

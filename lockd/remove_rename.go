@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -14,6 +15,32 @@ import (
 
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
+
+// nodeChangerHost is what nodeChanger needs from the Host.
+type nodeChangerHost interface {
+	lockAndUpdateTime()
+	unlock()
+	Lock(c *Call, l *Lock, r Request) error
+	Release(l *Lock)
+	Execute(c *Call, cmd *statepb.Command) (Result, error)
+}
+
+// commandExecutor is the part of proposer that nodeChanger uses.
+type commandExecutor interface {
+	execute(c *Call, cmd *statepb.Command, x *pendingCommand, limits waitLimits) (Result, error)
+}
+
+// nodeChanger makes the changes to a node that must exclude its locks on all hosts: removing it,
+// renaming it, and changing its fence.
+type nodeChanger struct {
+	*core
+	host     nodeChangerHost
+	table    *table.Table
+	session  *session
+	proposer commandExecutor
+
+	recalls map[*recallWatch]struct{} // guarded by core.mu
+}
 
 // Remove removes a name from a directory. It returns ErrBusy if a process on any host is using a
 // lock on the node, or if a local process is waiting for one. Locks that other hosts have merely
@@ -24,8 +51,12 @@ const maxRecallWait = time.Second
 // above, the same is true of remote locks that have Lock.OutlivesName set. op.Posix is ignored if
 // [state.View.LocksProtectName] is true for the node.
 func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
+	return h.nodeChanger.remove(c, op)
+}
+
+func (nc *nodeChanger) remove(c *Call, op *statepb.Remove) (Result, error) {
 	var r removalTargets
-	v := h.View()
+	v := nc.View()
 	n := v.Lookup(op.Parent, string(op.Name))
 	if n != nil && v.LocksProtectName(n) {
 		op.Posix, op.Drop = false, false
@@ -33,9 +64,9 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 	if n != nil {
 		r.add(n.Ino, !op.Posix || n.Dir)
 	}
-	res, err := h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Remove{Remove: op}})
+	res, err := nc.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Remove{Remove: op}})
 	if err == ErrBusy && op.Dir && n != nil {
-		for range h.View().ReadDir(n.Ino, "") {
+		for range nc.View().ReadDir(n.Ino, "") {
 			return res, state.NotEmpty
 		}
 	}
@@ -51,9 +82,13 @@ func (h *Host) Remove(c *Call, op *statepb.Remove) (Result, error) {
 // in Remove. op.Posix is ignored if [state.View.ForbidsPosixRename] is true.
 //
 // A fenced node cannot be moved below a directory that is locked in PR, PW or EX.
-func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
+func (h *Host) Rename(c *Call, op *statepb.Rename) (Result, error) {
+	return h.nodeChanger.rename(c, op)
+}
+
+func (nc *nodeChanger) rename(c *Call, op *statepb.Rename) (res Result, err error) {
 	var r removalTargets
-	v := h.View()
+	v := nc.View()
 	from := v.Lookup(op.Parent, string(op.Name))
 	to := v.Lookup(op.NewParent, string(op.NewName))
 	if from != nil && v.ForbidsPosixRename(from, to, op.NewParent) {
@@ -61,18 +96,18 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		op.Drop = false
 	}
 	movesDir := from != nil && from.Dir && from != to
-	if movesDir && h.hasLockAboveNL(from.Ino) {
+	if movesDir && nc.hasLockAboveNL(from.Ino) {
 		return Result{}, ErrBusy
 	}
 
 	// The move would fence the locks on the new parent without registering their holders with the
 	// guard, so exclude those holders until the rename can no longer be applied.
 	if from != nil && op.Parent != op.NewParent && v.ContainsFence(from) {
-		l, lockErr := h.tryInternalLock(c, op.NewParent, queue.CW)
+		l, lockErr := nc.tryInternalLock(c, op.NewParent, queue.CW)
 		if lockErr != nil {
 			return Result{}, lockErr
 		}
-		defer func() { h.runWhenOutcomeKnown(err, func() { h.Release(l) }) }()
+		defer func() { nc.runWhenOutcomeKnown(err, func() { nc.host.Release(l) }) }()
 		op.LocksNewParent = true
 	}
 
@@ -85,20 +120,20 @@ func (h *Host) Rename(c *Call, op *statepb.Rename) (res Result, err error) {
 		r.add(to.Ino, needsPin)
 	}
 	if from != nil && op.Posix && op.Parent != op.NewParent {
-		unlock, err := h.lockForMove(c, from.Ino, op.NewParent)
+		unlock, err := nc.lockForMove(c, from.Ino, op.NewParent)
 		if err != nil {
 			return Result{}, err
 		}
 		defer unlock()
 	}
-	return h.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Rename{Rename: op}})
+	return nc.proposeWithRecalls(c, r, &statepb.Command{Op: &statepb.Command_Rename{Rename: op}})
 }
 
 // hasLockAboveNL reports whether a local process holds a lock on ino in a mode stronger than NL.
-func (h *Host) hasLockAboveNL(ino uint64) bool {
-	h.lockAndUpdateTime()
-	defer h.unlock()
-	for t := range h.table.HeldLocks(ino) {
+func (nc *nodeChanger) hasLockAboveNL(ino uint64) bool {
+	nc.host.lockAndUpdateTime()
+	defer nc.host.unlock()
+	for t := range nc.table.HeldLocks(ino) {
 		// Ignore a CW lock without a listener, which lockForMove took.
 		if t.Mode > queue.NL && (t.Mode != queue.CW || t.User.(*Lock).Listener != nil) {
 			return true
@@ -113,15 +148,15 @@ func (h *Host) hasLockAboveNL(ino uint64) bool {
 // The moved locks will need intents on dir and its ancestors. A CW lock on dir excludes everything
 // that could conflict with those intents, so lockForMove try-locks dir and returns ErrBusy if that
 // fails. If there are no locks or requests to move, it just blocks new locks on ino.
-func (h *Host) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
-	if unpin, err := h.pin([]uint64{ino}); err == nil {
+func (nc *nodeChanger) lockForMove(c *Call, ino, dir uint64) (unlock func(), err error) {
+	if unpin, err := nc.pin([]uint64{ino}); err == nil {
 		return unpin, nil
 	}
 	l := new(Lock)
-	if err := h.Lock(c, l, Request{Ino: dir, Mode: queue.CW, Flags: queue.NoQueue}); err != nil {
+	if err := nc.host.Lock(c, l, Request{Ino: dir, Mode: queue.CW, Flags: queue.NoQueue}); err != nil {
 		return nil, err
 	}
-	return func() { h.Release(l) }, nil
+	return func() { nc.host.Release(l) }, nil
 }
 
 // removalTargets lists the resources that a command removes or moves.
@@ -145,9 +180,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 // proposeWithRecalls executes a removal or rename, retrying while other hosts' locks are being
 // recalled. It keeps local processes from locking the affected nodes meanwhile. That protection
 // lasts only as long as the session, so if the session is lost, the operation starts over.
-func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
+func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
-		res, err := h.proposeInSession(c, r, command)
+		res, err := nc.proposeInSession(c, r, command)
 		if err != errSessionLost {
 			return res, err
 		}
@@ -157,15 +192,15 @@ func (h *Host) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Co
 // proposeInSession proposes a removal or rename, and meanwhile keeps local processes from locking
 // the affected nodes. If other hosts have locks on those nodes, it retries for up to maxRecallWait
 // while the locks are recalled. It returns errSessionLost if the session is lost during that time.
-func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
-	session := h.Session()
-	unpin, err := h.pin(r.pins)
+func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
+	session := nc.session.loadID()
+	unpin, err := nc.pin(r.pins)
 	if err != nil {
 		return Result{}, err
 	}
 	defer func() {
 		if r.mayGainFence {
-			h.runWhenOutcomeKnown(err, unpin)
+			nc.runWhenOutcomeKnown(err, unpin)
 		} else {
 			unpin()
 		}
@@ -179,8 +214,8 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 	var only uint64
 	for {
 		// Start watching before proposing, so that a fast response is not missed.
-		answered := h.watchRecalls(r.inos)
-		res, err := h.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: h.cfg.OpTimeout})
+		answered := nc.watchRecalls(r.inos)
+		res, err := nc.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: nc.cfg.OpTimeout})
 		hasSessionChanged := session != 0 && res.Session != session
 		lost := err == ErrLost || (err == state.Recalling && hasSessionChanged)
 		if lost || err != state.Recalling {
@@ -200,7 +235,7 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 		select {
 		case <-time.After(time.Until(deadline)):
 			err = ErrBusy
-		case <-h.stopped:
+		case <-nc.stopped:
 			err = ErrClosed
 		case <-answered.done:
 			err = answered.err
@@ -218,19 +253,19 @@ func (h *Host) proposeInSession(c *Call, r removalTargets, command *statepb.Comm
 
 // recallWatch waits for another host's response to the recalls that a remove or rename triggered.
 type recallWatch struct {
-	h    *Host
-	inos []uint64
-	done chan struct{} // closed when a host has responded
-	err  error         // ErrBusy if a lock is in use; nil if the command is worth retrying
+	changer *nodeChanger
+	inos    []uint64
+	done    chan struct{} // closed when a host has responded
+	err     error         // ErrBusy if a lock is in use; nil if the command is worth retrying
 }
 
 // watchRecalls starts watching for responses to recalls of the given resources and their
 // descendants.
-func (h *Host) watchRecalls(inos []uint64) *recallWatch {
-	w := &recallWatch{h: h, inos: inos, done: make(chan struct{})}
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	h.recalls[w] = struct{}{}
+func (nc *nodeChanger) watchRecalls(inos []uint64) *recallWatch {
+	w := &recallWatch{changer: nc, inos: inos, done: make(chan struct{})}
+	nc.mu.Lock()
+	defer nc.mu.Unlock()
+	nc.recalls[w] = struct{}{}
 	return w
 }
 
@@ -239,29 +274,29 @@ func (h *Host) watchRecalls(inos []uint64) *recallWatch {
 func (w *recallWatch) finish(err error) {
 	w.err = err
 	close(w.done)
-	delete(w.h.recalls, w)
+	delete(w.changer.recalls, w)
 }
 
 func (w *recallWatch) stop() {
-	w.h.mu.Lock()
-	defer w.h.mu.Unlock()
-	delete(w.h.recalls, w)
+	w.changer.mu.Lock()
+	defer w.changer.mu.Unlock()
+	delete(w.changer.recalls, w)
 }
 
 // handleRecallResponse wakes the removals and renames that are waiting for another host to respond
 // to a recall. The change c is that response: the host has lowered its lock, agreed to a removal,
 // or replied that its lock is in use.
-func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
-	if len(h.recalls) == 0 {
+func (nc *nodeChanger) handleRecallResponse(c *state.Change, v *state.View) {
+	if len(nc.recalls) == 0 {
 		return
 	}
 	above := v.Ancestors(nil, c.Ino)
-	for w := range h.recalls {
+	for w := range nc.recalls {
 		switch {
 		case !slices.ContainsFunc(w.inos, func(ino uint64) bool { return slices.Contains(above, ino) }):
 		case c.Kind != state.HostRefused:
 			w.finish(nil)
-		case c.Session == h.session.id() && c.Wanted == queue.None:
+		case c.Session == nc.session.id() && c.Wanted == queue.None:
 			// A refusal with a wanted mode would be for a try-lock, not for our command.
 			w.finish(ErrBusy)
 		}
@@ -270,22 +305,22 @@ func (h *Host) handleRecallResponse(c *state.Change, v *state.View) {
 
 // pin prevents new local locks on the given resources until unpin is called. It returns ErrBusy if
 // any of them is held or awaited on this host.
-func (h *Host) pin(inos []uint64) (unpin func(), err error) {
-	h.mu.Lock()
-	defer h.unlock()
+func (nc *nodeChanger) pin(inos []uint64) (unpin func(), err error) {
+	nc.mu.Lock()
+	defer nc.host.unlock()
 	for i, ino := range inos {
-		if !h.table.Pin(ino) {
+		if !nc.table.Pin(ino) {
 			for _, done := range inos[:i] {
-				h.table.Unpin(done)
+				nc.table.Unpin(done)
 			}
 			return nil, ErrBusy
 		}
 	}
 	return func() {
-		h.mu.Lock()
+		nc.mu.Lock()
 		for _, ino := range inos {
-			h.table.Unpin(ino)
+			nc.table.Unpin(ino)
 		}
-		h.unlock()
+		nc.host.unlock()
 	}, nil
 }
