@@ -62,25 +62,29 @@ func (h *Host) SetHoldOptions(c *Call, l *Lock, terms *statepb.Terms) error {
 // CheckKey does not block if the local view contains the lock. Otherwise it does a linearizable
 // read, in case the view is stale.
 func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
-	if h.deniesKeyedLocks.Load() {
+	return h.persistent.checkKey(c, ino, key)
+}
+
+func (ps *persistentLocks) checkKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
+	if ps.isDenyingKeys() {
 		return nil, 0, ErrNoKey
 	}
 
 	// Read the lease before the state. If the state then shows the lock in our session, the lock
 	// cannot have become an orphan before the renewal that this lease is based on.
-	leaseLeft = h.LeaseLeft()
-	if p = h.View().FindKeyedLock(ino, key); p == nil {
+	leaseLeft = ps.host.LeaseLeft()
+	if p = ps.View().FindKeyedLock(ino, key); p == nil {
 		// ErrNoKey makes the caller terminate its command, so it must not be based on a stale view.
-		if _, err := h.Barrier(c); err != nil {
+		if _, err := ps.host.Barrier(c); err != nil {
 			return nil, 0, err
 		}
-		p = h.View().FindKeyedLock(ino, key)
+		p = ps.View().FindKeyedLock(ino, key)
 	}
 
 	switch {
 	case p == nil || p.UID != c.user():
 		return nil, 0, ErrNoKey
-	case p.Session != h.Session():
+	case p.Session != ps.host.Session():
 		return p, 0, nil
 	}
 	return p, leaseLeft, nil
@@ -102,7 +106,7 @@ func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 // A holder cannot poll while it is blocked waiting for a quorum, for example in Reclaim. The host
 // therefore also gives up its locks and its session, and fails all pending and future commands.
 func (h *Host) DenyKeyedLocks() {
-	h.deniesKeyedLocks.Store(true)
+	h.persistent.setDeniesKeys(true)
 	h.mu.Lock()
 	defer h.unlock()
 	h.session.beginClosing(shutdownReason)
@@ -118,7 +122,7 @@ func (h *Host) SetQuarantined(isQuarantined bool) {
 	h.mu.Lock()
 	defer h.unlock()
 	if isQuarantined || !h.session.isClosing() { // DenyKeyedLocks is final
-		h.deniesKeyedLocks.Store(isQuarantined)
+		h.persistent.setDeniesKeys(isQuarantined)
 	}
 }
 

@@ -22,14 +22,18 @@ type HoldClaim struct {
 // persistent. It returns ErrNoKey if there is no such hold, and otherwise the same errors as
 // Reclaim.
 func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
+	return h.persistent.reclaimHold(c, l, claim)
+}
+
+func (ps *persistentLocks) reclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 	for {
-		p, err := h.findHold(c, claim)
+		p, err := ps.findHold(c, claim)
 		if err != nil {
 			return err
 		}
-		err = h.reclaim(c, l, p, Adoption{Request: Request{Flags: claim.Flags}, label: claim.Label})
+		err = ps.reclaim(c, l, p, Adoption{Request: Request{Flags: claim.Flags}, label: claim.Label})
 		// Parallel jobs with the same owner compete for the hold, so retry if we lost that race.
-		if err != ErrBusy || !p.IsOrphan() || h.View().PersistentLock(p.PersistentKey) != nil {
+		if err != ErrBusy || !p.IsOrphan() || ps.View().PersistentLock(p.PersistentKey) != nil {
 			return err
 		}
 	}
@@ -38,20 +42,20 @@ func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 // findHold returns the caller's hold that matches the given HoldClaim. If the hold is not an orphan
 // yet, findHold waits up to orphanWaitTimeout for it to become one. Its creator may have just
 // closed the descriptor, and close(2) returns before the daemon handles the close.
-func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
-	if !h.View().HasTimedLocks() {
+func (ps *persistentLocks) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error) {
+	if !ps.View().HasTimedLocks() {
 		return nil, ErrFormatLevel
 	}
 	for start := time.Now(); ; time.Sleep(recordPollInterval) {
-		if _, err := h.Barrier(c); err != nil {
+		if _, err := ps.host.Barrier(c); err != nil {
 			return nil, err
 		}
 
 		var own *state.PersistentLock
-		for p := range h.View().PersistentLocks(claim.Ino) {
+		for p := range ps.View().PersistentLocks(claim.Ino) {
 			isCallers := p.IsHold() && p.UID == c.user() && p.Owner() == claim.Label.Owner
 			isFallback := claim.AllowsAnyHost && own == nil
-			if isCallers && (p.Host == h.cfg.Name || isFallback) {
+			if isCallers && (p.Host == ps.cfg.Name || isFallback) {
 				own = p
 			}
 		}
@@ -68,10 +72,10 @@ func (h *Host) findHold(c *Call, claim HoldClaim) (*state.PersistentLock, error)
 // Reclaim adopts a keyed lock returned by CheckKey. The lock stays persistent and keeps its token.
 // Reclaim returns ErrBusy if a session still holds the lock, or during a lock delay.
 func (h *Host) Reclaim(c *Call, l *Lock, p *state.PersistentLock, flags queue.Flags) error {
-	return h.reclaim(c, l, p, Adoption{Request: Request{Flags: flags}})
+	return h.persistent.reclaim(c, l, p, Adoption{Request: Request{Flags: flags}})
 }
 
-func (h *Host) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) error {
+func (ps *persistentLocks) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) error {
 	if !p.IsOrphan() {
 		return ErrBusy
 	}
@@ -79,7 +83,7 @@ func (h *Host) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) er
 	a.Ino = p.Ino
 	a.Mode = p.Mode
 	a.Flags |= queue.Persistent
-	err := h.adoptLock(c, l, p, &a)
+	err := ps.host.adoptLock(c, l, p, &a)
 	if err == state.NotFound { // another process adopted it first, or it has just been removed
 		return ErrBusy
 	}

@@ -30,7 +30,7 @@ func (h *Host) AwaitLinearizable(c *Call) error {
 	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
 		return nil
 	}
-	if h.deniesKeyedLocks.Load() {
+	if h.persistent.isDenyingKeys() {
 		// The holder of a keyed lock may have to look up its file before it can call CheckKey. It
 		// would mistake any other error for an outage.
 		return ErrNoKey

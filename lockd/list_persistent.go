@@ -46,11 +46,11 @@ func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 	return infos
 }
 
-func (h *Host) persistentInfo(p *state.PersistentLock) LockInfo {
+func (c *core) persistentInfo(p *state.PersistentLock) LockInfo {
 	info := LockInfo{
 		Ino: p.Ino, Host: p.Host, Mode: p.Mode, Flags: queue.Persistent, PID: p.PID, Tgid: p.PID, UID: p.UID, Comm: p.Comm,
 		Since: time.Unix(0, p.Since), Token: p.Token, record: p,
-		isCurrent: func() bool { return h.View().PersistentLock(p.PersistentKey) == p },
+		isCurrent: func() bool { return c.View().PersistentLock(p.PersistentKey) == p },
 	}
 	if p.IsOrphan() {
 		info.orphanID = p.ID

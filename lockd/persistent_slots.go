@@ -18,18 +18,22 @@ const slotPollInterval = 100 * time.Millisecond
 // If the named host still holds a persistent lock on a slot, FreeSlots waits until that host's
 // session ends or ctx is done. It does not wait if the named host is the local one.
 func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
+	return h.persistent.freeSlots(ctx, host)
+}
+
+func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []string, err error) {
 	for {
-		if _, err := h.Barrier(nil); err != nil {
+		if _, err := ps.host.Barrier(nil); err != nil {
 			return paths, err
 		}
 
-		view, isHeld := h.View(), false
+		view, isHeld := ps.View(), false
 		for p := range view.PersistentSlots(host) {
 			if !p.IsOrphan() {
 				isHeld = true
 				continue
 			}
-			err := h.revokeOrphanLock(nil, new(h.persistentInfo(p)), "its host has left the cluster")
+			err := ps.revokeOrphanLock(nil, new(ps.persistentInfo(p)), "its host has left the cluster")
 			if err == nil {
 				paths = append(paths, view.Path(p.Ino))
 			} else if !errors.Is(err, ErrNotHeld) {
@@ -37,7 +41,7 @@ func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err 
 			}
 		}
 
-		if !isHeld || host == h.cfg.Name {
+		if !isHeld || host == ps.cfg.Name {
 			return paths, nil
 		}
 		select {

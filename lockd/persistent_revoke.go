@@ -1,0 +1,126 @@
+// This file revokes persistent locks: keyed locks, whose holders keep working through an outage,
+// and orphan locks.
+
+package lockd
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// RevokeByForce is like Revoke, but removes a keyed lock without waiting for its holder, which may
+// keep working.
+func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
+	if l.record.Key() == 0 {
+		return h.Revoke(c, l, reason)
+	}
+	return h.persistent.revokeKeyedLock(c, l.record, reason, true)
+}
+
+// revokeKeyedLock marks a keyed lock as revoked, and waits briefly for its holder to release it.
+// The mark is stored in the state, so it reaches the holder even after an outage. A nil result
+// guarantees that the lock is gone, and ErrStillHeld guarantees that it is marked.
+//
+// In a forced revocation, the holder's host first makes the lock an orphan. A single entry then
+// removes both the key and the lock. Removing the key also removes the lock's duration, so a crash
+// between two separate entries could leave a lock that never expires.
+func (ps *persistentLocks) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
+	c.ParkOnce()
+	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {
+		p := ps.View().FindKeyedLock(listed.Ino, listed.Key())
+		if p == nil {
+			return nil
+		}
+		info, isLate := ps.persistentInfo(p), time.Since(markedAt) > revokeTimeout
+		var err error
+		switch {
+		case force && p.IsOrphan():
+			err = ps.revokeOrphanLock(c, &info, reason)
+		case !p.Options.IsRevoked:
+			_, err = ps.host.Execute(c, newRevokeKey(p, reason, false))
+			markedAt = time.Now()
+		case !force && isLate:
+			return ErrStillHeld
+		case force && !isLate:
+			_, err = ps.host.revokeOnHost(c, &info, reason)
+		case force: // hosts before version 0.7 respond, but revoke only a lock without a key
+			if _, err = ps.host.Execute(c, newRevokeKey(p, reason, true)); err == nil {
+				info.record = nil
+				return ps.host.Revoke(c, &info, reason)
+			}
+		}
+		// These errors mean that the holder lost or reclaimed the lock after our lookup, so retry.
+		if err != nil && err != state.NotFound && err != ErrNotHeld {
+			return err
+		}
+	}
+}
+
+func newRevokeKey(p *state.PersistentLock, reason string, force bool) *statepb.Command {
+	op := &statepb.RevokeKey{Ino: p.Ino, Session: p.Session, Id: p.ID, Reason: []byte(reason[:min(len(reason), state.MaxNote)]), Force: force}
+	return &statepb.Command{Op: &statepb.Command_RevokeKey{RevokeKey: op}}
+}
+
+// finishRevocation waits until a persistent lock has disappeared from the state. The holder's host
+// must already have been asked to revoke the lock. If the holder closes its descriptor first, or
+// that host fails, the lock becomes an orphan instead. finishRevocation then removes the orphan.
+func (ps *persistentLocks) finishRevocation(c *Call, l *LockInfo, reason string) error {
+	for start := time.Now(); time.Since(start) < orphanWaitTimeout; time.Sleep(orphanPollInterval) {
+		if _, err := ps.host.Barrier(c); err != nil {
+			return err
+		}
+		p := findRecord(ps.View(), l)
+		if p == nil {
+			return nil
+		} else if p.Key() != 0 {
+			return ps.revokeKeyedLock(c, p, reason, false)
+		} else if p.IsOrphan() {
+			return ps.revokeOrphanLock(c, new(ps.persistentInfo(p)), reason)
+		}
+	}
+	return fmt.Errorf("%w: %s", ErrHostUnreachable, l.Host)
+}
+
+// revokeOrphanLock removes the orphan lock that l describes, records that in the history, and
+// notifies subscribers.
+func (ps *persistentLocks) revokeOrphanLock(c *Call, l *LockInfo, reason string) error {
+	n := notice.Notice{
+		Kind: notice.Lost, Time: ps.wallTime(), Ino: l.Ino, Mode: l.Mode, Token: l.Token, By: notice.ProcessIdentity{Host: l.Host, PID: l.PID, Comm: l.Comm},
+		Path: ps.View().Path(l.Ino), Reason: reason,
+	}
+	if l.record.IsHold() {
+		n.Hold = newHoldEvent("revoked", l.UID, state.ParseHoldLabel(l.record.Options.Note))
+	}
+
+	if err := ps.removeOrphanLock(c, l.record); err == state.NotFound {
+		return ErrNotHeld
+	} else if err != nil {
+		return err
+	}
+	ps.host.announceRevokedOrphan(n, l.UID)
+	return nil
+}
+
+// removeOrphanLock removes an orphan lock, or returns state.NotFound.
+//
+// A keyed lock needs two commands, one to remove the key and one to remove the lock. They must be
+// applied together, so both stay queued even if the caller gives up.
+func (ps *persistentLocks) removeOrphanLock(c *Call, p *state.PersistentLock) error {
+	remove := &statepb.Command{Op: &statepb.Command_RevokeOrphanLock{RevokeOrphanLock: &statepb.RevokeOrphanLock{Ino: p.Ino, OrphanId: p.ID}}}
+	if p.Key() == 0 {
+		_, err := ps.host.Execute(c, remove)
+		return err
+	}
+	ps.mu.Lock()
+	ps.proposer.queueTogether(newRevokeKey(p, "", true), remove)
+	ps.host.unlock()
+	_, err := ps.host.Barrier(c)
+	if err == nil && ps.View().FindKeyedLock(p.Ino, p.Key()) != nil {
+		return state.NotFound
+	}
+	return err
+}
