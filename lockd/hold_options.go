@@ -11,10 +11,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// recordPollInterval is how often to poll a persistent lock's record while waiting for another
-// process to change it.
-const recordPollInterval = 20 * time.Millisecond
-
 // SetHoldOptions turns a held lock into a hold or, if the options include a key, into a keyed lock.
 // The lock keeps its token.
 //

@@ -3,7 +3,7 @@
 package lockd
 
 import (
-	"time"
+	"context"
 
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -46,27 +46,35 @@ func (ps *persistentLocks) findHold(c *Call, claim HoldClaim) (*state.Persistent
 	if !ps.View().HasTimedLocks() {
 		return nil, ErrFormatLevel
 	}
-	for start := time.Now(); ; time.Sleep(recordPollInterval) {
-		if _, err := ps.host.Barrier(c); err != nil {
-			return nil, err
-		}
+	ctx, cancel := context.WithTimeout(context.Background(), orphanWaitTimeout)
+	defer cancel()
+	if _, err := ps.host.Barrier(c); err != nil {
+		return nil, err
+	}
 
-		var own *state.PersistentLock
-		for p := range ps.View().PersistentLocks(claim.Ino) {
-			isCallers := p.IsHold() && p.UID == c.user() && p.Owner() == claim.Label.Owner
-			isFallback := claim.AllowsAnyHost && own == nil
-			if isCallers && (p.Host == ps.cfg.Name || isFallback) {
-				own = p
-			}
-		}
-
+	var own *state.PersistentLock
+	for v := range ps.watchViews(ctx) {
+		own = ps.chooseHold(v, claim, c.user())
 		if own == nil {
 			return nil, ErrNoKey
 		}
-		if own.IsOrphan() || time.Since(start) > orphanWaitTimeout {
-			return own, nil
+		if own.IsOrphan() {
+			break
 		}
 	}
+	return own, nil
+}
+
+// chooseHold returns the user's hold that matches a claim, or nil.
+func (ps *persistentLocks) chooseHold(v *state.View, claim HoldClaim, uid uint32) (own *state.PersistentLock) {
+	for p := range v.PersistentLocks(claim.Ino) {
+		isCallers := p.IsHold() && p.UID == uid && p.Owner() == claim.Label.Owner
+		isFallback := claim.AllowsAnyHost && own == nil
+		if isCallers && (p.Host == ps.cfg.Name || isFallback) {
+			own = p
+		}
+	}
+	return own
 }
 
 // Reclaim adopts a keyed lock returned by CheckKey. The lock stays persistent and keeps its token.

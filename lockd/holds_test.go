@@ -2,6 +2,7 @@ package lockd_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -61,6 +62,21 @@ func TestParallelJobsOfOneOwnerAllReclaimTheHold(t *testing.T) {
 			if err := <-results; err != nil {
 				r.Errorf("ReclaimHold = %v, want success", err)
 			}
+		}
+	})
+}
+
+func TestWaitingForAHoldDoesNotPollTheLog(t *testing.T) {
+	bubble(t, func(r *rig) {
+		file := r.make("/file")
+		r.must(r.h.SetHoldOptions(call(1), r.lock(file, queue.EX, 1), &statepb.Terms{}))
+		synctest.Wait()
+
+		before := r.h.Status().Counters.Commands
+		r.mustFail(r.h.ReclaimHold(call(1), new(lockd.Lock), lockd.HoldClaim{Ino: file}), lockd.ErrBusy)
+		// The barrier, and the report of the lock.
+		if added := r.h.Status().Counters.Commands - before; added > 2 {
+			t.Errorf("waiting for an open hold took %d commands, want at most 2", added)
 		}
 	})
 }

@@ -22,11 +22,8 @@ type Adoption struct {
 }
 
 // orphanWaitTimeout is how long to wait for a persistent lock that has just been closed to become
-// an orphan, and orphanPollInterval is how often to check.
-const (
-	orphanWaitTimeout  = time.Second
-	orphanPollInterval = 2 * time.Millisecond
-)
+// an orphan.
+const orphanWaitTimeout = time.Second
 
 // Adopt takes over an orphan lock on a resource in the requested mode. It picks the oldest one
 // orphaned by this host or, failing that, the oldest overall. It ignores all keyed locks, and any
@@ -57,11 +54,10 @@ func (ps *persistentLocks) adopt(c *Call, l *Lock, a Adoption) error {
 
 	ctx, cancel := context.WithTimeout(context.Background(), orphanWaitTimeout)
 	defer cancel()
-	for {
-		if _, err := ps.host.Barrier(c); err != nil {
-			return err
-		}
-		v := ps.View()
+	if _, err := ps.host.Barrier(c); err != nil {
+		return err
+	}
+	for v := range ps.watchViews(ctx) {
 		orphan, err := ps.chooseOrphanLock(v, &a, c.UID)
 		if err == nil {
 			if a.Flags&queue.Persistent != 0 && orphan.UID != c.UID && !ps.isBelowPersistentLimit(v, c.UID) {
@@ -74,12 +70,8 @@ func (ps *persistentLocks) adopt(c *Call, l *Lock, a Adoption) error {
 		} else if !ps.mayBecomeOrphan(ctx, v, &a) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
-			return ErrBusy
-		case <-time.After(orphanPollInterval):
-		}
 	}
+	return ErrBusy
 }
 
 // isBelowPersistentLimit reports whether the per-user limit allows uid another persistent lock.

@@ -4,6 +4,7 @@ package lockd
 
 import (
 	"context"
+	"iter"
 	"sync/atomic"
 	"time"
 
@@ -37,8 +38,59 @@ type persistentLocks struct {
 	proposer *proposer
 
 	deniesKeys atomic.Bool // see Host.DenyKeyedLocks
+	entries    entrySignal
 }
 
 func (ps *persistentLocks) setDeniesKeys(denies bool) { ps.deniesKeys.Store(denies) }
 
 func (ps *persistentLocks) isDenyingKeys() bool { return ps.deniesKeys.Load() }
+
+// noteEntry wakes the callers that wait for a record to change. The host calls it after it has
+// handled a log entry or a snapshot.
+func (ps *persistentLocks) noteEntry() { ps.entries.fire() }
+
+// watchViews yields the current view, and then a new one whenever the host has handled more log
+// entries. It ends when ctx is done or the host stops.
+func (ps *persistentLocks) watchViews(ctx context.Context) iter.Seq[*state.View] {
+	return func(yield func(*state.View) bool) {
+		for {
+			nextEntry := ps.entries.next()
+			if !yield(ps.View()) || ctx.Err() != nil {
+				return
+			}
+			select {
+			case <-nextEntry:
+			case <-ctx.Done():
+				return
+			case <-ps.stopped:
+				return
+			}
+		}
+	}
+}
+
+// entrySignal lets goroutines wait for the next log entry. It allocates nothing while nobody waits.
+// The zero value is ready to use.
+type entrySignal struct {
+	pending atomic.Pointer[chan struct{}]
+}
+
+// next returns a channel that is closed by the next call to fire. Call it before reading the view,
+// or an entry in between would be missed.
+func (s *entrySignal) next() <-chan struct{} {
+	for {
+		if ch := s.pending.Load(); ch != nil {
+			return *ch
+		}
+		ch := make(chan struct{})
+		if s.pending.CompareAndSwap(nil, &ch) {
+			return ch
+		}
+	}
+}
+
+func (s *entrySignal) fire() {
+	if ch := s.pending.Swap(nil); ch != nil {
+		close(*ch)
+	}
+}

@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -21,6 +22,10 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 	return h.persistent.revokeKeyedLock(c, l.record, reason, true)
 }
 
+// forceRetryInterval is how soon a forced revocation asks the holder's host again. That host ignores
+// the request until it has applied the mark, and no log entry shows when it has.
+const forceRetryInterval = 20 * time.Millisecond
+
 // revokeKeyedLock marks a keyed lock as revoked, and waits briefly for its holder to release it.
 // The mark is stored in the state, so it reaches the holder even after an outage. A nil result
 // guarantees that the lock is gone, and ErrStillHeld guarantees that it is marked.
@@ -30,23 +35,28 @@ func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
 // between two separate entries could leave a lock that never expires.
 func (ps *persistentLocks) revokeKeyedLock(c *Call, listed *state.PersistentLock, reason string, force bool) error {
 	c.ParkOnce()
-	for markedAt := time.Now(); ; time.Sleep(recordPollInterval) {
+	lateAt := time.Now().Add(revokeTimeout)
+	for {
+		nextEntry := ps.entries.next()
 		p := ps.View().FindKeyedLock(listed.Ino, listed.Key())
 		if p == nil {
 			return nil
 		}
-		info, isLate := ps.persistentInfo(p), time.Since(markedAt) > revokeTimeout
+		info := ps.persistentInfo(p)
+		isLate := !time.Now().Before(lateAt)
+		wakeAt := lateAt
 		var err error
 		switch {
 		case force && p.IsOrphan():
 			err = ps.revokeOrphanLock(c, &info, reason)
 		case !p.Options.IsRevoked:
 			_, err = ps.host.Execute(c, newRevokeKey(p, reason, false))
-			markedAt = time.Now()
+			lateAt = time.Now().Add(revokeTimeout)
 		case !force && isLate:
 			return ErrStillHeld
 		case force && !isLate:
 			_, err = ps.host.revokeOnHost(c, &info, reason)
+			wakeAt = time.Now().Add(forceRetryInterval)
 		case force: // hosts before version 0.7 respond, but revoke only a lock without a key
 			if _, err = ps.host.Execute(c, newRevokeKey(p, reason, true)); err == nil {
 				info.record = nil
@@ -56,6 +66,13 @@ func (ps *persistentLocks) revokeKeyedLock(c *Call, listed *state.PersistentLock
 		// These errors mean that the holder lost or reclaimed the lock after our lookup, so retry.
 		if err != nil && err != state.NotFound && err != ErrNotHeld {
 			return err
+		}
+
+		select {
+		case <-nextEntry:
+		case <-time.After(time.Until(wakeAt)):
+		case <-ps.stopped:
+			return ErrClosed
 		}
 	}
 }
@@ -69,11 +86,13 @@ func newRevokeKey(p *state.PersistentLock, reason string, force bool) *statepb.C
 // must already have been asked to revoke the lock. If the holder closes its descriptor first, or
 // that host fails, the lock becomes an orphan instead. finishRevocation then removes the orphan.
 func (ps *persistentLocks) finishRevocation(c *Call, l *LockInfo, reason string) error {
-	for start := time.Now(); time.Since(start) < orphanWaitTimeout; time.Sleep(orphanPollInterval) {
-		if _, err := ps.host.Barrier(c); err != nil {
-			return err
-		}
-		p := findRecord(ps.View(), l)
+	ctx, cancel := context.WithTimeout(context.Background(), orphanWaitTimeout)
+	defer cancel()
+	if _, err := ps.host.Barrier(c); err != nil {
+		return err
+	}
+	for v := range ps.watchViews(ctx) {
+		p := findRecord(v, l)
 		if p == nil {
 			return nil
 		} else if p.Key() != 0 {

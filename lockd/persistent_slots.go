@@ -5,11 +5,7 @@ package lockd
 import (
 	"context"
 	"errors"
-	"time"
 )
-
-// slotPollInterval is how often FreeSlots rechecks a slot that a session still holds.
-const slotPollInterval = 100 * time.Millisecond
 
 // FreeSlots removes the orphan locks that the named host has left on semaphore slots, and returns
 // the slots' paths. It keeps that host's other orphan locks, because whatever they protect may have
@@ -22,12 +18,11 @@ func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err 
 }
 
 func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []string, err error) {
-	for {
-		if _, err := ps.host.Barrier(nil); err != nil {
-			return paths, err
-		}
-
-		view, isHeld := ps.View(), false
+	if _, err := ps.host.Barrier(nil); err != nil {
+		return nil, err
+	}
+	for view := range ps.watchViews(ctx) {
+		isHeld := false
 		for p := range view.PersistentSlots(host) {
 			if !p.IsOrphan() {
 				isHeld = true
@@ -44,10 +39,9 @@ func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []
 		if !isHeld || host == ps.cfg.Name {
 			return paths, nil
 		}
-		select {
-		case <-time.After(slotPollInterval):
-		case <-ctx.Done():
-			return paths, errors.New("its session has not ended yet")
-		}
 	}
+	if ctx.Err() == nil {
+		return paths, ErrClosed
+	}
+	return paths, errors.New("its session has not ended yet")
 }
