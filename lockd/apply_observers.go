@@ -8,13 +8,17 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// observers holds the callbacks registered with OnChange.
+// observers makes each new view visible, and calls the callbacks registered with OnChange.
 type observers struct {
-	// mu is locked just before a new state becomes visible through Host.View. It is unlocked once
-	// all OnChange callbacks have been called for that state.
-	mu      sync.Mutex
-	list    []func(index uint64, changes []state.Change, from []any)
-	origins []any // buffer that originsOf reuses for each entry
+	*core
+	session  *session
+	proposer *proposer
+
+	// callbackMu is locked just before a new state becomes visible through Host.View. It is
+	// unlocked once all OnChange callbacks have been called for that state.
+	callbackMu sync.Mutex
+	list       []func(index uint64, changes []state.Change, from []any)
+	origins    []any // buffer that originsOf reuses for each entry
 }
 
 // OnChange registers f to be called with the changes of every applied entry or snapshot. It must be
@@ -25,18 +29,54 @@ type observers struct {
 // changes[i], or nil if no caller on this host did. from may be shorter than changes. Both slices
 // are valid only during the call.
 func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)) {
-	h.observers.list = append(h.observers.list, f)
+	h.observers.add(f)
+}
+
+func (o *observers) add(f func(index uint64, changes []state.Change, from []any)) {
+	o.list = append(o.list, f)
 }
 
 // AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
 // returned so far. That can take a long time after a snapshot is restored. If AwaitObservers has to
 // block, it first calls the wait function, so that a FUSE handler can park.
-func (h *Host) AwaitObservers(wait func()) {
-	if !h.observers.mu.TryLock() {
+func (h *Host) AwaitObservers(wait func()) { h.observers.await(wait) }
+
+func (o *observers) await(wait func()) {
+	if !o.callbackMu.TryLock() {
 		wait()
-		h.observers.mu.Lock()
+		o.callbackMu.Lock()
 	}
-	h.observers.mu.Unlock()
+	o.callbackMu.Unlock()
+}
+
+// publishEntry makes the view after a log entry visible, calls the callbacks, and returns the
+// previous view. The caller must not hold core.mu.
+func (o *observers) publishEntry(index uint64, changes []state.Change, view *state.View) (old *state.View) {
+	o.callbackMu.Lock()
+	defer o.callbackMu.Unlock()
+	old = o.view.Swap(view)
+	from := o.originsOf(changes)
+	for _, f := range o.list {
+		f(index, changes, from)
+	}
+	clear(from)
+	return old
+}
+
+// publishSnapshot is like publishEntry, but computes the changes itself. If the host is not running,
+// it only makes the view visible, and old is nil.
+func (o *observers) publishSnapshot(view *state.View) (old *state.View, changes []state.Change) {
+	o.callbackMu.Lock()
+	defer o.callbackMu.Unlock()
+	old = o.view.Swap(view)
+	if !o.isRunning() {
+		return nil, nil
+	}
+	changes = view.ChangesSince(old)
+	for _, f := range o.list {
+		f(view.Index(), changes, nil)
+	}
+	return old, changes
 }
 
 // originsOf returns a slice that says who made each of an entry's changes. For a change that a
@@ -45,9 +85,8 @@ func (h *Host) AwaitObservers(wait func()) {
 //
 // A command's changes are always followed by its CommandDone. The next CommandDone for this host's
 // session therefore identifies the command, and with it the caller.
-func (h *Host) originsOf(changes []state.Change) []any {
-	o := &h.observers
-	session := h.session.loadID()
+func (o *observers) originsOf(changes []state.Change) []any {
+	session := o.session.loadID()
 	o.origins = o.origins[:0]
 	made := false // this session has changed the tree since its last CommandDone
 	for i := range changes {
@@ -57,7 +96,7 @@ func (h *Host) originsOf(changes []state.Change) []any {
 		case c.Kind.ChangesTree():
 			made = true
 		case c.Kind == state.CommandDone && made:
-			o.origins = appendOrigins(h.proposer.originOf(session, c.Seq), session, changes[:i], o.origins)
+			o.origins = appendOrigins(o.proposer.originOf(session, c.Seq), session, changes[:i], o.origins)
 			made = false
 		}
 	}

@@ -476,11 +476,11 @@ func (d *deadlockDetector) restore(v *state.View) {
 
 	// The state keeps only the most recent deadlocks, so we may have missed one. If the state has
 	// dropped the report of a wait, send it again, so that the state rediscovers the cycle.
-	for id, t := range d.reporter.waitsByID {
-		t.isOutdated = t.isOutdated || v.Report(state.ReportKey{Ino: t.ino(), Session: d.session.id(), ID: id}) == nil
-	}
+	d.reporter.resendDroppedWaits(v)
 
 	for _, x := range v.Suspicions() {
 		d.startConfirming(x.ID)
 	}
 }
+
+func (d *deadlockDetector) addToStatus(status *Status) { status.Deadlocks = d.brokenCount }

@@ -125,7 +125,7 @@ const maxWaitBlockers = 4
 func (c *cycleWaits) WaitOf(tid uint32) (w process.Wait) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	t := c.waits[tid].last
+	t := c.lastWaitOf(tid)
 	v := c.View()
 	session := c.deadlocks.session.id()
 	if t == nil || c.endsByItself(t) {

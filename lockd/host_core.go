@@ -48,6 +48,13 @@ const (
 // isActive reports whether the host has been started and is not closed. It may be draining.
 func (p hostPhase) isActive() bool { return p != phaseNew && p != phaseClosed }
 
+// isRunning reports whether the host was started and is not closed. It locks mu.
+func (c *core) isRunning() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.phase.isActive()
+}
+
 // View returns the state as of the last entry that this host has applied.
 func (c *core) View() *state.View { return c.view.Load() }
 

@@ -55,8 +55,14 @@ func (d *deadlockDetector) noteOtherNamespaceRequest(l *Lock) {
 func (h *Host) OtherNamespaceRequests() uint64 {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.deadlocks.otherNamespace.requests
+	return h.deadlocks.otherNamespaceRequests()
 }
+
+func (d *deadlockDetector) otherNamespaceRequests() uint64 { return d.otherNamespace.requests }
+
+func (d *deadlockDetector) exportTo(x *Handover) { x.LastUnseen = d.otherNamespace.lastPseudoPID }
+
+func (d *deadlockDetector) importFrom(x *Handover) { d.otherNamespace.lastPseudoPID = x.LastUnseen }
 
 // blockingGrant identifies a held lock that blocks a request, so that a later check can tell
 // whether the same lock still blocks it. A local lock is identified by its pointer and the time of

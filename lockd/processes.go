@@ -109,10 +109,12 @@ type mounts struct {
 
 // AddMount registers a mount. The callback must return the mount's open descriptors for an inode,
 // including those that hold no lock.
-func (h *Host) AddMount(open func(process.File) []process.Descriptor) {
-	h.mounts.mu.Lock()
-	defer h.mounts.mu.Unlock()
-	h.mounts.open = append(h.mounts.open, open)
+func (h *Host) AddMount(open func(process.File) []process.Descriptor) { h.mounts.add(open) }
+
+func (m *mounts) add(open func(process.File) []process.Descriptor) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.open = append(m.open, open)
 }
 
 // openFiles returns the open descriptors for an inode across all mounts.

@@ -113,6 +113,23 @@ func (rp *reporter) isDue(now int64) bool {
 	return hasDueLock || rp.waits.hasOlder(before)
 }
 
+func (rp *reporter) hasReportedWaits() bool { return rp.reportedWaits.First() != nil }
+
+// wakeUp makes the run goroutine look for due reports. It needs no mutex.
+func (rp *reporter) wakeUp() { wake(rp.wake) }
+
+// addLock schedules the report of a lock that has just been granted.
+func (rp *reporter) addLock(l *Lock) { rp.locks.add(l) }
+
+// removeLock stops tracking a lock that was released or lost, and withdraws its report if it has one.
+func (rp *reporter) removeLock(l *Lock) {
+	rp.locks.drop(l)
+	if l.reportID != 0 {
+		rp.withdraw(l.entry.Ino, l.reportID)
+		l.reportID = 0
+	}
+}
+
 // addWait schedules the report of a wait that has just started.
 func (rp *reporter) addWait(t *waitReport, now int64) {
 	t.since, t.id = now, 0
@@ -210,6 +227,15 @@ func (rp *reporter) reset() {
 	}
 	for _, t := range waits {
 		rp.waits.add(t)
+	}
+}
+
+// resendDroppedWaits schedules a new report for each reported wait that v lacks.
+func (rp *reporter) resendDroppedWaits(v *state.View) {
+	for id, t := range rp.waitsByID {
+		if v.Report(state.ReportKey{Ino: t.ino(), Session: rp.session.id(), ID: id}) == nil {
+			t.isOutdated = true
+		}
 	}
 }
 
@@ -446,5 +472,5 @@ func (rp *reporter) indexCrowd(ino uint64) {
 // them is deadlocked.
 func (rp *reporter) reportNow() {
 	rp.isUrgent = true
-	rp.ticker.wakeDue = true
+	rp.ticker.tickSoon()
 }

@@ -80,7 +80,7 @@ func (h *Host) Status() Status {
 	s.Locks = h.table.Len()
 	s.Waiting = h.table.WaitingCount()
 	s.Cached = h.table.CachedCount()
-	s.Deadlocks = h.deadlocks.brokenCount
+	h.deadlocks.addToStatus(&s)
 	s.Counters = h.counts
 	h.notifier.addToStatus(&s)
 	s.Pending = h.proposer.pendingCount()

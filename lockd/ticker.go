@@ -17,17 +17,25 @@ const (
 	maxTick     = 2 * time.Second
 )
 
-// ticker holds the state that determines when Host.runTicker next wakes up.
+// tickerHost is what ticker needs from the Host.
+type tickerHost interface {
+	// tick does the periodic work, and returns the time until the next tick. isAlive is false if a
+	// probe has failed. It is called without the mutex.
+	tick(now int64, isAlive bool) time.Duration
+}
+
+// ticker runs the liveness probes, and decides when the host's periodic work is due.
 type ticker struct {
 	*core
-	wake        chan struct{} // wakes runTicker; capacity 1
+	host        tickerHost
+	wake        chan struct{} // wakes the run goroutine; capacity 1
 	probes      probes
 	lastAliveAt atomic.Int64 // when all probes last succeeded
 
 	// The fields below are guarded by core.mu.
 	fastUntil int64 // tick every fastTick until this time
 	isSlow    bool  // the next tick may be more than fastTick away
-	wakeDue   bool  // wake runTicker as soon as the mutex is released
+	wakeDue   bool  // wake the run goroutine as soon as the mutex is released
 }
 
 // tickFast switches the ticker to its short interval (fastTick) for a limited time (fastTickFor).
@@ -37,52 +45,86 @@ func (t *ticker) tickFast() {
 	t.fastUntil = now + int64(fastTickFor)
 }
 
-// runTicker is the ticker's goroutine. It runs the table's timers, renews the session, opens a new
-// one after a loss, and wakes the reporter.
-func (h *Host) runTicker() {
-	defer h.goroutines.Done()
+// tickSoon asks for a tick as soon as the mutex is released.
+func (t *ticker) tickSoon() { t.wakeDue = true }
+
+// isFastAt reports whether tickFast is still in effect at the given time.
+func (t *ticker) isFastAt(now int64) bool { return now < t.fastUntil }
+
+// setPeriod records how far away the next tick is.
+func (t *ticker) setPeriod(period time.Duration) { t.isSlow = period > fastTick }
+
+// isIdle reports whether the next tick may be more than fastTick away.
+func (t *ticker) isIdle() bool { return t.isSlow }
+
+// endIdleness asks for a tick, because the host has work that cannot wait for an idle ticker.
+func (t *ticker) endIdleness() {
+	t.isSlow = false
+	t.tickSoon()
+}
+
+// needsWakeUp reports whether a tick has been asked for.
+func (t *ticker) needsWakeUp() bool { return t.wakeDue }
+
+// takeWakeUp is like needsWakeUp, but obliges the caller to call wakeUp after releasing the mutex.
+func (t *ticker) takeWakeUp() bool {
+	isDue := t.wakeDue
+	t.wakeDue = false
+	return isDue
+}
+
+func (t *ticker) wakeUp() { wake(t.wake) }
+
+// run is the ticker's goroutine.
+func (t *ticker) run() {
+	defer t.goroutines.Done()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
 		select {
-		case <-h.stopped:
+		case <-t.stopped:
 			return
-		case <-h.ticker.wake:
+		case <-t.wake:
 		case <-timer.C:
 		}
 
-		alive := h.ticker.probes.allAlive()
-		now := h.cfg.Now()
-		if alive {
-			h.ticker.lastAliveAt.Store(now)
+		isAlive := t.probes.allAlive()
+		now := t.cfg.Now()
+		if isAlive {
+			t.lastAliveAt.Store(now)
 		}
-
-		h.mu.Lock()
-		session := h.session.tick(now, alive)
-		h.reservations.dropExpired(now)
-		h.sweepAbandonedKeys(now)
-		period := h.tickPeriod(now)
-		h.ticker.isSlow = period > fastTick
-		report := h.reporter.isDue(now)
-		h.unlock()
-
-		if report {
-			wake(h.reporter.wake)
-		}
-		if session != 0 {
-			h.cfg.Log.Renew(session, now)
-		}
-		timer.Reset(period)
+		timer.Reset(t.host.tick(now, isAlive))
 	}
+}
+
+// tick runs the table's timers, renews the session, opens a new one after a loss, and wakes the
+// reporter.
+func (h *Host) tick(now int64, isAlive bool) time.Duration {
+	h.mu.Lock()
+	toRenew := h.session.tick(now, isAlive)
+	h.reservations.dropExpired(now)
+	h.sweepAbandonedKeys(now)
+	period := h.tickPeriod(now)
+	h.ticker.setPeriod(period)
+	isReportDue := h.reporter.isDue(now)
+	h.unlock()
+
+	if isReportDue {
+		h.reporter.wakeUp()
+	}
+	if toRenew != 0 {
+		h.cfg.Log.Renew(toRenew, now)
+	}
+	return period
 }
 
 // tickPeriod returns the time until the next tick.
 func (h *Host) tickPeriod(now int64) time.Duration {
 	period := min(maxTick, h.session.timeUntilTick(now))
-	if now < h.ticker.fastUntil || h.reporter.hasUnreported() || h.table.NeedsTick() {
+	if h.ticker.isFastAt(now) || h.reporter.hasUnreported() || h.table.NeedsTick() {
 		period = min(period, fastTick)
 	}
-	if h.reporter.reportedWaits.First() != nil {
+	if h.reporter.hasReportedWaits() {
 		period = min(period, recheckTick)
 	}
 	return max(period, time.Millisecond)
@@ -98,8 +140,10 @@ type probes struct {
 // AddProbe registers a liveness check, and returns a function that removes it. alive must report,
 // without blocking, whether its component (such as a FUSE loop) has made progress since the last
 // call. It is called on every tick, and the session is not renewed while any probe returns false.
-func (h *Host) AddProbe(alive func() bool) (remove func()) {
-	p := &h.ticker.probes
+func (h *Host) AddProbe(alive func() bool) (remove func()) { return h.ticker.addProbe(alive) }
+
+func (t *ticker) addProbe(alive func() bool) (remove func()) {
+	p := &t.probes
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.list = append(slices.Clone(p.list), &alive)
@@ -128,10 +172,12 @@ func (p *probes) allAlive() bool {
 // StalledFor returns how long ago the host was last known to be responsive, or 0 before Start. The
 // host counts as responsive at each tick on which all liveness checks pass (see [Host.AddProbe]).
 // StalledFor takes no mutex, so it works even if the host is hung.
-func (h *Host) StalledFor() time.Duration {
-	answered := h.ticker.lastAliveAt.Load()
+func (h *Host) StalledFor() time.Duration { return h.ticker.stalledFor() }
+
+func (t *ticker) stalledFor() time.Duration {
+	answered := t.lastAliveAt.Load()
 	if answered == 0 {
 		return 0
 	}
-	return max(0, time.Duration(h.cfg.Now()-answered))
+	return max(0, time.Duration(t.cfg.Now()-answered))
 }

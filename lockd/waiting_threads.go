@@ -48,6 +48,10 @@ func (t *threadRegistry) removeWait(tid uint32) {
 	}
 }
 
+// lastWaitOf returns the latest request in which a thread is blocked, or nil. The caller must hold
+// core.mu.
+func (t *threadRegistry) lastWaitOf(tid uint32) *waitReport { return t.waits[tid].last }
+
 // IsSoleReleaser reports whether a thread has declared that no other thread releases its process's
 // locks. See Host.SetSoleReleaser.
 func (t *threadRegistry) IsSoleReleaser(tid uint32) bool {
@@ -77,22 +81,25 @@ const minSoleReleaserLimit = 64
 //
 // SetSoleReleaser returns an error if the thread is not visible in the daemon's PID namespace.
 func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
-	info, err := h.processes().ReadInfo(c.PID)
+	return h.threads.setSoleReleaser(c.PID, alone)
+}
+
+func (t *threadRegistry) setSoleReleaser(thread uint32, alone bool) error {
+	info, err := t.processes().ReadInfo(thread)
 	if err != nil {
 		return err
 	}
 
-	t := &h.threads
 	t.soleReleasersMu.Lock()
 	defer t.soleReleasersMu.Unlock()
 	if !alone {
-		delete(t.soleReleasers, c.PID)
+		delete(t.soleReleasers, thread)
 		return nil
 	}
 	if t.soleReleasers == nil {
 		t.soleReleasers = make(map[uint32]time.Duration)
 	}
-	t.soleReleasers[c.PID] = info.Started
+	t.soleReleasers[thread] = info.Started
 
 	if len(t.soleReleasers) > max(t.pruneThreshold, minSoleReleaserLimit) {
 		for tid := range t.soleReleasers {
@@ -104,3 +111,11 @@ func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
 	}
 	return nil
 }
+
+func (t *threadRegistry) exportTo(x *Handover) {
+	t.soleReleasersMu.Lock()
+	defer t.soleReleasersMu.Unlock()
+	x.ActingAlone = t.soleReleasers
+}
+
+func (t *threadRegistry) importFrom(x *Handover) { t.soleReleasers = x.ActingAlone }
