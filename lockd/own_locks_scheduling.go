@@ -20,12 +20,12 @@ import (
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
-// find returns the locks that conflict with l's request but belong to the requesting
-// process. Call it before adding the request to the table. If the result is incomplete, call
-// startSearch once the request is queued.
+// find returns the locks that conflict with l's request but belong to the requesting process. Call
+// it before adding the request to the table. If the result is incomplete, call startSearch once the
+// request is queued.
 //
-// Each user's expensive searches run one at a time, so it may have to wait. It may also
-// release the mutex temporarily.
+// Each user's expensive searches run one at a time, so find may have to wait. It may also release
+// the mutex temporarily.
 func (f *ownLockFinder) find(c *Call, l *Lock, mode queue.Mode) (own table.OwnLocks, isComplete bool) {
 	if l.entry.PID == 0 || !f.table.DependsOnOwners(&l.entry, mode) {
 		return own, true
