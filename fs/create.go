@@ -44,7 +44,7 @@ type aliasTarget struct {
 const fallbackUmask = 0o022
 
 // maxTryLockAttempts limits how often a try-lock starts over because its file was deleted. A few
-// attempts are normal for a distant host; see lockd/key_reservations.go.
+// attempts are normal for a distant host; see lockd/internal/keys.
 const maxTryLockAttempts = 6
 
 // lookupCreatingAlias handles the LOOKUP of an alias with the create option. It treats a file that
@@ -230,7 +230,7 @@ func newFileOwner(dir *state.Node, c *lockd.Call) (uid, gid uint32) {
 // has failed. This is needed if another host had locked a directory above the file: the file was
 // then created without a host lock, so no release would ever delete it. The function takes and
 // releases an NL lock, which deletes the file unless somebody else is using it by then.
-// Requests that fail after the OPEN has returned are left to lockd/abandoned_keys.go.
+// Requests that fail after the OPEN has returned are left to lockd/internal/keys.
 func (f *FS) deleteUnlockedEphemeral(ino uint64) {
 	if v := f.host.View(); !isUnlockedEphemeral(v, v.Node(ino)) {
 		return

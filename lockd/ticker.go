@@ -102,7 +102,7 @@ func (t *ticker) run() {
 func (h *Host) tick(now int64, isAlive bool) time.Duration {
 	h.mu.Lock()
 	toRenew := h.session.tick(now, isAlive)
-	h.reservations.dropExpired(now)
+	h.reservations.DropExpired(now)
 	h.sweepAbandonedKeys(now)
 	period := h.tickPeriod(now)
 	h.ticker.setPeriod(period)

@@ -1,6 +1,4 @@
-// This file keeps a busy ephemeral file from starving a distant host.
-
-package lockd
+package keys
 
 import (
 	"maps"
@@ -14,7 +12,7 @@ import (
 // It must cover two round trips between the leader and the most distant host.
 const reservationTime = 2 * time.Second
 
-// keyReservations lets a host catch up with a key: a name in an ephemeral directory.
+// Reservations lets a host catch up with a key: a name in an ephemeral directory.
 //
 // A lock request refers to an inode, but each release deletes the key's file, and the next holder
 // creates a new one. If that happens faster than a host's round trip, every request of that host is
@@ -25,9 +23,9 @@ const reservationTime = 2 * time.Second
 //     cache the file's host lock like that of any other file, which keeps the file alive.
 //  3. The host's next request joins the file's queue, which ends the reservation.
 //
-// A reservation only delays a release, so it cannot affect safety, and a reload may forget it. The
-// struct is guarded by core.mu. All times are expiry times on the host's clock.
-type keyReservations struct {
+// A reservation only delays a release. All times are expiry times on the host's clock.
+type Reservations struct {
+	now      func() int64
 	missed   map[keyName]int64
 	reserved map[keyName]map[uint64]int64 // by the session that has made the reservation
 }
@@ -37,32 +35,30 @@ type keyName struct {
 	name string
 }
 
-func newKeyReservations() keyReservations {
-	return keyReservations{missed: map[keyName]int64{}, reserved: map[keyName]map[uint64]int64{}}
+// NewReservations returns an empty set that reads the host's clock from now.
+func NewReservations(now func() int64) *Reservations {
+	return &Reservations{now: now, missed: map[keyName]int64{}, reserved: map[keyName]map[uint64]int64{}}
 }
 
-// ShouldReserveKey reports whether the caller should call MakeForLock even though the named file
-// exists, because its predecessor was deleted under a waiting request. It returns true only once
-// for each such deletion.
-func (h *Host) ShouldReserveKey(dir uint64, name string) bool {
-	h.mu.Lock()
-	defer h.mu.Unlock()
+// TakeMiss reports whether the named file was recently deleted under a waiting request. It returns
+// true only once for each such deletion.
+func (r *Reservations) TakeMiss(dir uint64, name string) bool {
 	key := keyName{dir, name}
-	_, wasMissed := h.reservations.missed[key]
-	delete(h.reservations.missed, key)
+	_, wasMissed := r.missed[key]
+	delete(r.missed, key)
 	return wasMissed
 }
 
-// noteMissedKey handles a NodeRemoved change, before the table refuses the file's requests.
-func (h *Host) noteMissedKey(c *state.Change, v *state.View) {
-	if h.table.HasLocks(c.Ino) && isEphemeralDir(v, c.Parent) {
-		h.reservations.missed[keyName{c.Parent, c.Name}] = h.cfg.Now() + int64(reservationTime)
+// NoteMiss handles the NodeRemoved change of a file that has local requests.
+func (r *Reservations) NoteMiss(c *state.Change, v *state.View) {
+	if isEphemeralDir(v, c.Parent) {
+		r.missed[keyName{c.Parent, c.Name}] = r.now() + int64(reservationTime)
 	}
 }
 
-// updateReservation starts or ends a reservation, given the result of another host's command.
-func (h *Host) updateReservation(c *state.Change, v *state.View) {
-	reserved := h.reservations.reserved
+// NoteResult starts or ends a reservation, given the result of another host's command.
+func (r *Reservations) NoteResult(c *state.Change, v *state.View) {
+	reserved := r.reserved
 	if c.Code == state.NotFound || (c.Code != state.Exists && len(reserved) == 0) {
 		return
 	}
@@ -83,19 +79,20 @@ func (h *Host) updateReservation(c *state.Change, v *state.View) {
 	if reserved[key] == nil {
 		reserved[key] = map[uint64]int64{}
 	}
-	reserved[key][c.Session] = h.cfg.Now() + int64(reservationTime)
+	reserved[key][c.Session] = r.now() + int64(reservationTime)
 }
 
-// isReserved implements table.Config.IsReserved.
-func (h *Host) isReserved(ino uint64) bool {
-	if len(h.reservations.reserved) == 0 {
+// IsReserved reports whether another host has reserved the name of a file.
+func (r *Reservations) IsReserved(v *state.View, ino uint64) bool {
+	if len(r.reserved) == 0 {
 		return false
 	}
-	n := h.View().Node(ino)
-	return n != nil && len(h.reservations.reserved[keyName{n.Parent, n.Name}]) > 0
+	n := v.Node(ino)
+	return n != nil && len(r.reserved[keyName{n.Parent, n.Name}]) > 0
 }
 
-func (r *keyReservations) dropExpired(now int64) {
+// DropExpired forgets old misses and reservations.
+func (r *Reservations) DropExpired(now int64) {
 	maps.DeleteFunc(r.missed, func(_ keyName, expiry int64) bool { return expiry <= now })
 	for key, sessions := range r.reserved {
 		maps.DeleteFunc(sessions, func(_ uint64, expiry int64) bool { return expiry <= now })
