@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from ._claim import Claim
 from ._event import Event, call_in_loop
 from ._keys import Key, key_name
+from ._kills import TaskKills, is_kill
 from ._threads import new_mutex
 
 _Held = TypeVar("_Held")
@@ -162,6 +163,7 @@ class _Request(ABC, Generic[_Held]):
     async def __aenter__(self) -> _Held:
         held = await self.aacquire()
         try:
+            self._kills = TaskKills()
             self._canceler = _BlockCanceler(self._claim.lost)
         except BaseException:
             self._end()
@@ -172,6 +174,11 @@ class _Request(ABC, Generic[_Held]):
         was_canceled_by_loss = self._canceler.stop()
         if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
             error = None
+        try:
+            self._claim.is_holder_dying = await self._kills.is_kill(error)
+        except BaseException:  # The task was canceled again.
+            self._end()
+            raise
         await self._give_up_async(error)
 
     def _take(self) -> _Held:
@@ -191,7 +198,7 @@ class _Request(ABC, Generic[_Held]):
             raise
 
     def _give_up(self, error: BaseException | None) -> None:
-        self._claim.is_holder_dying = _is_fatal(error)
+        self._claim.is_holder_dying = is_kill(error)
         self._end()
         while not self._claim.closed.wait(_CLEANUP_WAIT):
             if self._is_outcome_known():
@@ -199,7 +206,6 @@ class _Request(ABC, Generic[_Held]):
         self._raise_if_lost(error)
 
     async def _give_up_async(self, error: BaseException | None) -> None:
-        self._claim.is_holder_dying = _is_fatal(error)
         self._end()
         while not await self._claim.closed.wait_async(_CLEANUP_WAIT):
             if self._is_outcome_known():
@@ -280,13 +286,6 @@ class _BlockCanceler:
     def _cancel(self) -> None:
         if self._task and not self._has_canceled:
             self._has_canceled = self._task.cancel()
-
-
-def _is_fatal(error: BaseException | None) -> bool:
-    """Recognize a kill that a signal handler has turned into an exception, as gunicorn's does."""
-    if isinstance(error, SystemExit):
-        return error.code not in (None, 0)
-    return isinstance(error, KeyboardInterrupt)
 
 
 def _to_bytes(value: bytes) -> bytes:

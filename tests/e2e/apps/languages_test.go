@@ -125,10 +125,13 @@ func writeFile(t *testing.T, path, text string) {
 func TestPythonSuite(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
-	out := harness.Start(t, "lock").MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/test_locks.py -v")
-	// Errors in threads and callbacks are only logged. PyPy skips a test, and says so after the OK.
-	if !strings.Contains(out, "\n\nOK") || strings.Contains(out, "Traceback") {
-		t.Errorf("the Python suite failed or logged a traceback:\n%s", out)
+	d := harness.Start(t, "lock")
+	for _, file := range []string{"test_locks.py", "test_kills.py"} {
+		out := d.MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/"+file+" -v")
+		// Errors in threads and callbacks are only logged. PyPy skips a test, and says so after the OK.
+		if !strings.Contains(out, "\n\nOK") || strings.Contains(out, "Traceback") {
+			t.Errorf("%s failed or logged a traceback:\n%s", file, out)
+		}
 	}
 }
 

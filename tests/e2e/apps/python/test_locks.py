@@ -204,7 +204,7 @@ class Contract:
                 raise error
             with locks.lock("a") as lock:
                 validity.append(lock.valid)
-        self.assertEqual(validity, [False, False, True, True])
+        self.assertEqual(validity, [True, False, True, True])
 
     def test_stop_ends_a_campaign(self) -> None:
         stop = threading.Event()
