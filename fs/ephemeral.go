@@ -30,10 +30,19 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 	return dir != nil && dir.Ephemeral
 }
 
+// mixedKeysXattr marks a directory that was accepted for ephemeral=1, but could not be made
+// ephemeral because of other programs' files. Without the mark, the values that its keys leave
+// behind would get it refused the next time. The name lacks state.XattrPrefix, so it needs no
+// format level.
+const mixedKeysXattr = "user.lockfs-mixed-keys"
+
 // ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
-// attributes. It succeeds if the directory already behaves as requested. Otherwise it fails, unless
-// the directory has nothing to keep and does not have the attribute yet. This protects programs
-// that rely on the directory's current behavior.
+// attributes. It never changes how a directory treats the files of other programs. For ephemeral=1,
+// a directory that is not ephemeral yet
+//
+//   - becomes ephemeral if nobody uses it,
+//   - is accepted as it is if it has only empty files, and
+//   - is refused if it has anything else, or is set up to keep values.
 func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
 	v := f.host.View()
 	n := v.Node(dir)
@@ -50,41 +59,53 @@ func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Sta
 		return fuse.Status(syscall.EEXIST)
 	}
 
+	if _, isMixed := n.Xattr(mixedKeysXattr); isMixed {
+		return fuse.OK
+	}
+
 	_, hasSetting := n.Xattr(state.XattrEphemeral)
-	isDecided := hasSetting || dir == rootIno || f.hasFilesToKeep(v, dir)
+	keepsValues := hasSetting || dir == rootIno || !hasOnlyEmptyFiles(v, dir)
 	switch {
-	case !wanted && (isDecided || f.options.Restrictions.ReadOnly):
+	case !wanted && (keepsValues || f.options.Restrictions.ReadOnly):
 		return fuse.OK
 	case !wanted: // best effort: not every user can record the setting
-		f.setEphemeral(h, n, "0")
+		f.recordSetting(h, n, state.XattrEphemeral, "0")
 		return fuse.OK
-	case isDecided || f.hasFilesOfOthers(v, dir):
+	case keepsValues:
 		return fuse.Status(syscall.ENOTEMPTY)
 	case f.options.Restrictions.ReadOnly:
 		return readOnlyStatus
+	case !f.hasFilesOfOthers(v, dir):
+		return f.recordSetting(h, n, state.XattrEphemeral, "1")
 	}
-	return f.setEphemeral(h, n, "1")
+
+	st := f.recordSetting(h, n, mixedKeysXattr, "1")
+	if st == fuse.OK {
+		f.log.Warn("a directory of keys has other programs' files, so it was not made ephemeral, and key files will pile up; "+
+			"give the keys a directory of their own", "path", v.Path(dir))
+	}
+	return st
 }
 
-// hasFilesToKeep reports whether a directory contains anything but files that have only ever been
-// locked.
-func (f *FS) hasFilesToKeep(v *state.View, dir uint64) bool {
+// hasOnlyEmptyFiles reports whether a directory has no values, subdirectories or symbolic links,
+// and is not a semaphore.
+func hasOnlyEmptyFiles(v *state.View, dir uint64) bool {
 	for _, n := range v.Entries(dir, "") {
-		isPlainFile := !n.Dir && !n.Symlink && len(n.Links) == 0 && !v.HasSlots(n)
-		hasData := n.Generation != 0 || len(n.Xattrs) > 0
-		if !isPlainFile || hasData || f.openNodes.HasWriter(n.Ino) {
-			return true
+		if n.Dir || n.Symlink || len(n.Value) > 0 || v.HasSlots(n) {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // hasFilesOfOthers reports whether another program may rely on a file in the directory. Even an
 // empty file can be a marker, or a lock file that a service keeps open on another host. The one
-// exception is the file of a hold, which may pause a key before the application's first start.
+// exception is a file that only a hold has used, to pause a key before the application's first
+// start.
 func (f *FS) hasFilesOfOthers(v *state.View, dir uint64) bool {
 	for _, n := range v.Entries(dir, "") {
-		if !hasHold(v, n.Ino) || f.openNodes.IsOpen(n.Ino) {
+		wasChanged := n.Generation != 0 || len(n.Xattrs) > 0 || len(n.Links) > 0
+		if wasChanged || !hasHold(v, n.Ino) || f.openNodes.IsOpen(n.Ino) {
 			return true
 		}
 	}
@@ -100,18 +121,26 @@ func hasHold(v *state.View, ino uint64) bool {
 	return false
 }
 
-// setEphemeral sets the attribute of a new directory. Normally only its owner may do that. A
-// team's directory, which has the set-group-ID bit, often belongs to root. Its members may set the
-// attribute too, because they could delete any file in it anyway.
-func (f *FS) setEphemeral(h *fuse.InHeader, dir *state.Node, value string) fuse.Status {
+// recordSetting sets the attribute that says how a directory is used for keys. Normally only its
+// owner may do that. A team's directory, which has the set-group-ID bit, often belongs to root. Its
+// members may set the attribute too, because they could delete any file in it anyway.
+func (f *FS) recordSetting(h *fuse.InHeader, dir *state.Node, name, value string) fuse.Status {
 	c := f.call(h, nil)
 	isTeamDir := dir.Perm&syscall.S_ISGID != 0 && !permission.IsSticky(dir)
-	if !isTeamDir || !f.permissions.MayMakeFilesIn(c, dir) {
-		return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, state.XattrEphemeral, []byte(value))
+	isTeamMember := isTeamDir && f.permissions.MayMakeFilesIn(c, dir)
+	isOwner := h.Uid == 0 || h.Uid == dir.UID
+	switch {
+	case isTeamMember:
+	case !f.hasXattrPermission(h, dir, permission.Write):
+		return fuse.EACCES
+	case !isOwner:
+		return fuse.EPERM
+	default:
+		return f.SetXAttr(nil, &fuse.SetXAttrIn{InHeader: *h}, name, []byte(value))
 	}
 
 	c.Origin = nil // the kernel does not know that this OPEN changes the directory
-	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(state.XattrEphemeral), Value: []byte(value)}
+	op := &statepb.SetXattr{Ino: dir.Ino, Name: []byte(name), Value: []byte(value)}
 	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
 	return status(err, treeCall)
 }

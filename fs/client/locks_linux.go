@@ -5,9 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"log/slog"
 	"os"
 	"path/filepath"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -44,9 +44,10 @@ type keyDirectory struct {
 // If dir is not in a mount with the lock view, OpenLocks fails and creates nothing. It fails with
 // ErrDisconnected if the cluster has no quorum. The result does not need to be closed.
 //
-// By default, OpenLocks makes the directory ephemeral. To protect existing data, it fails instead
-// if a non-ephemeral directory contains files or is set up to keep values. With KeepValues, the
-// directory must not be ephemeral. With Lazy, requests report these errors instead.
+// By default, OpenLocks makes the directory ephemeral, unless other programs use it. If their files
+// are all empty, it uses the directory as it is, and warns once through package slog that key files
+// will pile up. It fails if they are not, or if the directory is set up to keep values. With
+// KeepValues, the directory must not be ephemeral. With Lazy, requests report these errors instead.
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) {
 	path, err := lockfile.Abs(dir)
 	d := &keyDirectory{path: path, options: o, opens: make(chan struct{}, maxOpens)}
@@ -149,11 +150,28 @@ func (d *keyDirectory) prepare() error {
 		setting = "/.lock@nl,async,ephemeral=0"
 	}
 	fd, err := lockfile.OpenExisting(d.path+setting, 0)
-	if err == nil {
-		release(fd)
-		d.isPrepared.Store(true)
+	if err != nil {
+		return err
 	}
-	return err
+	release(fd)
+	if !d.options.KeepValues {
+		warnUnlessEphemeral(d.path)
+	}
+	d.isPrepared.Store(true)
+	return nil
+}
+
+// warnedDirectories has the paths that warnUnlessEphemeral has warned of.
+var warnedDirectories sync.Map
+
+func warnUnlessEphemeral(dir string) {
+	if _, err := unix.Getxattr(dir, "user.lockfs.ephemeral", nil); !errors.Is(err, unix.ENODATA) {
+		return
+	}
+	if _, hasWarned := warnedDirectories.LoadOrStore(dir, true); !hasWarned {
+		slog.Warn("lockfs: the directory had other programs' files, so it is not ephemeral, and key files will pile up; "+
+			"give the keys a directory of their own", "directory", dir)
+	}
 }
 
 // lock implements keySource.

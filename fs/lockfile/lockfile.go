@@ -138,10 +138,14 @@ func sharesNewFiles(dir string) bool {
 }
 
 // IsKeyDirectory reports whether a directory is set up as the packages for applications do it. They
-// set its ephemeral attribute, to 0 if they keep values.
+// set its ephemeral attribute, to 0 if they keep values, or mark it as mixed with other files.
 func IsKeyDirectory(dir string) bool {
-	_, err := unix.Getxattr(dir, "user.lockfs.ephemeral", nil)
-	return err == nil
+	for _, name := range []string{"user.lockfs.ephemeral", "user.lockfs-mixed-keys"} {
+		if _, err := unix.Getxattr(dir, name, nil); err == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // CheckCreation returns an error if path must not be created, because it is outside a lockfs mount

@@ -30,6 +30,12 @@ const outdatedCodes = ["ENOENT", "EINVAL", "ENXIO"];
 
 const directoryDenied = "this user cannot create or write the directory; check its owner and mode:";
 const keyDenied = "this user cannot lock or create the key's file; check its owner and mode:";
+const notEphemeral =
+	"had other programs' files, so it is not ephemeral, and key files will pile up; " +
+	"give the keys a directory of their own";
+
+/** @type {Set<string>} */
+const warnedDirectories = new Set();
 
 /** @implements {LockSource} */
 class Directory {
@@ -169,7 +175,7 @@ class Directory {
 	/** @returns {Promise<number>} */
 	async #prepare() {
 		try {
-			return await pools.requests.run("prepare", this.path, this.#keepValues);
+			return this.#notePrepared(await pools.requests.run("prepare", this.path, this.#keepValues));
 		} catch (error) {
 			this.#device = undefined;
 			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
@@ -183,10 +189,22 @@ class Directory {
 		const load = compileFunction(`${prepareSource} return prepare;`, ["fs", "dirname"]);
 		const prepare = load(fs, dirname);
 		try {
-			return prepare(this.path, this.#keepValues);
+			return this.#notePrepared(prepare(this.path, this.#keepValues));
 		} catch (error) {
 			throw this.#explain(error);
 		}
+	}
+
+	/**
+	 * Returns the device number.
+	 * @param {{device: number, pilesUp: boolean}} result
+	 */
+	#notePrepared({ device, pilesUp }) {
+		if (pilesUp && !warnedDirectories.has(this.path)) {
+			warnedDirectories.add(this.path);
+			process.emitWarning(`lockfs: ${this.path} ${notEphemeral}`);
+		}
+		return device;
 	}
 
 	/**

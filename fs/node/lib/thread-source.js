@@ -8,7 +8,8 @@
 /** The part that the constructor of Locks also runs, on the application's thread. */
 const prepareSource = `
 /**
- * Creates a directory for keys, and returns the device number of its mount.
+ * Creates a directory for keys, and returns the device number of its mount, and whether key
+ * files will pile up although their values are not wanted.
  * @param {string} path
  * @param {boolean} keepValues
  */
@@ -16,7 +17,21 @@ function prepare(path, keepValues) {
 	makeDirectory(path);
 	const setting = keepValues ? "ephemeral=0" : "ephemeral=1";
 	fs.closeSync(fs.openSync(path + "/.lock@nl,async," + setting, "r"));
-	return fs.statSync(path).dev;
+	return { device: fs.statSync(path).dev, pilesUp: !keepValues && keepsFiles(path) };
+}
+
+/**
+ * Node.js cannot read attributes, but an ephemeral directory refuses this alias. It changes nothing
+ * in a directory that has accepted ephemeral=1.
+ * @param {string} path
+ */
+function keepsFiles(path) {
+	try {
+		fs.closeSync(fs.openSync(path + "/.lock@nl,async,ephemeral=0", "r"));
+		return true;
+	} catch {
+		return false;
+	}
 }
 
 /**

@@ -28,7 +28,7 @@ class Locks:
     """A directory with one lock per key. Threads, greenlets and tasks can share an instance.
 
     The directory is created if it is missing. A key's file, and with it the value, is deleted with
-    its last lock, unless keep_values is true.
+    its last lock, unless keep_values is true, or the directory already had other programs' files.
 
     The constructor fails unless lockfs is mounted there. If lazy is true, the first request makes
     that check instead, so that a server can start while the daemon restarts.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import select
 import stat
@@ -24,6 +25,12 @@ _MAX_SILENCE = 1  # seconds
 _NO_CLUSTER = "this host cannot reach its cluster"
 _DIRECTORY_DENIED = "this user cannot create or write the directory; check its owner and mode"
 _KEY_DENIED = "this user cannot lock or create the key's file; check its owner and mode"
+_NOT_EPHEMERAL = (
+    "lockfs: %s had other programs' files, so it is not ephemeral, and key files will pile up; "
+    "give the keys a directory of their own"
+)
+
+_warned_directories: set[str] = set()
 
 
 class MountedDirectory:
@@ -50,6 +57,8 @@ class MountedDirectory:
             close_descriptor(os.open(alias, os.O_RDONLY))
         except OSError as error:
             raise self._explain(error) from None
+        if not self._keep_values:
+            _warn_unless_ephemeral(self.path)
         self._is_prepared = True
 
     def _explain(self, error: OSError) -> Exception:
@@ -308,6 +317,16 @@ def _make_directory(path: str) -> None:
         mode = stat.S_IMODE(os.stat(parent).st_mode)
         if mode & stat.S_ISGID and not mode & stat.S_ISVTX:
             os.chmod(path, mode)
+
+
+def _warn_unless_ephemeral(path: str) -> None:
+    try:
+        os.getxattr(path, "user.lockfs.ephemeral")
+    except OSError as error:
+        if error.errno == errno.ENODATA and path not in _warned_directories:
+            _warned_directories.add(path)
+            # warnings.warn would refuse the directory in a program that runs with -W error.
+            logging.getLogger("lockfs").warning(_NOT_EPHEMERAL, path)
 
 
 def _has_contents(entry: os.DirEntry[str]) -> bool:

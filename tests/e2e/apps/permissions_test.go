@@ -3,6 +3,7 @@ package apps
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
@@ -65,11 +66,54 @@ func TestLockFileStaysPrivateOutsideADirectoryOfKeys(t *testing.T) {
 func TestDirectoryWithAnythingToKeepDoesNotBecomeEphemeral(t *testing.T) {
 	t.Parallel()
 	shell := harness.Start(t, "lock").Shell(t)
-	for _, fill := range []string{"echo 5 >b", "mkdir b", "setfattr -n user.note -v x a", "exec 9>b", "touch b", "flock b true", "exec 9<a"} {
+	const prepare = "head -c0 .lock@nl,async,ephemeral=1 2>&1"
+	for _, fill := range []string{"echo 5 >b", "mkdir b"} {
 		shell.MustRun("cd $(mktemp -d -p $M); $BIN hold -q a; " + fill)
-		mustFailWith(t, shell, "cat .lock@nl,async,ephemeral=1 2>&1", "not empty")
+		mustFailWith(t, shell, prepare, "not empty")
+	}
+	for _, fill := range []string{"setfattr -n user.note -v x a", "exec 9>b", "touch b", "flock b true", "exec 9<a"} {
+		shell.MustRun("cd $(mktemp -d -p $M); $BIN hold -q a; " + fill)
+		shell.MustRun(prepare)
+		mustFailWith(t, shell, "getfattr -n user.lockfs.ephemeral .", "No such attribute")
 	}
 	shell.MustRun("exec 9>&-; cd /")
+}
+
+func TestDirectoryWithEmptyFilesIsUsedWithAWarning(t *testing.T) {
+	t.Parallel()
+	const warning = "key files will pile up"
+	shell := startSharedMachine(t)
+	for _, l := range languages(t) {
+		for name, access := range map[string]string{"own": "-o 1000", "team": "-m 2770 -g 50"} {
+			dir := "$M/" + l.name + "/" + name
+			lock := asMember(1000) + l.client + " lock " + dir
+			shell.MustRun("install -d " + access + " " + dir + "; touch " + dir + "/worker.lock")
+			for _, start := range []string{"first", "second"} {
+				if out := shell.MustRun(lock + " a 600 / / 2>&1"); strings.Count(out, warning) != 1 {
+					t.Errorf("the %s start in %s printed %q, want one warning", start, dir, out)
+				}
+				shell.MustRun("test -e " + dir + "/a; echo paid >" + dir + "/a")
+			}
+			shell.MustRun("$BIN hold -q " + dir + "/held")
+			mustFailWith(t, shell, lock+" held 0 / /", "BusyError")
+		}
+
+		// Whoever may not set up a new directory may not set up a used one either.
+		shell.MustRun("install -d -m 777 $M/public; touch $M/public/worker.lock")
+		mustFailWith(t, shell, asMember(1000)+l.client+" lock $M/public a 600 / /", "only the directory's owner")
+	}
+}
+
+func TestDaemonWarnsOnceOfADirectoryWithEmptyFiles(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	d.MustRunScript(t, "mkdir $M/used $M/last; touch $M/used/a $M/last/a; for dir in used used last; do : <$M/$dir/.lock@nl,ephemeral=1; done")
+	harness.WaitUntil(t, time.Minute, "the daemon warns of /last", func() (string, bool) {
+		return d.Log(), strings.Contains(d.Log(), "/last")
+	})
+	if count := strings.Count(d.Log(), "key files will pile up"); count != 2 {
+		t.Errorf("the daemon warned %d times of two directories:\n%s", count, d.Log())
+	}
 }
 
 func TestTeamCanUseADirectoryThatRootsPackageCreated(t *testing.T) {
@@ -91,11 +135,9 @@ func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 	shell := startSharedMachine(t)
 	shell.MustRun("mkdir $M/roots; install -d -o 1000 $M/kept $M/used; flock $M/used/a true")
 	shell.MustRun("echo 5 >$M/used/total; echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
-	shell.MustRun("install -d -o 1000 $M/service; touch $M/service/worker.lock")
 	for _, l := range languages(t) {
 		lock := asMember(1000) + l.client + " lock "
 		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "(found total)")
-		mustFailWith(t, shell, lock+"$M/service a 600 / /", "files to keep", "(found worker.lock)")
 		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots", "write the directory")
 		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain", "the key's file")
 		shell.MustRun(lock + "$M/kept shared 600 / /")

@@ -499,6 +499,14 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         self.dir.rmdir()
         self.assertTrue(is_free(self.locks, "a"))
 
+    def test_directory_with_other_files_is_warned_of_once(self) -> None:
+        (self.top / "used").mkdir()
+        (self.top / "used/marker").touch()
+        with self.assertLogs("lockfs") as logs:
+            for _ in range(2):
+                lockfs.Locks(self.top / "used")
+        self.assertEqual(len(logs.records), 1)
+
     def test_lazy_locks_check_the_mount_until_it_is_there(self):
         with tempfile.TemporaryDirectory() as local:
             locks = lockfs.Locks(f"{local}/mount/orders", lazy=True)
