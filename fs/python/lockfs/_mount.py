@@ -10,6 +10,7 @@ import stat
 import sys
 from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from . import _ioctl
 from ._backend import LOST, Grant, Listener, Options
@@ -44,6 +45,10 @@ class MountedDirectory:
     def __reduce__(self) -> tuple[object, ...]:
         """Leave out what a copy must find out for itself, as it may be on another host."""
         return MountedDirectory, (self.path, self._keep_values)
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Load a pickle of version 0.8, which has all attributes that the object had then."""
+        MountedDirectory.__init__(self, state["path"], state["_keep_values"])
 
     def prepare(self) -> None:
         """Check the mount, create the directory, and record whether it is ephemeral."""
