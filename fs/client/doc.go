@@ -47,7 +47,8 @@
 //	return work(ctx)
 //
 // After a revocation or a shutdown, the next holder waits for Unlock, for at most a second.
-// It does not wait for a lock that was requested with a TTL or as a persistent one.
+// It does not wait for a lock that was requested with a TTL, as a persistent one, or from a daemon
+// before version 0.9.
 //
 // A process that was paused learns of the loss too late. To be safe against that, send the fencing
 // token, [HeldLock.Token], with each write to another system, and have that system reject any token

@@ -101,7 +101,7 @@ func lockPath(ctx context.Context, path string, r ioc.Request) (*HeldLock, error
 		return nil, err
 	}
 
-	l := newHeldLockWithGrace(fd, file, g, graceOf(r.Flags, r.TTL))
+	l := newHeldLockWithGrace(fd, file, g, graceOf(file, r.Flags, r.TTL))
 	l.task = r.Task
 	l.isPersistent.Store(r.Flags&ioc.Persistent != 0)
 	l.isAdopted = r.Flags&ioc.Adopt != 0
@@ -140,15 +140,6 @@ func joinFlags(flags []ioc.Flags) (all ioc.Flags) {
 		all |= f
 	}
 	return all
-}
-
-// graceOf returns the grace period to declare for a lock, or 0 for none. A lock with a TTL and a
-// persistent one get none, because a 0.8 daemon would delay their expiry or its own shutdown.
-func graceOf(flags ioc.Flags, ttl time.Duration) time.Duration {
-	if ttl > 0 || flags&persistenceFlags != 0 {
-		return 0
-	}
-	return ioc.NoticeGrace
 }
 
 // newHeldLock keeps any grace period that another user of the descriptor has declared.

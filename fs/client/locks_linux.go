@@ -288,23 +288,10 @@ func aliasOf(file string, o LockOptions) (alias string, flags ioc.Flags) {
 		alias += fmt.Sprintf(",ttl=%dns", min(o.TTL, ioc.MaxTime))
 	}
 	alias += ",create,nodlckwt"
-	if grace := graceOf(flags, o.TTL); grace > 0 {
-		alias += fmt.Sprintf("%s%dns", graceOption, grace)
+	if wantsNotice(flags, o.TTL) {
+		alias += noticeOptions
 	}
 	return alias, flags
-}
-
-// graceOption comes last in an alias, so that openAlias can leave it out for a 0.7 daemon.
-const graceOption = ",grace="
-
-func openAlias(alias string) (int, error) {
-	fd, err := lockfile.OpenExisting(alias, 0)
-	if !errors.Is(err, unix.EINVAL) {
-		return fd, err
-	}
-	dir, name := filepath.Split(alias)
-	withoutGrace, _, _ := strings.Cut(name, graceOption)
-	return lockfile.OpenExisting(dir+withoutGrace, 0)
 }
 
 // takeTurn waits until fewer than maxOpens calls are in progress.

@@ -3,18 +3,15 @@ package client
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
 // A persistent slot belongs to a host, and each host has at most one per directory. A host's
@@ -75,7 +72,7 @@ func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, tur
 // awaitTurnOnHost locks the file .queue.HOST in dir. That lock lets only one process on this host
 // at a time request a slot with ioc.Persistent.
 func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
-	host, err := hostName(dir)
+	host, err := readStatusField(dir, "host")
 	if err != nil {
 		return nil, err
 	}
@@ -86,24 +83,6 @@ func awaitTurnOnHost(ctx context.Context, dir string, flags ioc.Flags) (*HeldLoc
 	}
 	unix.Close(fd)
 	return Lock(ctx, path, EX, flags)
-}
-
-// hostName returns the lockfs host name of the daemon that serves dir.
-func hostName(dir string) (string, error) {
-	tree, err := lockfile.Locate(dir)
-	if err != nil {
-		return "", err
-	}
-	status, err := os.ReadFile(tree.ControlPath("status"))
-	if err != nil {
-		return "", err
-	}
-	for line := range strings.Lines(string(status)) {
-		if name, found := strings.CutPrefix(line, "host="); found {
-			return strings.TrimSpace(name), nil
-		}
-	}
-	return "", fmt.Errorf("%s names no host", tree.ControlPath("status"))
 }
 
 // awaitOwnSlot is like adoptOwnSlot, but if a local process is still using the slot, it waits for

@@ -238,7 +238,7 @@ func (s *slotSearch) confirm(slot, fd int) (*HeldLock, error) {
 	if err != nil {
 		return nil, err
 	}
-	l := newHeldLockWithGrace(fd, s.path(slot), grantOf(granted), graceOf(s.flags, 0))
+	l := newHeldLockWithGrace(fd, s.path(slot), grantOf(granted), graceOf(s.path(slot), s.flags, 0))
 	l.slot, l.task = slot, s.task
 	return l, nil
 }

@@ -30,8 +30,6 @@ let lastIdleFeedEnded = Promise.resolve();
 class Feed {
 	id = randomInt(1, 2 ** 48);
 	isOpen = false;
-	/** Whether the daemon has the alias option `replace`, and reports validity. */
-	canReplace = false;
 	#device;
 	#directory;
 	#opened;
@@ -117,8 +115,6 @@ class Feed {
 
 	async #open() {
 		const path = `${this.#directory}/.lock@events,feed=${this.id}`;
-		const probe = `${this.#directory}/.lock@nl,async,replace,feed=${this.id},tag=1`;
-		this.canReplace = await pools.requests.run("exists", probe);
 		try {
 			await this.#startReading(path).catch(async (error) => {
 				if (!(error instanceof ThreadError)) throw error;
@@ -176,7 +172,6 @@ class Feed {
 			if (kind === "lease") {
 				this.#noteLease(fields, askedAt);
 			} else if (kind === "granted" && member) {
-				this.canReplace = "valid" in fields; // A reload may have changed the version.
 				this.#undeliveredGrants.set(member, {
 					token: BigInt(fields.token),
 					valueSize: Number(fields.size),

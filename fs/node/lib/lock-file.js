@@ -18,7 +18,8 @@ const { Deadline, now } = require("./waiting.js");
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
 
 // This special grace period gives us a second to hear of a revocation or a shutdown before the next
-// holder starts. A lock with a TTL gets none, because a 0.8 daemon would delay its expiry.
+// holder starts. A 0.8 daemon would take it for a promise to stop, and wait for up to a session
+// TTL.
 const noticeGrace = "1000ns";
 
 // These apply only without a feed.
@@ -77,11 +78,8 @@ class LockFile {
 	 * @param {Cancellation} stop
 	 */
 	async lock(stop) {
-		const { shared, timeout } = this.#options;
 		if (this.#feed.isOpen) this.#tag = this.#feed.join(this);
-		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
-		const flags = shared ? "r" : "r+";
-		this.#descriptor = await Descriptor.open(pool, { path: this.#alias(), flags, stop });
+		this.#descriptor = await this.#open(stop);
 
 		await this.#awaitOutcome(stop);
 		if (this.#failure) throw this.#failure;
@@ -176,6 +174,24 @@ class LockFile {
 		return this.#descriptor;
 	}
 
+	/**
+	 * Each request finds out anew what the daemon supports, because a reload can change its version.
+	 * @param {Cancellation} stop
+	 */
+	async #open(stop) {
+		const { shared, timeout } = this.#options;
+		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
+		const flags = shared ? "r" : "r+";
+		const path = this.#alias();
+		try {
+			return await Descriptor.open(pool, { path: path + this.#newerOptions(), flags, stop });
+		} catch (error) {
+			if (codeOf(error) !== "EINVAL") throw error;
+		}
+		stop.throwIfCanceled();
+		return Descriptor.open(pool, { path, flags, stop });
+	}
+
 	#alias() {
 		const { shared, timeout, ttl, isLeader } = this.#options;
 		let alias = `${this.path}@${shared ? "pr" : "ex"},create,async,nodlckwt`;
@@ -183,13 +199,18 @@ class LockFile {
 		// long timeout is left to the caller, who closes the file.
 		if (timeout <= maxOpenTime) alias += `,wait=${Math.ceil(timeout)}ms`;
 		if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
-		if (this.#feed.canReplace) alias += ",replace";
 		if (this.#feed.isOpen) {
 			alias += `,feed=${this.#feed.id},tag=${this.#tag}`;
 			if (isLeader) alias += `,grace=${leaderGrace}ms`;
-			else if (ttl === Infinity) alias += `,grace=${noticeGrace}`;
 		}
 		return alias;
+	}
+
+	/** Returns the alias options that need version 0.9. An older daemon rejects `replace`. */
+	#newerOptions() {
+		const { ttl, isLeader } = this.#options;
+		const wantsNotice = this.#feed.isOpen && !isLeader && ttl === Infinity;
+		return wantsNotice ? `,replace,grace=${noticeGrace}` : ",replace";
 	}
 
 	/**

@@ -255,7 +255,6 @@ function readFeed(path, shouldStop) {
 const calls = {
 	checkHeld,
 	commit,
-	exists: fs.existsSync,
 	isLocked,
 	open: fs.openSync,
 	peekValue,

@@ -48,7 +48,7 @@ export type Call =
 	| [name: "ping"]
 	| [name: "prepare", path: string, keepValues: boolean]
 	| [name: "readFeed", path: string, shouldStop: Int32Array]
-	| [name: "exists" | "isLocked" | "peekValue" | "readFile", path: string]
+	| [name: "isLocked" | "peekValue" | "readFile", path: string]
 	| [name: "readToken", fd: number, path: string];
 
 /** The result of one read of a feed, and when that read began. */

@@ -154,11 +154,11 @@ class MountedFile:
         flags = os.O_RDONLY if options.shared else os.O_RDWR
         alias = _alias(path, options)
         try:
-            self._fd = open_files.open(self, alias + _grace_option(options), flags)
+            self._fd = open_files.open(self, alias + _notice_options(options), flags)
         except OSError as error:
             if error.errno != errno.EINVAL:
                 raise
-            self._fd = open_files.open(self, alias, flags)  # lockfs 0.7 lacks that option.
+            self._fd = open_files.open(self, alias, flags)  # The daemon is older than 0.9.
 
     def read_grant(self) -> Grant | None:
         try:
@@ -303,12 +303,13 @@ def _alias(path: str, options: Options) -> str:
     return alias
 
 
-def _grace_option(options: Options) -> str:
+def _notice_options(options: Options) -> str:
     """Ask for a second to hear of a revocation or a shutdown before the next holder starts.
 
-    A lock with a TTL does not ask, because a 0.8 daemon would delay its expiry.
+    A 0.8 daemon would take that for a promise to stop, and wait for up to a session TTL. `replace`
+    makes it reject the alias instead, and affects nothing else, because we never call write(2).
     """
-    return ",grace=1000ns" if options.ttl is None else ""
+    return ",replace,grace=1000ns" if options.ttl is None else ""
 
 
 def _make_directory(path: str) -> None:

@@ -113,6 +113,15 @@ var situations = map[string]situation{
 		},
 		holder: "ended:ok", leader: "ended:ok",
 	},
+	"upgrade from 0.8": { // whose locks have no notice
+		release: &released.V08,
+		play: func(s *stage) {
+			s.hold("plain")
+			s.upgrade()
+			s.forEach("$BIN revoke $file")
+		},
+		holder: "told ended:LostError", leader: "told stopped next",
+	},
 	"revocation after waiting through an upgrade": {
 		release: &released.V07,
 		play: func(s *stage) {

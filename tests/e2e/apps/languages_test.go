@@ -23,7 +23,9 @@ func TestMain(m *testing.M) {
 	if top, err = filepath.Abs("../../.."); err != nil {
 		panic(err)
 	}
-	harness.Main(m, map[string]harness.Program{"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks})
+	harness.Main(m, map[string]harness.Program{
+		"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks, "path-locks": runGoPathLocks,
+	})
 }
 
 // A language is one of the client APIs under test. Its test program accepts these commands:
