@@ -82,9 +82,11 @@ func (t *snapshotTrigger) entriesIn(bytes int64) uint64 {
 // The recipient needs the entries that follow the snapshot, so they are normally kept. They are
 // compacted anyway if there are enough of them to trigger a new snapshot.
 func (t *snapshotTrigger) droppable(last, sent uint64) uint64 {
-	if sent > last || last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
+	if last > sent && last-sent > min(t.maxLogEntries(), t.entriesIn(t.maxLogBytes())) {
 		return last
 	}
-	// To send the entry after the snapshot, raft reads the term of the snapshot's last entry.
-	return max(sent, 1) - 1
+	// The first message after the snapshot repeats the snapshot's last entry for comparison, and
+	// names the term of the entry before it. Without these two, the leader sends another snapshot.
+	const overlap = 2
+	return min(last, max(sent, overlap)-overlap)
 }
