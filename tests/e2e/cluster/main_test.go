@@ -35,6 +35,7 @@ func TestMain(m *testing.M) {
 		"names-after":      namesAfterProgram,
 		"notices":          noticesProgram,
 		"poll-delay":       pollDelayProgram,
+		"read-after":       readAfterProgram,
 		"read-cached":      cachedValueProgram,
 		"sequencers":       sequencersProgram,
 		"visibility-delay": visibilityDelayProgram,
