@@ -36,6 +36,17 @@ var takeOverScenes = map[string]takeOverScene{
 			b.MustReturn(`"abcde"`, "pread g 0 9")
 		}
 	},
+	"discarded writes": func(t *testing.T, d *harness.Daemon) func() {
+		a := actor.Start(t, d.LockMount)
+		a.MustReturn("ok", "open f rdwr,creat discarded", "write f old", "fsync f", "pwrite f 0 first")
+		a.MustReturn("EFBIG", "pwrite f 1000000000 second")
+		a.MustReturn("EFBIG", "dup f copy", "close copy")
+		return func() {
+			a.MustReturn("EIO", "pwrite f 0 third")
+			a.Call("close f")
+			a.MustReturn(`"old"`, "open g rdonly discarded", "pread g 0 9")
+		}
+	},
 	"writes under a held lock": func(t *testing.T, d *harness.Daemon) func() {
 		a := actor.Start(t, d.LockMount)
 		a.MustReturn("ok", "open lock rdonly,creat lent", "flock lock ex", "open stale wronly lent@pw,held", "write stale old")
