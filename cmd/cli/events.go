@@ -30,8 +30,8 @@ func eventsCommand() *cobra.Command {
 below it, and without PATH it covers the whole tree and the hosts. It exits after one notice, or
 after COUNT with -n; with -f it keeps running. Notices about locks on other hosts arrive in log
 order, beginning shortly after events starts. Notices for files that you cannot stat are omitted.
-If a file is removed or replaced, events continues with the next file of that name. If it is renamed,
-events also follows it to its new name.
+If a file is removed or replaced, events continues with the next file of that name. If it is
+renamed, events also follows it to its new name.
 
 The event types are granted, blocking, converted, released, deadlock, lost, value, invalid, created,
 removed, renamed, jeopardy, safe, leader, host-joined, host-left and overflow. "overflow n=N" means
