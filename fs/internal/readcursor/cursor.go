@@ -20,7 +20,8 @@ type Read struct {
 	Size   uint64
 	// IsPage is set if the kernel is filling its page cache, and not passing on a program's read.
 	IsPage bool
-	// IsLinearizable is set if the program has asked for the latest value in every read.
+	// IsLinearizable is set if the program has asked for the latest value in every read. Only a read
+	// that continues before EOF then stays on its version.
 	IsLinearizable bool
 }
 
@@ -56,11 +57,11 @@ func (c Cursor) RelationOf(r Read) Relation {
 		return Unrelated
 	case r.Offset == c.next && !c.isAtEOF:
 		return Continues
-	case r.IsPage:
+	case r.IsPage || r.IsLinearizable:
 		return Unrelated
 	case r.Offset == c.next:
 		return FollowsEOF
-	case !r.IsLinearizable && c.isRestartOfLine(r):
+	case c.isRestartOfLine(r):
 		return SeeksBack
 	}
 	return Unrelated

@@ -32,10 +32,6 @@ func TestVersions(t *testing.T) {
 			whole, eof, {newList, at(8, block), ""}, {newList, at(8, block), ""}},
 		"nor one of a value that grows from empty": {
 			whole, eof, {"", at(8, block), ""}, {newList, at(8, block), ""}},
-		"nor does a linearizable reader": {
-			whole,
-			{newList, Read{Offset: 8, Size: block, IsLinearizable: true}, ""},
-			{newList, Read{Offset: 8, Size: block, IsLinearizable: true}, ""}},
 
 		"a loop sees appended lines":  {whole, {oldList + "3\n", at(4, block), "two\n3\n"}},
 		"so does a reader at the end": {whole, {oldList + "3\n", at(8, block), "3\n"}},
@@ -52,6 +48,7 @@ func TestVersions(t *testing.T) {
 		"an offset beyond the end is retried":   {{oldList, at(9, block), ""}, {newList, at(9, block), "ond\n"}},
 		"an end that was sought is the latest":  {eof, {newList, at(8, block), "cond\n"}},
 		"a linearizable read never seeks back":  {whole, {newList, Read{Offset: 4, Size: block, IsLinearizable: true}, "t\nsecond\n"}},
+		"nor does it stay at EOF":               {whole, eof, {newList, Read{Offset: 8, Size: block, IsLinearizable: true}, "cond\n"}},
 		"a page is not cut short by a past EOF": {whole, eof, {newList, Read{Offset: 8, Size: block, IsPage: true}, "cond\n"}},
 	} {
 		var cursor Cursor
