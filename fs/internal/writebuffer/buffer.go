@@ -53,6 +53,7 @@ type Buffer struct {
 
 	// mayAppend is set in states Failed and Discarded if nothing but appends was dropped.
 	mayAppend bool
+	refusals  []Refusal // see refuseAppender
 
 	isMarkDue bool
 }
@@ -126,18 +127,23 @@ func (b *Buffer) Write(e Edit, p []byte, off uint64) syscall.Errno {
 
 // Append writes p at the end of the value.
 func (b *Buffer) Append(e Edit, p []byte) syscall.Errno {
-	if b.state == Discarded && b.mayAppend {
+	// The remaining writers have lost their appends, and have yet to hear of it from close(2).
+	if b.state == Discarded && b.mayAppend && len(b.writers) == 0 {
 		b.Restart()
 	}
 	return b.edit(e, func() bool {
+		if !b.writeAt(p, uint64(len(b.data)), e.Limit.Size) {
+			return false
+		}
 		b.noteAppend(e.Writer.Owner, len(p))
-		return b.writeAt(p, uint64(len(b.data)), e.Limit.Size)
+		return true
 	})
 }
 
 // Rewrite starts a new value with the contents p, even after a failure.
 func (b *Buffer) Rewrite(e Edit, p []byte) syscall.Errno {
 	b.Restart()
+	b.takeRefusal(e.Writer.Owner)
 	return b.edit(e, func() bool {
 		b.onlyAppends = false
 		b.data = nil
@@ -148,7 +154,7 @@ func (b *Buffer) Rewrite(e Edit, p []byte) syscall.Errno {
 // Restart forgets a failure, because the next write starts a new value.
 func (b *Buffer) Restart() {
 	if !b.IsPending() {
-		*b = Buffer{}
+		*b = Buffer{refusals: b.refusals}
 	}
 }
 
@@ -166,6 +172,9 @@ func (b *Buffer) Resize(e Edit, size uint64) syscall.Errno {
 
 // edit applies a change, which returns false if the value would exceed its limit.
 func (b *Buffer) edit(e Edit, change func() bool) syscall.Errno {
+	if errno := b.refusalOf(e.Writer.Owner); errno != 0 {
+		return errno
+	}
 	switch b.state {
 	case Failed, Discarded:
 		return b.Refuse(e.Writer, b.failure)
@@ -202,6 +211,10 @@ func (b *Buffer) Refuse(w Writer, errno syscall.Errno) syscall.Errno {
 	if b.state == Discarded {
 		return syscall.EIO
 	}
+	if b.hasAppendsOfOthers(w.Owner) {
+		b.refuseAppender(w.Owner, errno)
+		return errno
+	}
 	b.addWriter(w)
 	b.Fail(errno)
 	return errno
@@ -237,7 +250,7 @@ func (b *Buffer) Abandon() {
 // commit still counts.
 func (b *Buffer) NoteCommit() {
 	if b.IsPending() {
-		*b = Buffer{}
+		*b = Buffer{refusals: b.refusals}
 	}
 }
 
@@ -249,7 +262,7 @@ func (b *Buffer) NoteReplacement() { *b = Buffer{} }
 // no failure, but later writes cannot continue the ones that it has replaced.
 func (b *Buffer) Supersede() {
 	if b.IsPending() {
-		*b = Buffer{state: Discarded, mayAppend: b.onlyAppends}
+		*b = Buffer{state: Discarded, mayAppend: b.onlyAppends, refusals: b.refusals}
 	}
 }
 
@@ -276,6 +289,9 @@ func (b *Buffer) Close(owner uint64, isLastChance bool) (commits bool) {
 
 // FinishClose returns the result of a process's close(2).
 func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
+	if errno := b.takeRefusal(owner); errno != 0 {
+		return errno
+	}
 	if b.IsPending() || !b.hasWriter(owner) {
 		return 0
 	}
@@ -289,9 +305,10 @@ func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
 // Kill records that a process with one of the descriptors is being killed. The death of the lock's
 // holder marks the value even if nothing is pending, because the holder's work is unfinished.
 func (b *Buffer) Kill(owner uint64, isHolder bool) {
+	b.takeRefusal(owner)
 	switch {
-	case b.state == Dirty && b.canSeparateAppends():
-		b.killAppender(owner, isHolder)
+	case !isHolder && b.hasAppendsOfOthers(owner):
+		b.dropAppender(owner)
 	case isHolder || b.hasWriter(owner):
 		b.Abandon()
 		b.removeWriter(owner)
@@ -301,19 +318,6 @@ func (b *Buffer) Kill(owner uint64, isHolder bool) {
 		b.isMarkDue = b.isMarkDue || isHolder
 	case b.state == Truncated:
 		b.state = Unconfirmed
-	}
-}
-
-// killAppender is Kill for a buffer that has only appends.
-func (b *Buffer) killAppender(owner uint64, isHolder bool) {
-	b.isMarkDue = b.isMarkDue || isHolder || b.hasWriter(owner)
-	if !b.hasWriter(owner) {
-		return
-	}
-	b.dropAppendsOf(owner)
-	b.removeWriter(owner)
-	if len(b.writers) == 0 {
-		b.Abandon()
 	}
 }
 

@@ -78,6 +78,8 @@ func TestTransitions(t *testing.T) {
 		{"append-much append", Failed, false},
 		{"append append-much close append", Dirty, true},
 		{"append supersede append", Dirty, false},
+		{"child-write kill", Discarded, true},
+		{"child-write append kill child-write", Discarded, true},
 	} {
 		var b Buffer
 		isMarked := false
@@ -100,6 +102,25 @@ func TestKillDropsOnlyItsOwnAppends(t *testing.T) {
 	}
 	if value, _ := b.Value(); string(value) != "oldyyy" {
 		t.Errorf("value = %q, want %q", value, "oldyyy")
+	}
+}
+
+func TestRefusalDropsOnlyItsOwnAppends(t *testing.T) {
+	var b Buffer
+	for name := range strings.FieldsSeq("append child-write append-much append child-write") {
+		events[name](&b)
+		b = Import(b.Export())
+	}
+	if value, _ := b.Value(); string(value) != "oldxx" {
+		t.Errorf("value = %q, want %q", value, "oldxx")
+	}
+
+	b.NoteCommit()
+	if errno := b.FinishClose(parent); errno != testLimit.Errno {
+		t.Errorf("close by the refused process = %v, want %v", errno, testLimit.Errno)
+	}
+	if errno := b.Append(editBy(parent), []byte("y")); errno != 0 {
+		t.Errorf("its append after the close = %v, want success", errno)
 	}
 }
 

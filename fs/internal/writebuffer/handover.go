@@ -25,6 +25,7 @@ type Handover struct {
 	BaseLength  int
 	Runs        []Run
 	MayAppend   bool
+	Refusals    []Refusal
 }
 
 // Export returns the buffer's state for a reload.
@@ -33,7 +34,7 @@ func (b *Buffer) Export() *Handover {
 		State: uint8(b.state), ExactState: uint8(b.state), Errno: int(b.failure),
 		Base: b.baseGeneration, BaseLength: b.baseLength, BeforeLock: b.isBeforeLock,
 		Data: b.data, OnlyAppends: b.onlyAppends, Writers: b.writers, UnknownWriter: b.hasMappedWrites,
-		Runs: b.runs, MayAppend: b.mayAppend,
+		Runs: b.runs, MayAppend: b.mayAppend, Refusals: b.refusals,
 	}
 	switch b.state {
 	case Unconfirmed:
@@ -51,7 +52,7 @@ func (b *Buffer) Export() *Handover {
 func Import(x *Handover) Buffer {
 	b := Buffer{
 		state: State(cmp.Or(x.ExactState, x.State)), failure: syscall.Errno(x.Errno),
-		writers: x.Writers, hasMappedWrites: x.UnknownWriter, mayAppend: x.MayAppend,
+		writers: x.Writers, hasMappedWrites: x.UnknownWriter, mayAppend: x.MayAppend, refusals: x.Refusals,
 		draft: draft{
 			data: x.Data, onlyAppends: x.OnlyAppends, runs: x.Runs,
 			baseGeneration: x.Base, baseLength: x.BaseLength, isBeforeLock: x.BeforeLock,

@@ -32,19 +32,20 @@ const (
 
 // openFile is an open file description.
 type openFile struct {
-	opener    int
-	canRead   bool
-	isAppend  bool
-	lock      lockState
-	lender    *openFile // set for NAME@pw,held
-	offset    int
-	draft     *draft
-	hasGap    bool  // a write was discarded or refused, and no new value has been started
-	mayAppend bool  // the gap has cost only appends
-	refused   []int // the processes whose writes were refused, until one of them closes the file
-	hasFailed bool  // it has marked the value
-	usesEnd   bool  // it has appended to, sought or moved the end of the file
-	lastRead  readWindow
+	opener     int
+	canRead    bool
+	isAppend   bool
+	lock       lockState
+	lender     *openFile // set for NAME@pw,held
+	offset     int
+	draft      *draft
+	hasGap     bool  // a write was discarded or refused, and no new value has been started
+	mayAppend  bool  // the gap has cost only appends
+	untold     []int // the writers whose close(2) has yet to report the gap
+	isRefusing bool  // no writer has closed the file since a refusal, so further ones count too
+	hasFailed  bool  // it has marked the value
+	usesEnd    bool  // it has appended to, sought or moved the end of the file
+	lastRead   readWindow
 }
 
 // draft is a value that a writer is putting together.
@@ -104,8 +105,8 @@ func (m *model) edit(d descriptor) *draft {
 		return nil
 	}
 	if d.hasGap {
-		if len(d.refused) > 0 {
-			d.refused = append(d.refused, d.pid)
+		if d.isRefusing {
+			d.untold = append(d.untold, d.pid)
 		}
 		return nil
 	}
@@ -119,13 +120,27 @@ func (m *model) edit(d descriptor) *draft {
 	return d.draft
 }
 
+func (f *openFile) startOver() {
+	f.hasGap = false
+	f.untold = nil
+	f.isRefusing = false
+}
+
+// tellOfGap is called when d's process closes it, or is killed.
+func (d descriptor) tellOfGap() {
+	if slices.Contains(d.untold, d.pid) {
+		d.untold = slices.DeleteFunc(d.untold, func(pid int) bool { return pid == d.pid })
+		d.isRefusing = false
+	}
+}
+
 func padded(text string, size int) string {
 	return text + strings.Repeat("\x00", max(0, size-len(text)))
 }
 
 func (m *model) write(d descriptor, text string) (isAccepted bool) {
-	if d.isAppend && d.lock == exclusive && d.mayAppend && len(d.refused) == 0 {
-		d.hasGap = false
+	if d.isAppend && d.lock == exclusive && d.mayAppend && len(d.untold) == 0 {
+		d.startOver()
 	}
 	next := m.edit(d)
 	if next == nil {
@@ -144,8 +159,7 @@ func (m *model) write(d descriptor, text string) (isAccepted bool) {
 
 func (m *model) truncate(d descriptor, size int) (isAccepted bool) {
 	if size == 0 && d.lock == exclusive {
-		d.hasGap = false
-		d.refused = nil
+		d.startOver()
 	}
 	d.usesEnd = d.usesEnd || size > len(m.value)
 	next := m.edit(d)
@@ -161,8 +175,7 @@ func (m *model) set(f *openFile, text string) (isAccepted bool) {
 	if f.lock != exclusive {
 		return false
 	}
-	f.hasGap = false
-	f.refused = nil
+	f.startOver()
 	f.draft = &draft{base: m.value, text: text, writers: []int{f.opener}}
 	return m.commit(f)
 }
@@ -176,13 +189,15 @@ func (m *model) exceedLimit(d descriptor) {
 	m.discard(d.openFile)
 	d.hasGap = true
 	d.mayAppend = !hadDraft
-	d.refused = []int{d.pid}
+	d.untold = append(d.untold, d.pid)
+	d.isRefusing = true
 }
 
 // discard is the second rule: whatever drops accepted writes marks the value.
 func (m *model) discard(f *openFile) {
 	if f.draft != nil {
 		f.mayAppend = f.draft.onlyAppends
+		f.untold = f.draft.writers
 		f.draft = nil
 		f.hasGap = true
 		f.hasFailed = true
@@ -265,9 +280,7 @@ func (m *model) remove(d descriptor) (wasLast bool) {
 // close returns false if the caller's own writes could not be committed.
 func (m *model) close(d descriptor) bool {
 	isCommitted := !d.hasWritten() || m.commit(d.openFile)
-	if slices.Contains(d.refused, d.pid) {
-		d.refused = nil
-	}
+	d.tellOfGap()
 	if m.remove(d) {
 		m.commit(d.openFile)
 		m.setLock(d.openFile, lost)
@@ -309,9 +322,9 @@ func (m *model) exit(pid int) {
 }
 
 // discardWritesOf discards a killed process's draft. Appends are independent of each other, so those
-// of other processes stay.
+// of other processes stay, unless it is the holder that was killed.
 func (m *model) discardWritesOf(d descriptor) {
-	if old := d.draft; old != nil && old.onlyAppends {
+	if old := d.draft; old != nil && old.onlyAppends && d.pid != d.opener {
 		kept := &draft{base: old.base, text: old.base, onlyAppends: true}
 		for i, writer := range old.writers {
 			if writer != d.pid {
@@ -330,14 +343,13 @@ func (m *model) discardWritesOf(d descriptor) {
 
 func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
-		if d.pid == d.opener || slices.Contains(d.refused, d.pid) {
-			d.refused = nil
-		}
 		if d.lock == exclusive && (d.pid == d.opener || d.hasWritten()) {
 			m.discardWritesOf(d)
 			d.hasFailed = true
 			m.isValid = false
 		}
+		d.tellOfGap()
+		d.isRefusing = d.isRefusing && d.pid != d.opener
 	}
 	for _, d := range m.descriptorsOf(pid) {
 		if m.remove(d) {
