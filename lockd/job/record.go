@@ -35,9 +35,12 @@ func (s Start) equal(other Start) bool {
 // ErrNoStart means that a value was not written by --once-per.
 var ErrNoStart = errors.New("its value is not a --once-per record")
 
-// ParseValue parses the value of a job's file. An empty value gives the zero Start.
+// ParseValue parses the value of a job's file. An empty value gives the zero Start. Only the first
+// line counts, because the job may append notes of its own.
 func ParseValue(value []byte) (Start, error) {
-	words := strings.Fields(strings.TrimPrefix(string(value[:min(len(value), MaxText)]), "\ufeff"))
+	text := strings.TrimPrefix(string(value[:min(len(value), MaxText)]), "\ufeff")
+	firstLine, _, _ := strings.Cut(strings.TrimSpace(text), "\n")
+	words := strings.Fields(firstLine)
 	if len(words) == 0 {
 		return Start{}, nil
 	}
