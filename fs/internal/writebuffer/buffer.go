@@ -143,7 +143,7 @@ func (b *Buffer) Append(e Edit, p []byte) syscall.Errno {
 // Rewrite starts a new value with the contents p, even after a failure.
 func (b *Buffer) Rewrite(e Edit, p []byte) syscall.Errno {
 	b.Restart()
-	b.takeRefusal(e.Writer.Owner)
+	_ = b.takeRefusal(e.Writer.Owner)
 	return b.edit(e, func() bool {
 		b.onlyAppends = false
 		b.data = nil
@@ -305,7 +305,7 @@ func (b *Buffer) FinishClose(owner uint64) syscall.Errno {
 // Kill records that a process with one of the descriptors is being killed. The death of the lock's
 // holder marks the value even if nothing is pending, because the holder's work is unfinished.
 func (b *Buffer) Kill(owner uint64, isHolder bool) {
-	b.takeRefusal(owner)
+	_ = b.takeRefusal(owner)
 	switch {
 	case !isHolder && b.hasAppendsOfOthers(owner):
 		b.dropAppender(owner)
