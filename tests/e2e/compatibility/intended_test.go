@@ -32,6 +32,9 @@ var (
 	both   = comparedReleases
 )
 
+// hasUncommittedSize are the steps during or after which 0.8 showed readers a writer's size.
+const hasUncommittedSize = replacesByGroup | appendsByGroup | keepsTruncation | isKilled
+
 var intendedDifferences = []intendedDifference{
 	{
 		name: "a reader finishes its version of a value that is replaced", releases: only08,
@@ -53,13 +56,13 @@ var intendedDifferences = []intendedDifference{
 	},
 	{
 		name: "a reader gets the size of the committed value, not of the writer's", releases: only08,
-		view: "lock", steps: []traits{replacesByGroup | appendsByGroup | keepsTruncation, usesSize},
+		view: "lock", steps: []traits{hasUncommittedSize, usesSize},
 		example: `{ stat -c %s f; } 5>f`,
 		want:    "14\n",
 	},
 	{
 		name: "a cat that uses sendfile(2) copies the whole committed value", releases: only08, sparesGNU: true,
-		view: "lock", steps: []traits{replacesByGroup | appendsByGroup | keepsTruncation, copiesToOutput},
+		view: "lock", steps: []traits{hasUncommittedSize, copiesToOutput},
 		example: `{ busybox cat f; } 5>f`,
 		want:    "one\ntwo\nthree\n",
 	},
