@@ -12,6 +12,7 @@ type traits uint
 const (
 	readsOn         traits = 1 << iota // reads from where an open descriptor has stopped
 	readsField                         // reads a byte by its offset
+	readsFromStart                     // reads the whole value through an open descriptor
 	copiesToOutput                     // passes a file to cat(1)
 	usesSize                           // asks for the size, or copies in a way that depends on it
 	replaces                           // gives a file a value that need not start with the old one
@@ -81,8 +82,8 @@ var (
 		{`read -r line <&FD; echo "$line"`, readsOn},
 		{`head -n 1 <&FD`, readsOn},
 		{`cat <&FD`, readsOn | copiesToOutput},
-		{`dd bs=5 count=1 <&FD`, readsOn},
-		{`perl -e 'sysseek STDIN, 0, 0; sysread STDIN, $_, 99; print' <&FD`, 0},
+		{`dd bs=5 count=1 <&FD`, readsOn | readsField}, // to the daemon, it may look like either
+		{`perl -e 'sysseek STDIN, 0, 0; sysread STDIN, $_, 99; print' <&FD`, readsFromStart},
 		{`perl -e 'sysseek STDIN, OFFSET, 0; sysread STDIN, $_, 1; print' <&FD`, readsField},
 		{`exec 3<f`, 0},
 	}
@@ -111,8 +112,8 @@ var (
 		{`( flock -n -s 5 || exit; BODY ) 5<FILE`, 0},
 		{`{ BODY } 5<FILE@MODE`, usesAlias},
 		{`{ BODY } 5>FILE`, replaces | keepsTruncation},
-		{`cat FILE@MODE`, usesAlias},
-		{`cat FILE@pr,wait=0`, 0},
+		{`cat FILE@MODE`, usesAlias | usesSize},
+		{`cat FILE@pr,wait=0`, usesSize},
 		{`sync .`, 0},
 	}
 	writingUnderLock = topic{

@@ -93,7 +93,7 @@ var intendedDifferences = []intendedDifference{
 	},
 	{
 		name: "a reader at EOF gets no tail of another value", releases: only09,
-		view: "lock", steps: []traits{readsOn, replaces, readsOn},
+		view: "lock", steps: []traits{readsOn | readsField | readsFromStart, replaces, readsOn},
 		example: `cat <&3 >/dev/null; echo a value that is longer >f; cat <&3; echo end`,
 		want:    "end\n",
 	},
