@@ -78,8 +78,15 @@ class LockFile {
 	 * @param {Cancellation} stop
 	 */
 	async lock(stop) {
+		const { shared, timeout } = this.#options;
 		if (this.#feed.isOpen) this.#tag = this.#feed.join(this);
-		this.#descriptor = await this.#open(stop);
+		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
+		this.#descriptor = await Descriptor.open(pool, {
+			path: this.#alias(),
+			newerOptions: this.#newerOptions(),
+			flags: shared ? "r" : "r+",
+			stop,
+		});
 
 		await this.#awaitOutcome(stop);
 		if (this.#failure) throw this.#failure;
@@ -172,24 +179,6 @@ class LockFile {
 	get #file() {
 		if (!this.#descriptor) throw new Error(`${this.path} is not open`);
 		return this.#descriptor;
-	}
-
-	/**
-	 * Each request finds out anew what the daemon supports, because a reload can change its version.
-	 * @param {Cancellation} stop
-	 */
-	async #open(stop) {
-		const { shared, timeout } = this.#options;
-		const pool = timeout === 0 && !this.#feed.isOpen ? pools.tryLocks : pools.requests;
-		const flags = shared ? "r" : "r+";
-		const path = this.#alias();
-		try {
-			return await Descriptor.open(pool, { path: path + this.#newerOptions(), flags, stop });
-		} catch (error) {
-			if (codeOf(error) !== "EINVAL") throw error;
-		}
-		stop.throwIfCanceled();
-		return Descriptor.open(pool, { path, flags, stop });
 	}
 
 	#alias() {

@@ -251,12 +251,29 @@ function readFeed(path, shouldStop) {
 	}
 }
 
+/**
+ * Opens an alias, without its newer options if the daemon rejects them. Each request finds that out
+ * anew, because a reload can change the version. The thread does so itself, so that the request
+ * need not wait for a busy event loop.
+ * @param {string} path
+ * @param {string} newerOptions
+ * @param {string} flags
+ */
+function open(path, newerOptions, flags) {
+	try {
+		return fs.openSync(path + newerOptions, flags);
+	} catch (/** @type {any} */ error) {
+		if (error.code !== "EINVAL") throw error;
+	}
+	return fs.openSync(path, flags);
+}
+
 /** @type {Record<string, Function>} */
 const calls = {
 	checkHeld,
 	commit,
 	isLocked,
-	open: fs.openSync,
+	open,
 	peekValue,
 	ping() {},
 	prepare,

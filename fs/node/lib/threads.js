@@ -279,14 +279,14 @@ class Descriptor {
 
 	/**
 	 * @param {Pool} pool
-	 * @param {{path: string, flags: string, stop: Cancellation}} request
+	 * @param {{path: string, newerOptions: string, flags: string, stop: Cancellation}} request
 	 * @returns {Promise<Descriptor>}
 	 */
-	static open(pool, { path, flags, stop }) {
+	static open(pool, { path, newerOptions, flags, stop }) {
 		return new Promise((resolve, reject) => {
 			/** @type {Job} */
 			const job = {
-				call: ["open", path, flags],
+				call: ["open", path, newerOptions, flags],
 				resolve: (fd, thread) => resolve(new Descriptor(fd, thread)),
 				reject,
 			};

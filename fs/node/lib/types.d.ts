@@ -44,7 +44,7 @@ export interface Grant {
 export type Call =
 	| [name: "checkHeld" | "readByte" | "readValue" | "release", fd: number]
 	| [name: "commit", fd: number, value: Uint8Array]
-	| [name: "open", path: string, flags: string]
+	| [name: "open", path: string, newerOptions: string, flags: string]
 	| [name: "ping"]
 	| [name: "prepare", path: string, keepValues: boolean]
 	| [name: "readFeed", path: string, shouldStop: Int32Array]
