@@ -74,7 +74,7 @@ func read(s *NoticeStream, offset, size int) (string, syscall.Errno) {
 }
 
 // TestReaderGetsEachByteOnce reads a stream with buffers of any size, seeks back as a shell does,
-// and reloads. It must get the same text as a reader that takes everything at once.
+// and reloads. It must get the same text as a reader that takes it all in one read.
 func TestReaderGetsEachByteOnce(t *testing.T) {
 	random := rand.New(rand.NewPCG(effort.Seed(t), 0))
 	runWithRig(t, func(r *rig) {

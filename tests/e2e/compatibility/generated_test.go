@@ -21,7 +21,7 @@ var comparedReleases = []released.Version{released.V08, released.V09}
 
 const (
 	programsPerRelease = 250
-	// Several programs run at once, each in a directory of its own, because some only wait.
+	// Several programs run in parallel, each in its own directory, because some only wait.
 	workersPerRelease = 3
 	maxFailures       = 20
 
