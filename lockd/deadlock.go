@@ -340,6 +340,10 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 			if next := v.Report(x.Links[(i+1)%len(x.Links)].Wait); next != nil && slices.Contains(next.HeldByParents, l.Blocker) {
 				p.ancestorDescriptors = append(p.ancestorDescriptors, descriptorOf(&held.entry))
 			}
+		case state.CauseWait:
+			if other := d.reporter.FindWait(l.Blocker.ID); other != nil && other.IsStopped() {
+				return p, false // the search takes it for a request that is in a queue
+			}
 		case state.CauseRange:
 			p.descriptors, p.links = append(p.descriptors, process.Descriptor{Opener: l.BlockerPID}), append(p.links, i)
 		}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -37,7 +38,7 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)
 		info.Place = i + 1
-		info.turn = r.TurnAt(ino)
+		info.turn = r.Turn()
 		info.findBlockers = func() (blockedBy, inherits []notice.ProcessIdentity) {
 			return reportedBlockers(v, r, 0), listProcesses(InheritedLocks(v, r))
 		}
@@ -96,11 +97,11 @@ func isOfOtherHost(v *state.View, r *state.Report, own uint64) bool {
 }
 
 // compareQueuePositions orders the waits for one resource by host, and then by their position on
-// that host. Those that are still queued at a directory above the resource come last.
+// that host. Those that are still at the gate, or at a directory above the resource, come last.
 func compareQueuePositions(a, b *state.Report) int {
 	position := func(r *state.Report) (group int, rank int64) {
 		switch {
-		case r.WaitsAt != r.Ino:
+		case r.WaitsAt != r.Ino, table.IsStoppedPlace(r.Rank):
 			return 2, r.Since
 		case r.AmongConversions:
 			return 0, r.Rank
@@ -113,7 +114,7 @@ func compareQueuePositions(a, b *state.Report) int {
 }
 
 // sortByTurn merges the queues of several hosts into the order in which they will be served. The
-// requests must be grouped by host, in queue order. As in the table, a request takes the turn of an
+// requests must be grouped by host, in queue order. A request takes the turn of an
 // earlier one that is queued behind it.
 func sortByTurn(requests []LockInfo) {
 	for i := len(requests) - 1; i > 0; i-- {

@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"iter"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -60,7 +61,16 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 				return
 			}
 		}
+		for l := range directoryLocksAhead(v, w) {
+			isBlocked = true
+			if !yield(l) {
+				return
+			}
+		}
 		for r := range v.Blockers(w) {
+			if isStoppedBehind(r, w) {
+				continue
+			}
 			isBlocked = true
 			if !yield(ReportedLock(v, r)) {
 				return
@@ -69,10 +79,38 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 		if isBlocked {
 			return
 		}
-		for mode, r := range v.FirstWaits(w.WaitsAt) {
-			isEarlier := r.Session != w.Session && r.TurnAt(w.WaitsAt).Before(w.TurnAt(w.WaitsAt))
-			if isEarlier && !queue.Compatible(mode, needed) && !yield(ReportedLock(v, r)) {
+		for r := range v.ConflictingWaits(w.Ino, w.Mode) {
+			if r.Turn().Before(w.Turn()) && !yield(ReportedLock(v, r)) {
 				return
+			}
+		}
+	}
+}
+
+// isStoppedBehind reports whether r is a later request below w's directory that waits at the gate.
+// The state takes it for a blocker, because it assumes that r has intents.
+func isStoppedBehind(r, w *state.Report) bool {
+	return table.IsStoppedPlace(r.Rank) && r.WaitsAt != w.WaitsAt && r.FirstIndex >= w.FirstIndex
+}
+
+// directoryLocksAhead yields the conflicting locks on the directories above a request that waits at
+// the gate. It has yet to pass them, although it is reported at its own resource.
+func directoryLocksAhead(v *state.View, w *state.Report) iter.Seq[StateLock] {
+	return func(yield func(StateLock) bool) {
+		if !table.IsStoppedPlace(w.Rank) {
+			return
+		}
+		intent := w.Mode.Intent()
+		for _, dir := range dirsAbove(v, w.Ino) {
+			for p := range v.BlockingOrphanLocks(dir.Ino, intent) {
+				if !yield(OrphanLock(p)) {
+					return
+				}
+			}
+			for r := range v.ConflictingLocks(dir.Ino, intent) {
+				if !yield(ReportedLock(v, r)) {
+					return
+				}
 			}
 		}
 	}

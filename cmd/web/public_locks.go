@@ -149,7 +149,7 @@ func (p *publicReader) chooseHeld(held []*state.Report, orphans []*state.Persist
 // chooseWaiters returns up to pageRows requests to show: those in suspected deadlocks, then the
 // next few for each file, then the rest.
 func (p *publicReader) chooseWaiters(waits []*state.Report) []*state.Report {
-	slices.SortFunc(waits, func(a, b *state.Report) int { return a.TurnAt(a.Ino).Compare(b.TurnAt(b.Ino)) })
+	slices.SortFunc(waits, func(a, b *state.Report) int { return a.Turn().Compare(b.Turn()) })
 	rank, queued := make(map[*state.Report]int, len(waits)), map[uint64]int{}
 	for _, r := range waits {
 		if _, inCycle := p.cycles[r.ReportKey]; !inCycle {

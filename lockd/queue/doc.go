@@ -51,7 +51,6 @@
 // request for a mode above the ceiling waits in order until [Queue.SetCeiling] raises it. In the
 // replicated state the ceiling is EX, except during a lock delay. Lowering the ceiling does not
 // affect granted locks. [Queue.YieldTo] gives new requests a lower ceiling than conversions.
-// [Request.HoldBack] lets a single request wait for an earlier one on another host.
 //
 // # Intents
 //

@@ -11,20 +11,7 @@ func (q *Queue[H]) grantableMode(w *waiter[H]) Mode {
 	if q.WaiterCount() > 0 && !q.canOvertake(w, q.waitersAhead(w)) {
 		return None
 	}
-	return w.unlessHeldBack(q.firstPermittedMode(w, had))
-}
-
-// unlessHeldBack returns m, the mode in which w could be granted, or None if w is held back. The
-// waiter remembers that, so that it cannot become grantable without a call to the queue.
-func (w *waiter[H]) unlessHeldBack(m Mode) Mode {
-	if m == None || w.holdBack == nil || w.isConversion {
-		return m
-	}
-	if w.isHeldBack || w.holdBack() {
-		w.isHeldBack = true
-		return None
-	}
-	return m
+	return q.firstPermittedMode(w, had)
 }
 
 // waitersAhead returns the waiters that the new request w must not overtake.
@@ -224,7 +211,7 @@ func (q *Queue[H]) grantableModeAt(i int) Mode {
 	if i > 0 && w.mode != NL && !q.canOvertake(w, q.waiters()[:i]) {
 		return None
 	}
-	return w.unlessHeldBack(q.firstPermittedMode(w, q.heldMode(w)))
+	return q.firstPermittedMode(w, q.heldMode(w))
 }
 
 // grantWaiter grants mode m to the waiting request at index i. The had parameter is the mode that

@@ -79,12 +79,6 @@ func (q *Queue[H]) IsConverting(h H) bool {
 	return j >= 0 && j < q.conversionCount()
 }
 
-// IsHeldBack reports whether [Request.HoldBack] has stopped the holder's request.
-func (q *Queue[H]) IsHeldBack(h H) bool {
-	j := q.waiterIndex(h)
-	return j >= 0 && q.waiters()[j].isHeldBack
-}
-
 // HasHoldingConversion reports whether any waiting conversion comes from a process that may be
 // blocking others. A process may do so through the lock that it is converting, unless that lock is
 // NL. It may also do so through its other locks, requests or intents in this queue.
@@ -269,7 +263,7 @@ func (w *waiter[H]) isBlockedBy(had, m Mode) bool {
 // Blockers yields everything that keeps h's waiting request from being granted in its requested
 // mode. A blocker is an incompatible lock or intent, any waiter ahead of the request, or the
 // ceiling, which is the strongest mode that the queue may grant. A request that is held back by
-// [Queue.SetPaused] or [Request.HoldBack] is reported as blocked by the ceiling.
+// [Queue.SetPaused] is reported as blocked by the ceiling.
 //
 // Blockers omits the locks and requests listed in [Request.OwnEntries]. It yields nothing if h is
 // not waiting.
@@ -298,7 +292,7 @@ func (q *Queue[H]) BlockersOf(r Request[H], convert bool) iter.Seq[Blocker[H]] {
 func (q *Queue[H]) yieldBlockers(w *waiter[H], ahead []*waiter[H], yield func(Blocker[H]) bool) {
 	had := q.heldMode(w)
 	mode := w.resultingMode(had, w.mode)
-	isAboveCeiling := w.isPaused || w.isHeldBack || !q.ceilingFor(w).Covers(mode)
+	isAboveCeiling := w.isPaused || !q.ceilingFor(w).Covers(mode)
 	if isAboveCeiling && !yield(Blocker[H]{Mode: q.ceilingFor(w), Ceiling: true}) {
 		return
 	}

@@ -55,10 +55,6 @@ type Request[H comparable] struct {
 	CountsAsConversion bool
 	// Paused makes the request wait even if it could be granted. See [Queue.SetPaused].
 	Paused bool
-	// HoldBack, if not nil, is called when the request is about to be granted, unless it counts as a
-	// conversion. If it returns true, the request waits in its place until [Queue.Readmit]. It must
-	// not change the queue.
-	HoldBack func() bool
 }
 
 // Grant reports that a waiting request was granted.
@@ -137,7 +133,6 @@ type waiter[H comparable] struct {
 	// Otherwise the two modes are combined, as with Request.
 	replacesMode bool
 	isPaused     bool // see SetPaused
-	isHeldBack   bool // holdBack has returned true
 	// keepsLock is set if the requester may be blocking others with a lock that it holds while it
 	// waits. It is set for a conversion from CR or stronger, and for a request with
 	// [Request.CountsAsConversion].
@@ -145,7 +140,6 @@ type waiter[H comparable] struct {
 	hasOwner     bool // the request has own entries or intents; see noteOwner
 	fixedIntents [2]uint32
 	moreIntents  func() [2]uint32
-	holdBack     func() bool
 	ownEntries   []H
 	order        int64 // sort key; increases toward the back of the queue
 }
@@ -306,7 +300,7 @@ func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{
 		holder: r.Holder, mode: r.Mode, flags: r.Flags, intent: r.Intent, isPaused: r.Paused, keepsLock: r.CountsAsConversion,
-		ownEntries: r.OwnEntries, fixedIntents: r.OwnIntents, moreIntents: r.MoreOwnIntents, holdBack: r.HoldBack,
+		ownEntries: r.OwnEntries, fixedIntents: r.OwnIntents, moreIntents: r.MoreOwnIntents,
 	}
 	w.isConversion = r.CountsAsConversion || q.ownerHoldsLock(&w)
 	q.mustBeRequestable(&w)
@@ -479,20 +473,6 @@ func (q *Queue[H]) SetOwn(r Request[H]) []Grant[H] {
 // [Request.MoreOwnIntents] increases. A request is not blocked by its own intents, so a higher
 // count can unblock it.
 func (q *Queue[H]) Recheck() []Grant[H] { return q.grantWaiters() }
-
-// Readmit reconsiders h's request after [Request.HoldBack] has stopped it. If the request can still
-// be granted, HoldBack is called again.
-func (q *Queue[H]) Readmit(h H) []Grant[H] {
-	j := q.waiterIndex(h)
-	if j < 0 || !q.waiters()[j].isHeldBack {
-		return nil
-	}
-	q.waiters()[j].isHeldBack = false
-	if q.grantableModeAt(j) == None {
-		return nil // nothing has changed for the other waiters
-	}
-	return q.grantWaiters()
-}
 
 // SetPaused pauses the waiting requests for which isPaused returns true, and resumes the others. A
 // paused request keeps its position in the queue but is not granted. Later requests can overtake it

@@ -48,25 +48,6 @@ func (v *View) HostWaitSince(ino, session uint64) uint64 {
 	return w.since
 }
 
-// HasHostWaitingAhead reports whether the session is waiting for a resource behind another session's
-// new request. Conversions do not count, because no new request can pass them.
-func (v *View) HasHostWaitingAhead(ino, session uint64) bool {
-	l, _ := v.locks.Get(ino)
-	if l.contended == nil {
-		return false
-	}
-	own := l.contended.findWaiter(session)
-	if own == nil {
-		return false
-	}
-	for other := range l.contended.waiters.Values {
-		if !other.convert && other.order < own.order {
-			return true
-		}
-	}
-	return false
-}
-
 // HostLocks returns the host locks and waiting requests of one resource: first the holders, ordered
 // by session, then the sessions that only wait, in the order of the queue.
 func (v *View) HostLocks(ino uint64) iter.Seq[HostLock] {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"iter"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
@@ -11,7 +12,7 @@ import (
 // This file checks that requests are served in order across hosts, and that keeping the order
 // never stops them from being served.
 
-// View, WaitID and FindWait implement table.Reports.
+// View, WaitID, FindWait and DelayedLocks implement table.Reports.
 func (h *host) View() *state.View { return h.view }
 
 func (h *host) WaitID(l *table.Lock) uint64 {
@@ -28,6 +29,16 @@ func (h *host) FindWait(id uint64) *table.Lock {
 		return &x.lock.Lock
 	}
 	return nil
+}
+
+func (h *host) DelayedLocks(wait *state.Report) iter.Seq[*table.Lock] {
+	return func(yield func(*table.Lock) bool) {
+		for _, k := range h.findReported(wait.ID).lock.proc.locks {
+			if k.IsHeld() && !yield(&k.Lock) {
+				return
+			}
+		}
+	}
 }
 
 // ignoresOrder reports whether the host behaves like a version that serves its requests without
@@ -53,14 +64,14 @@ func (p *proc) takeOrderlyStep() {
 	}
 }
 
-// noteEarlierWaits records the requests of other hosts that k's host lists for its resource, just
-// before k is requested.
+// noteEarlierWaits records the requests of other hosts that k's host lists, just before k is
+// requested.
 func (k *lock) noteEarlierWaits(flags queue.Flags) {
 	h := k.proc.h
-	if flags&queue.HeadQue != 0 || len(k.proc.locks) > 0 || h.ignoresOrder() {
+	if flags&queue.HeadQue != 0 || h.ignoresOrder() {
 		return
 	}
-	for r := range h.view.Reports(k.Ino) {
+	for r := range h.view.AllReports() {
 		isPlainWait := r.IsWait() && r.Flags&(queue.TryFlags|queue.AlternateFlags) == 0
 		if isPlainWait && r.Session != h.session {
 			k.earlierWaits = append(k.earlierWaits, r.ReportKey)
@@ -69,7 +80,7 @@ func (k *lock) noteEarlierWaits(flags queue.Flags) {
 }
 
 // checkOrder checks that the grant of k has not overtaken a conflicting request that was listed
-// before k was requested.
+// before k was requested, except as the manual permits under "First come, first served".
 func (k *lock) checkOrder() {
 	h, s := k.proc.h, k.proc.h.s
 	for _, key := range k.earlierWaits {
@@ -77,8 +88,8 @@ func (k *lock) checkOrder() {
 		switch {
 		case earlier == nil || report == nil:
 			s.InOrder++
-		case queue.Compatible(k.Mode, earlier.lock.Wanted):
-		case k.isBelowSharedDirectory(), !s.cfg.isOrderly && k.mayOvertake(report):
+		case !k.conflictsWith(report):
+		case k.isBelowSharedDirectory(), k.isOwnerAwaited():
 			s.OutOfOrder++
 		default:
 			s.traceLocks(h.view.Ancestors(nil, k.Ino))
@@ -88,13 +99,26 @@ func (k *lock) checkOrder() {
 	k.earlierWaits = nil
 }
 
-// isBelowSharedDirectory reports whether a host has PR on a directory above k. That lock stops
-// earlier writers, but need not stop k.
+// conflictsWith reports whether the held lock k is in the way of a reported wait.
+func (k *lock) conflictsWith(w *state.Report) bool {
+	h := k.proc.h
+	if h.isWithin(k.Ino, w.Ino) {
+		return !queue.Compatible(k.modeAt(w.Ino), w.Mode)
+	}
+	return h.isWithin(w.Ino, k.Ino) && !queue.Compatible(k.Mode, w.Mode.Intent())
+}
+
+func (h *host) isWithin(ino, dir uint64) bool {
+	return slices.Contains(h.view.Ancestors(nil, ino), dir)
+}
+
+// isBelowSharedDirectory reports whether k is a reader, and a host has PR or more on a directory
+// above it. That lock stops earlier writers, but need not stop k.
 func (k *lock) isBelowSharedDirectory() bool {
 	v := k.proc.h.view
 	for _, ino := range v.Ancestors(nil, k.Ino) {
 		for x := range v.HostLocks(ino) {
-			if ino != k.Ino && x.Mode.Covers(queue.PR) && !k.Mode.Writes() {
+			if ino != k.Ino && x.Mode.Covers(queue.PR) && queue.PR.Covers(k.Mode) {
 				return true
 			}
 		}
@@ -102,31 +126,30 @@ func (k *lock) isBelowSharedDirectory() bool {
 	return false
 }
 
-// mayOvertake reports whether an exception to the order may apply to k and an earlier wait.
-func (k *lock) mayOvertake(earlier *state.Report) bool {
+// isOwnerAwaited reports whether k's process has another lock that somebody waits for, or that is
+// in a directory above k which somebody holds or wants.
+func (k *lock) isOwnerAwaited() bool {
 	h := k.proc.h
-	if earlier.WaitsAt != k.Ino {
-		return true
-	}
-	// A request gives way for at least a second, by its host's clock. Those next to it in the local
-	// queue can be granted along with it, as they can with one that precedes the earlier wait.
-	const patience = 900 * ms
-	if k.requestCount > 0 && h.s.now-k.since >= patience {
-		return true
-	}
-	return slices.ContainsFunc(h.reported, func(x *reportedItem) bool {
-		if x.requestCount == 0 || !slices.Contains(h.view.Ancestors(nil, x.lock.Ino), k.Ino) {
-			return false
+	for _, held := range k.proc.locks {
+		if held == k || held.Mode <= queue.NL {
+			continue
 		}
-		r := h.view.Report(state.ReportKey{Ino: x.lock.Ino, Session: h.session, ID: x.id})
-		// It may have been granted in the same batch as k, which its process has not seen yet.
-		isOlder := r != nil && x.lock.proc.waitingLock == x.lock && r.FirstIndex <= earlier.FirstIndex
-		return isOlder || h.s.now-x.lock.since >= patience
-	})
+		containsBoth := func(dir uint64) bool { return h.isWithin(held.Ino, dir) && h.isWithin(k.Ino, dir) }
+		for w := range h.view.AllReports() {
+			if w.IsWait() && (held.conflictsWith(w) || containsBoth(w.Ino)) {
+				return true
+			}
+		}
+		for l := range h.table.AllLocks() {
+			if containsBoth(l.Ino) {
+				return true
+			}
+		}
+	}
+	return false
 }
 
-// maxIdleTime is how long requests may wait in an orderly run while no lock is held. It is shorter
-// than the table's own limits, so a run fails if it needs them to make progress.
+// maxIdleTime is how long requests may wait in an orderly run while no lock is held.
 const maxIdleTime = 800 * ms
 
 // checkProgress checks that the hosts of an orderly run neither wait for each other nor pass locks

@@ -183,6 +183,11 @@ func (h *host) checkLinks(x *state.Suspicion) (stands bool, free uint64) {
 		if l.Wait.Session == h.session && !h.isWaitCurrent(l) {
 			return false, 0
 		}
+		if l.Blocker.Session == h.session && l.Cause == state.CauseWait {
+			if other := h.FindWait(l.Blocker.ID); other != nil && other.IsStopped() {
+				return false, 0
+			}
+		}
 		if l.Blocker.Session != h.session || l.Cause != state.CauseLock {
 			continue
 		}
@@ -204,6 +209,9 @@ func (h *host) isWaitCurrent(l state.CycleLink) bool {
 	}
 	if l.Cause != state.CauseWait {
 		return true
+	}
+	if w.lock.IsStopped() {
+		return false
 	}
 	var other *reportedItem
 	if l.Blocker.Session == h.session {

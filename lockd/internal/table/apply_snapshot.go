@@ -50,6 +50,7 @@ func (t *Table) RestoreView(v *state.View) {
 	}
 
 	t.rebuildTree()
+	t.restoreArrivals()
 	t.processChanges()
 
 	// Complete the persistent grants and adoptions whose results were missed.

@@ -20,6 +20,9 @@ const maxRenotifiedBlockers = 64
 func (t *Table) notifyBlockers(l *Lock, r *resource) {
 	mode := l.modeAt(r)
 	isFirst := r.q.WantedCount(mode) == 1
+	if l.IsStopped() {
+		isFirst = l.waiting.stopped.isFirst()
+	}
 	if !isFirst && r.q.ConflictCount(mode) > maxRenotifiedBlockers {
 		return
 	}
@@ -27,7 +30,7 @@ func (t *Table) notifyBlockers(l *Lock, r *resource) {
 		return
 	}
 
-	for b := range r.q.Blockers(l) {
+	for b := range t.queueBlockers(l) {
 		switch {
 		case b.Waiting:
 			return // all remaining blockers are waiters
@@ -129,7 +132,16 @@ func (t *Table) notifyFirstBlocked(l *Lock) {
 	if r := l.resource; r.q.WaiterCount() > 0 {
 		t.notifyOfEachMode(l, r, r.q.FirstBlockedBy(l))
 	}
+	t.notifyOfStopped(l, l.resource, l.Mode)
 	t.notifyFirstBlockedAbove(l)
+}
+
+// notifyOfStopped emits a Blocking event for the first stopped request in each mode that l blocks at
+// r, where it has the given lock or intent.
+func (t *Table) notifyOfStopped(l *Lock, r *resource, held queue.Mode) {
+	for first := range t.gate.firstsBlockedBy(r.ino, held) {
+		t.emit(Event{Kind: Blocking, Lock: l, Mode: first.lock.Wanted, Waiter: first.lock, Ino: r.ino})
+	}
 }
 
 // notifyFirstBlockedAbove emits Blocking events for the requests that are blocked by l's intents.
@@ -147,6 +159,7 @@ func (t *Table) notifyFirstBlockedAbove(l *Lock) {
 		if a.q.WaiterCount() > 0 {
 			t.notifyOfEachMode(l, a, a.q.FirstBlockedByIntents(intent))
 		}
+		t.notifyOfStopped(l, a, intent)
 	}
 }
 
@@ -162,7 +175,7 @@ func (t *Table) notifyOfEachMode(l *Lock, r *resource, blocked []*Lock) {
 // may block requests that are waiting at its new ancestors.
 func (t *Table) notifyMovedLocks(move state.Change) {
 	r := t.resources[move.Ino]
-	if r == nil || move.Parent == move.NewParent || !r.parent.isWantedOnPath() {
+	if r == nil || move.Parent == move.NewParent || !t.isWantedOnPath(r.parent) {
 		return
 	}
 	if t.notices.deferIfMany(r.q.HolderCount()+r.intentCount(), noticeCause{top: r}, Requester{}) {
@@ -182,6 +195,9 @@ func (t *Table) IsBlocking(l *Lock) bool {
 		return false
 	}
 	blocksAt := func(r *resource, m queue.Mode, blocked []*Lock) bool {
+		for range t.gate.firstsBlockedBy(r.ino, m) {
+			return true
+		}
 		return len(blocked) > 0 || r.recall.conflictsWith(m)
 	}
 	if intent := l.Mode.Intent(); intent != queue.None {

@@ -38,6 +38,7 @@ type checker struct {
 	t           *Table
 	seen, waits quota.Counter
 	tryLocks    int
+	stopped     int
 	idles       int
 	recalls     int
 	ownRefs     map[*Lock]int
@@ -78,8 +79,12 @@ func (c *checker) checkLocks() {
 		if l.Mode == queue.None {
 			c.countLock(l)
 		}
-		c.require(l.waitResource() != nil && l.waitResource().q.WantedMode(l) == l.modeAt(l.waitResource()),
-			"inode %d: a request does not wait in the queue that it records", l.Ino)
+		if l.IsStopped() {
+			c.checkStopped(l)
+		} else {
+			c.require(l.waitResource() != nil && l.waitResource().q.WantedMode(l) == l.modeAt(l.waitResource()),
+				"inode %d: a request does not wait in the queue that it records", l.Ino)
+		}
 		c.require(l.isConversion() == (l.Mode != queue.None), "inode %d: isConversion is %v for a lock with mode %v", l.Ino,
 			l.isConversion(), l.Mode)
 		for i, o := range l.ownLocks() {
@@ -96,6 +101,23 @@ func (c *checker) checkLocks() {
 	c.checkWriteCounts()
 	c.checkIntentHolders()
 	c.checkProcessIndexes()
+}
+
+// checkStopped checks that a stopped request is in its line and in no queue, and that something will
+// let it in. checkResource finds any intents that it has kept.
+func (c *checker) checkStopped(l *Lock) {
+	c.stopped++
+	x := l.waiting.stopped
+	ln := c.t.gate.lines[lineKey{l.Ino, l.Wanted}]
+	if ln == nil || ln != x.line || ln.requests[x.position] != x {
+		c.require(false, "inode %d: a stopped request is not in its line", l.Ino)
+		return
+	}
+	c.require(!l.skipsQueue(), "inode %d: a request that skips the queue is stopped", l.Ino)
+	c.require(ln.obstacle.exists() || c.t.gate.needsRecheck, "inode %d: a request is stopped by nothing", l.Ino)
+	for r := l.resource; r != nil; r = r.parent {
+		c.require(r.q.WantedMode(l) == queue.None, "inode %d: a stopped request is queued at %d", l.Ino, r.ino)
+	}
 }
 
 // checkIntentHolders checks that resource.intentHolders, which ends its walk early as an
@@ -291,9 +313,6 @@ func (c *checker) checkHead(r *resource) {
 	}
 	switch {
 	case t.isPausedAt(head.Holder, r), r.isDeferred:
-	case r.q.IsHeldBack(head.Holder):
-		isListed := slices.Contains(t.heldBack, heldBackRequest{head.Holder, head.Holder.waiting})
-		c.require(isListed, "inode %d: a request is held back, and nothing would check it again", r.ino)
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.pendingRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:
@@ -310,6 +329,7 @@ func (c *checker) checkTotals() {
 		got, want int
 	}{
 		{"tries", len(t.allTryLocks()), c.tryLocks},
+		{"stopped", t.gate.count, c.stopped},
 		{"idle", t.idleCount, c.idles}, {"recalls", t.recallCount, c.recalls},
 	} {
 		c.require(x.got == x.want, "%s: %d counted, want %d", x.what, x.got, x.want)

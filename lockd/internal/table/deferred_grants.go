@@ -9,13 +9,19 @@ import "github.com/lockfs/lockfs/lockd/queue"
 
 // HasDeferredGrants reports whether grants were postponed to a later batch. If so, the caller
 // should call GrantDeferred.
-func (t *Table) HasDeferredGrants() bool { return len(t.deferredQueues) > 0 && !t.isReloading }
+func (t *Table) HasDeferredGrants() bool {
+	return (len(t.deferredQueues) > 0 || t.gate.needsRecheck) && !t.isReloading
+}
 
 // GrantDeferred grants the next batch of the requests that did not fit into earlier batches (see
 // Config.MaxGrants). Tick also calls it.
 func (t *Table) GrantDeferred() {
 	t.passCount = 0
-	for n := t.cfg.MaxGrants; n > 0 && t.HasDeferredGrants() && !t.isBatchFull(); n-- {
+	if !t.HasDeferredGrants() {
+		return
+	}
+	t.processChanges() // for the requests at the gate
+	for n := t.cfg.MaxGrants; n > 0 && len(t.deferredQueues) > 0 && !t.isBatchFull(); n-- {
 		r := t.deferredQueues[0]
 		t.deferredQueues[0] = nil
 		t.deferredQueues = t.deferredQueues[1:]

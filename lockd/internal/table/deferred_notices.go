@@ -66,7 +66,7 @@ func (t *Table) NotifyDeferred() {
 	d := &t.notices
 	for looks := 0; looks < visitsPerBatch && t.HasDeferredNotices(); looks++ {
 		switch {
-		case len(d.resources)+d.locksLeft == 0 || !d.cause.hasWaiter():
+		case len(d.resources)+d.locksLeft == 0 || !t.hasWaiter(d.cause):
 			d.startNextWalk()
 		case d.locksLeft > 0:
 			d.locksLeft = min(d.locksLeft, d.current.q.HolderCount())
@@ -109,14 +109,25 @@ func (d *deferredNotices) enterNextResource() {
 
 // hasWaiter reports whether any request that c describes may still be waiting. If it returns false,
 // the holders need not be notified.
-func (c noticeCause) hasWaiter() bool {
+func (t *Table) hasWaiter(c noticeCause) bool {
 	switch {
 	case c.wanted == queue.None:
-		return c.top.parent.isWantedOnPath()
+		return t.isWantedOnPath(c.top.parent)
 	case c.isRemote:
 		return c.top.recall.details != nil
 	}
-	return c.top.q.WantedCount(c.wanted) > 0
+	return t.firstWaiterFor(c.top, c.wanted) != nil
+}
+
+// firstWaiterFor returns the first request that needs a mode at r, queued or stopped, or nil.
+func (t *Table) firstWaiterFor(r *resource, mode queue.Mode) *Lock {
+	if l, ok := r.q.FirstWaiterFor(mode); ok {
+		return l
+	}
+	if first := t.gate.firstFor(r.ino, mode); first != nil {
+		return first.lock
+	}
+	return nil
 }
 
 // notifyOfCause emits a postponed Blocking event for l, provided that l still blocks the waiting
@@ -135,7 +146,7 @@ func (t *Table) notifyOfCause(l *Lock) {
 	case c.isRemote:
 		t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Requester: t.notices.requester, Ino: c.top.ino})
 	default:
-		w, _ := c.top.q.FirstWaiterFor(c.wanted)
+		w := t.firstWaiterFor(c.top, c.wanted)
 		if w != l && !t.isExemptFrom(w, l, c.top) {
 			t.emit(Event{Kind: Blocking, Lock: l, Mode: c.wanted, Waiter: w, Ino: c.top.ino})
 		}

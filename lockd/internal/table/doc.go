@@ -19,7 +19,7 @@
 //     that can wait.
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every
 //     change.
-//   - turns.go orders the requests of different hosts.
+//   - gate.go orders the requests of different hosts.
 //   - cached_lock_release.go decides when the host gives up a lock that it has cached.
 //   - Table.ApplyChange (apply_change.go) receives the decisions of the cluster.
 //   - Table.assignToken (token.go) generates fencing tokens.
@@ -39,9 +39,9 @@
 //
 // # The path of a request
 //
-// A request passes through the queues on its path, starting at the root. It needs an intent at each
-// ancestor, and the lock itself at the end. While it waits, it keeps the intents that it has
-// acquired so far.
+// A request first waits at the gate for the earlier requests of other hosts. It then passes through
+// the queues on its path, starting at the root. It needs an intent at each ancestor, and the lock
+// itself at the end. While it waits in a queue, it keeps the intents that it has acquired so far.
 //
 //	open db/x EX:   /  CW ──► db  CW ──► db/x  EX ──► granted
 //	                    one Acquire command requests all host locks that are missing
@@ -63,8 +63,8 @@
 // recalled when it blocks another host. An idle host lock is released immediately, and one in use
 // as soon as the modes in use stop conflicting with the recall. Until then the host may make up to
 // Config.CohortSize more local grants, within Config.CohortTime. After that it also gives up any
-// modes that are not in use, unless a local request is waiting for one. Once another host
-// has reported a wait, the order of the requests overrides these limits; see turns.go.
+// modes that are not in use, unless a local request is waiting for one. Once requests are
+// reported, their order overrides these limits; see gate.go.
 //
 // Two kinds of request do not have to wait for their host's next turn: those that are compatible
 // with the recall and all earlier requests, and those of existing holders, which may convert or

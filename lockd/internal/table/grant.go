@@ -17,7 +17,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	if l.resource != nil {
 		panic(fmt.Sprintf("table: TryRequest of inode %d: the lock is in use", l.Ino))
 	}
-	if t.hasRivalOnPath(l, r, mode) {
+	if !t.gate.isOpen() && t.gate.findObstacle(l, claim{ino: l.Ino, mode: mode, nearest: r}).exists() {
 		return false
 	}
 
@@ -36,7 +36,7 @@ func (t *Table) TryRequest(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 	l.Flags = flags
 	t.recordGrant(l, mode)
 	t.countGrant(r, mode)
-	if t.recallCount > 0 {
+	if t.recallCount > 0 || !t.gate.isEmpty() {
 		t.notifyFirstBlocked(l)
 		t.processChanges()
 	}

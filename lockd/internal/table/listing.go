@@ -7,8 +7,8 @@ import (
 )
 
 // LocksOf returns the locks of one resource. Held locks come first, then the requests in its queue
-// in the order in which they will be granted, and finally the requests that are still waiting for
-// an intent on an ancestor. The table must not change during the iteration.
+// in the order in which they will be granted, and finally the requests that are still waiting at
+// an ancestor or the gate. The table must not change during the iteration.
 func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
 		for l := range t.HeldLocks(ino) {
@@ -25,7 +25,7 @@ func (t *Table) LocksOf(ino uint64) iter.Seq[*Lock] {
 }
 
 // RequestsOf yields the waiting requests and conversions for one resource. Those in the resource's
-// own queue come first, followed by those that are still waiting for an intent on an ancestor. The
+// own queue come first, followed by those that are still waiting at an ancestor or the gate. The
 // table must not change during the iteration.
 func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 	return func(yield func(*Lock) bool) {
@@ -40,7 +40,7 @@ func (t *Table) RequestsOf(ino uint64) iter.Seq[*Lock] {
 			}
 		}
 		for l := first; ; l = l.waiting.nextSame {
-			if l.waitResource() != r && !yield(l) {
+			if !l.isInOwnQueue() && !yield(l) {
 				return
 			}
 			if l.waiting.nextSame == first {
@@ -96,7 +96,7 @@ func (t *Table) AllLocks() iter.Seq[*Lock] {
 			}
 		}
 		for l := t.waitingLocks.First(); l != nil; l = l.waiting.links.Next() {
-			if l.waitResource() != l.resource && l.Mode == queue.None && !yield(l) {
+			if !l.isInOwnQueue() && l.Mode == queue.None && !yield(l) {
 				return
 			}
 		}
@@ -139,15 +139,7 @@ func (t *Table) IsRequested(dir uint64) bool {
 	if r := t.resources[dir]; r != nil && r.q.WantedCount(queue.PR)+r.q.WantedCount(queue.PW)+r.q.WantedCount(queue.EX) > 0 {
 		return true
 	}
-	if !t.hasReportedWaits() {
-		return false
-	}
-	for mode := range t.cfg.Reports.View().FirstWaits(dir) {
-		if !queue.Compatible(mode, queue.CW) {
-			return true
-		}
-	}
-	return false
+	return t.gate.isRequested(dir)
 }
 
 // Place returns a waiting request's position in its current queue. Conversions are granted before
@@ -166,7 +158,7 @@ type Blocker struct {
 	Lock    *Lock      // a lock of this host; nil for the host lock
 	Mode    queue.Mode // granted or, if the lock waits, requested
 	Waiting bool       // Lock is a request further ahead in the queue
-	Host    bool       // the host lock is too weak: another host blocks the request
+	Host    bool       // another host blocks the request, with a lock or an earlier request
 	Ino     uint64     // the resource where the lock blocks
 }
 
@@ -180,8 +172,12 @@ func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 		if r == nil {
 			return
 		}
-		for b := range r.q.Blockers(l) {
+		if l.IsStopped() && !yield(Blocker{Host: true, Ino: r.ino}) {
+			return
+		}
+		for b := range t.queueBlockers(l) {
 			switch {
+			case b.Ceiling && l.IsStopped():
 			case b.Intent:
 				for o := range r.intentHolders(maxLooks) {
 					if o.intentsAt(r)[intentIndex(b.Mode)] > 0 && !yield(Blocker{Lock: o, Mode: b.Mode, Ino: r.ino}) {
@@ -193,6 +189,18 @@ func (t *Table) Blockers(l *Lock, maxLooks int) iter.Seq[Blocker] {
 			}
 		}
 	}
+}
+
+// queueBlockers yields what blocks l in the queue where it waits. For a stopped request, that is
+// what would block it in the queue of its resource.
+func (t *Table) queueBlockers(l *Lock) iter.Seq[queue.Blocker[*Lock]] {
+	r := l.waitResource()
+	if !l.IsStopped() {
+		return r.q.Blockers(l)
+	}
+	req := t.exemptionsAt(l, r)
+	req.Mode = l.Wanted
+	return r.q.BlockersOf(req, false)
 }
 
 // WaitsForHostLock reports whether the waiting request l needs a stronger host lock than the host

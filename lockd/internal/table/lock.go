@@ -42,7 +42,8 @@ type Lock struct {
 // waitState is the state of a request or conversion until it is granted or withdrawn.
 type waitState struct {
 	// resource is where the request is queued, or nil if it is in no queue. It is either the
-	// requested resource or one of its ancestors.
+	// requested resource or one of its ancestors. A stopped request counts as waiting at the
+	// requested resource, although it is not in that queue, and has no intents.
 	resource *resource
 	rank     uint64 // order of arrival among all requests
 	// place is the request's position in the queue where it is waiting, which can differ from the
@@ -51,7 +52,7 @@ type waitState struct {
 	ownLocks        []*Lock               // other locks of the same owner, as far as the caller knows
 	processIndex    *ProcessIndex         // further locks of the same owner; may be nil
 	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
-	holdBack        *holdBack             // nil: it has never been held back for another host
+	stopped         *stoppedRequest       // nil unless the request waits at the gate
 	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
 	prevSame        *Lock                 // circular list of the requests for the same Ino, by rank
@@ -61,7 +62,7 @@ type waitState struct {
 	inUseQuery      inUseQueryState // progress of a try-lock's AskInUse
 	isConversion    bool
 	mayOvertake     bool // see LetOvertake
-	hasMovedUp      bool // see moveUpInCluster
+	hasEnteredEarly bool // see obstacleToEntry
 	isTryLock       bool // refused if the lock is in use
 }
 
@@ -93,10 +94,13 @@ func (l *Lock) waitResource() *resource {
 	return l.waiting.resource
 }
 
+// isInOwnQueue reports whether l's request has reached the queue of the requested resource.
+func (l *Lock) isInOwnQueue() bool { return l.waitResource() == l.resource && !l.IsStopped() }
+
 // waitsBelow reports whether l is waiting in the queue of one of r's descendants.
 func (l *Lock) waitsBelow(r *resource) bool {
 	at := l.waitResource()
-	return at != nil && at != r && at.isBelow(r)
+	return at != nil && at != r && !l.IsStopped() && at.isBelow(r)
 }
 
 // ownLocks returns the other locks of l's process, as recorded for l's pending request. They are

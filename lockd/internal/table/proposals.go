@@ -45,11 +45,7 @@ func (t *Table) proposeRaise(r *resource, use, need queue.Mode, head queue.Entry
 	var builder acquireBuilder
 	builder.addStep(r, l, use, need, head.Convert)
 	t.addNextSteps(l, r, &builder)
-	t.proposeAcquire(&builder, l)
-}
 
-// proposeAcquire proposes a finished Acquire command on behalf of the request l.
-func (t *Table) proposeAcquire(builder *acquireBuilder, l *Lock) {
 	pending := builder.command()
 	pending.command.GetAcquire().Pid = l.PID
 	t.propose(pending)
@@ -90,7 +86,8 @@ func (t *Table) proposeLower(r *resource, keep queue.Mode) {
 	r.host.pendingLowers++
 	cmd := &statepb.Command{Op: &statepb.Command_Release{Release: &statepb.Release{Ino: r.ino, Keep: uint32(keep)}}}
 	t.propose(pendingCommand{command: cmd, steps: []commandStep{{resource: r}}})
-	r.q.SetCeiling(t.ceilingOf(r)) // lowering the ceiling cannot grant anything
+	t.gate.forgetObstaclesAt(r.ino) // a request may queue for it again; see obstacleToEntry
+	r.q.SetCeiling(t.ceilingOf(r))  // lowering the ceiling cannot grant anything
 }
 
 // proposeCancel asks the cluster to cancel this host's waiting request for r. It is called when

@@ -94,6 +94,10 @@ func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	if try {
 		l.waiting.tryLockDeadline = t.now + int64(t.cfg.TryLockTimeout)
 	}
+	if o := t.obstacleToEntry(l); o.local != nil || (o.remote != nil && !try) {
+		t.stopRequest(l, o)
+		return
+	}
 	t.advanceRequest(l, nil)
 }
 
@@ -131,14 +135,20 @@ func (t *Table) advanceRequest(l *Lock, from *resource) {
 	i := 0
 	if from != nil {
 		i = slices.Index(path, from) + 1
-		t.countPassage(l, from)
+		t.countGrant(from, l.modeAt(from))
 	}
 	for ; i < len(path); i++ {
 		if !t.requestAt(l, path[i]) {
-			t.startWaiting(l, path[i], from != nil)
+			if !t.stopIfBehindStopped(l, path[i]) {
+				t.startWaiting(l, path[i], l.IsWaiting())
+			}
 			return
 		}
-		t.countPassage(l, path[i])
+		t.countGrant(path[i], l.modeAt(path[i]))
+	}
+	if o := t.obstacleToGrant(l); o.exists() {
+		t.stopGrantedRequest(l, o)
+		return
 	}
 	t.completeRequest(l)
 }
@@ -157,7 +167,6 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 	req.Flags = l.Flags & queue.TableRequestMask
 	req.Paused = t.isPausedAt(l, r)
 	req.CountsAsConversion = l.waiting.mayOvertake
-	req.HoldBack = func() bool { return t.holdBackForRival(l, r) }
 
 	if r != l.resource {
 		req.Intent = true
@@ -177,8 +186,8 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 }
 
 // startWaiting records that l is waiting in r's queue. A request acquires its intents from the root
-// down, so it may wait several times. hasPassed is true if l has already waited at an ancestor of
-// r.
+// down, so it may wait several times. hasPassed is true if l has already waited at the gate, or at
+// an ancestor of r.
 func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 	if l.waitResource() == nil {
 		t.addWaiting(l)
@@ -266,6 +275,10 @@ func (t *Table) completeRequest(l *Lock) {
 	mode := l.Wanted
 	oldMode := l.Mode
 	wasConversion := l.isConversion()
+	if t.gate.stopsOtherHost(l) {
+		// A stopped request recalls nothing, so release the host lock without being asked.
+		l.resource.recall.bounces = maxBounces
+	}
 	if l.waitResource() != nil {
 		t.removeWaiting(l)
 		t.setWaitResource(l, nil)
@@ -308,11 +321,16 @@ func (t *Table) withdrawRequest(l *Lock) {
 	}
 
 	intent := l.Wanted.Intent()
-	grants, was := at.q.Cancel(l)
-	if !was {
-		panic(fmt.Sprintf("table: inode %d: a request to withdraw does not wait at %d", l.Ino, at.ino))
+	if l.IsStopped() {
+		t.gate.remove(l.waiting.stopped)
+		i = 0 // it has no intents
+	} else {
+		grants, was := at.q.Cancel(l)
+		if !was {
+			panic(fmt.Sprintf("table: inode %d: a request to withdraw does not wait at %d", l.Ino, at.ino))
+		}
+		t.noteGrants(at, grants)
 	}
-	t.noteGrants(at, grants)
 
 	l.Wanted = queue.None
 	t.replaceOwnLocks(l, OwnLocks{})

@@ -16,7 +16,7 @@ import (
 // counts as a conversion, which goes ahead of all new requests. Therefore Q retreats: it gives up
 // its intent and its place below db, and waits at db, as the first of the new requests. Q also
 // retreats if P is on another host and Q's intent blocks the recall of db, but only after the
-// cohort has ended; see also delayRetreat.
+// cohort has ended.
 
 // wouldRetreat reports whether a waiting request would retreat to make way for a conversion on the
 // directory r. A request retreats by giving up its intents on r and below, and waiting in r's queue
@@ -118,7 +118,7 @@ func (t *Table) retreatForHost(r *resource, wanted queue.Mode) bool {
 			}
 		}
 	}
-	return !t.delayRetreat(r) && t.retreatAll(r, nil, blocking)
+	return t.retreatAll(r, nil, blocking)
 }
 
 // retreatAll makes requests that are waiting in r's subtree give up their intents and wait in r's
@@ -146,8 +146,9 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	if len(retreating) == 0 {
 		return false
 	}
-	// Stop grants below r, so that one request's retreat does not grant another that is about to
-	// retreat. reconcileHostLock restores the ceilings.
+	// Stop grants at and below r, so that a retreat grants neither a later request nor one that is
+	// about to retreat. reconcileHostLock restores the ceilings.
+	r.q.SetCeiling(queue.None)
 	for _, request := range retreating {
 		for a := request.waitResource(); a != r; a = a.parent {
 			a.q.SetCeiling(queue.None)
@@ -158,8 +159,7 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 	for _, request := range retreating {
 		t.retreatTo(request, r)
 	}
-	// Each request is inserted at the head, so insert the oldest last, and grant nothing until then.
-	r.q.SetCeiling(queue.None)
+	// Each request is inserted at the head, so insert the oldest last.
 	youngest := retreating[len(retreating)-1]
 	retreating = append(retreating, t.dequeueOlderIntents(r, youngest)...)
 	slices.SortFunc(retreating, func(a, b *Lock) int { return int(b.waiting.rank - a.waiting.rank) })
@@ -174,7 +174,7 @@ func (t *Table) retreatAll(r *resource, conversion *Lock, blocking [2]bool) bool
 //
 // A request can reach r after younger ones, if it had to retreat to a directory above r. If those
 // returned ahead of it after each of their retreats, its raise of the host lock would start over
-// every time, while the other hosts hold back their requests for it.
+// every time, while the other hosts stop their requests for it.
 func (t *Table) dequeueOlderIntents(r *resource, l *Lock) (older []*Lock) {
 	for e := range r.q.WaitingEntries() {
 		if e.Convert {
@@ -250,7 +250,6 @@ func (t *Table) waitAfterRetreat(request *Lock, r *resource) {
 	t.lastPlace++
 	request.waiting.place = -t.lastPlace
 	req := queue.Request[*Lock]{Holder: request, Mode: request.modeAt(r), Intent: true, Flags: queue.HeadQue}
-	req.HoldBack = func() bool { return t.holdBackForRival(request, r) }
 	r.q.Request(req) // it waits, because retreatAll has lowered the ceiling
 	if request.isTryLock() && t.isBlockedHere(request, r) {
 		t.refuseRequest(request, Busy)

@@ -2,6 +2,7 @@ package table
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 	"strings"
 	"testing"
@@ -124,6 +125,18 @@ func (w *world) FindWait(id uint64) *Lock {
 		}
 	}
 	return nil
+}
+
+func (w *world) DelayedLocks(wait *state.Report) iter.Seq[*Lock] {
+	var held []*Lock
+	for _, waiter := range w.locks {
+		for _, n := range w.locks {
+			if waiter.waitID == wait.ID && n.IsHeld() && n.owner() == waiter.owner() {
+				held = append(held, &n.Lock)
+			}
+		}
+	}
+	return slices.Values(held)
 }
 
 func (w *world) printf(format string, args ...any) { fmt.Fprintf(&w.out, format, args...) }
@@ -464,8 +477,9 @@ func (w *world) runCommand(cmd string, args []string) {
 	case "report-wait": // LOCK
 		n := w.locks[args[0]]
 		n.waitID = w.index
+		n.PID = 1 // a known process, so that the table asks DelayedLocks
 		n.host.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
-			Ino: n.Ino, At: n.WaitsAt(), Id: n.waitID, Kind: uint32(state.ReportWait), Mode: uint32(n.Wanted),
+			Ino: n.Ino, At: n.WaitsAt(), Id: n.waitID, Kind: uint32(state.ReportWait), Mode: uint32(n.Wanted), Rank: n.waiting.place,
 		}}}}})
 	case "report-held": // LOCK
 		n := w.locks[args[0]]

@@ -14,6 +14,7 @@ import (
 func (t *Table) StartSession(id, tokenBase uint64) {
 	t.EndSession()
 	t.session, t.tokenBase = id, tokenBase
+	t.gate.session = id
 	t.resetWriteCounts(id)
 	t.inJeopardy, t.grantsFrozen = false, false
 	t.jeopardyStart, t.leaseEnd = 0, 0
@@ -96,7 +97,7 @@ func (t *Table) discardResources() {
 	t.idleCount = 0
 	t.pendingCommands = nil
 	t.passedLocks = nil
-	t.heldBack = nil
+	t.gate = gate{reports: t.cfg.Reports}
 	t.deferredQueues = nil
 	t.dirtyResources = nil
 	t.recalledResources = nil

@@ -47,8 +47,7 @@ type Table struct {
 	// conversion is not counted if its lock already has an intent.
 	waitIntents map[*resource][2]int
 
-	heldBack  []heldBackRequest // see turns.go; may include requests that have moved on
-	outOfTurn *resource         // set during grantOutOfTurn
+	gate gate
 
 	lastPersistentID uint32
 	pendingOrphans   []*Lock                   // see MakeOrphan
@@ -86,6 +85,7 @@ func New(cfg Config) *Table {
 		indexPositions: make(map[*Lock]indexPosition), indexedIntents: make(map[*resource]intentCounts),
 		waitIntents: make(map[*resource][2]int), grantsFrozen: true,
 		notices: deferredNotices{requesters: make(map[noticeCause]Requester)}, byToken: make(tokenIndex),
+		gate: gate{reports: cfg.Reports},
 	}
 }
 
@@ -189,6 +189,9 @@ func (t *Table) processChanges() {
 
 	for d := 0; ; d++ {
 		t.advancePassedLocks()
+		if t.gate.needsRecheck {
+			t.admitRequests()
+		}
 		if d == len(t.dirtyResources) && len(t.pendingOrphans) > 0 {
 			t.proposePendingOrphans()
 			t.advancePassedLocks()

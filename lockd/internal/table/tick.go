@@ -18,7 +18,8 @@ func (t *Table) Tick(now int64) {
 		t.lowerUnusedModes()
 	}
 	t.processChanges()
-	t.recheckHeldBack()
+	t.reviewStopped()
+	t.processChanges()
 	t.GrantDeferred()
 }
 

@@ -142,7 +142,7 @@ func (t *Table) moveHeldLocks(r, to *resource) {
 
 	old := r.parent
 	var held []*Lock
-	if old.isWantedOnPath() || to.isWantedOnPath() || len(t.blockedOrphans) > 0 {
+	if t.isWantedOnPath(old) || t.isWantedOnPath(to) || len(t.blockedOrphans) > 0 {
 		held = t.heldWithin(r)
 	}
 
@@ -188,9 +188,9 @@ func (t *Table) heldWithin(r *resource) []*Lock {
 
 // isWantedOnPath reports whether a request from any host is waiting on r or one of its ancestors. r
 // may be nil.
-func (r *resource) isWantedOnPath() bool {
+func (t *Table) isWantedOnPath(r *resource) bool {
 	for ; r != nil; r = r.parent {
-		if r.q.WaiterCount() > 0 || r.recall.mode != queue.None {
+		if r.q.WaiterCount() > 0 || t.firstWaitingFor[r.ino] != nil || r.recall.mode != queue.None {
 			return true
 		}
 	}

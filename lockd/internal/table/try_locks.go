@@ -28,7 +28,7 @@ const (
 // that request is waiting for the state to raise the host lock.
 func (l *Lock) isTryLockBehindRaise() bool {
 	r := l.waitResource()
-	if r == nil || !l.isTryLock() || l.Wanted == queue.NL {
+	if r == nil || !l.isTryLock() || l.IsStopped() || l.Wanted == queue.NL {
 		return false
 	}
 	head, _ := r.q.Head()
@@ -67,11 +67,11 @@ func (t *Table) refuseQueriedTryLocks(r *resource) {
 	t.refuseTryLocks(tries, func(l *Lock) bool { return l.waiting.inUseQuery == queryApplied && l.isTryLockBehindRaise() })
 }
 
-// checkTryLocks refuses the try-locks that have waited Config.TryLockTimeout for other hosts. It
-// retries askInUse for the rest, because that query is postponed while a proposal to raise the host
-// lock is in flight.
+// checkTryLocks refuses the try-locks that have waited Config.TryLockTimeout for other hosts, or
+// are behind an earlier request. It retries askInUse for the rest, because that query is postponed
+// while a proposal to raise the host lock is in flight.
 func (t *Table) checkTryLocks() {
-	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline })
+	t.refuseTryLocks(t.allTryLocks(), func(l *Lock) bool { return t.now >= l.waiting.tryLockDeadline || t.isTryLockOutOfTurn(l) })
 	for _, l := range t.allTryLocks() {
 		t.askInUse(l)
 	}

@@ -104,7 +104,7 @@ func (t *Table) setWaitResource(l *Lock, r *resource) {
 // intent.
 func countWaitIntents(counts map[*resource][2]int, l *Lock, by int) {
 	intent := l.Wanted.Intent()
-	if l.waitResource() == nil || intent == queue.None || l.Mode.Intent() != queue.None {
+	if l.waitResource() == nil || l.IsStopped() || intent == queue.None || l.Mode.Intent() != queue.None {
 		return
 	}
 	for a := l.waitResource().parent; a != nil; a = a.parent {

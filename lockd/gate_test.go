@@ -1,0 +1,104 @@
+package lockd_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// mustBlame checks that every host names a process among the blockers of a resource's last request.
+func (m *many) mustBlame(ino uint64, pid uint32) {
+	m.Helper()
+	for _, h := range m.hosts {
+		lister := h.NewLister()
+		requests := lister.Requests(ino)
+		by, _ := lister.Blockers(&requests[len(requests)-1])
+		if !slices.ContainsFunc(by, func(p notice.ProcessIdentity) bool { return p.PID == pid }) {
+			m.Errorf("%s: the request is blocked by %v, want process %d", h.Name(), by, pid)
+		}
+	}
+}
+
+func TestLaterRequestsStayBehindARequestForTheirDirectory(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		dir, x, y := m.make("/d/"), m.make("/d/x"), m.make("/d/y")
+		held := m.has(0, 1, x, queue.PR)
+		maintenance := m.lineUp(0, 2, dir, queue.EX)
+		writer := m.lineUp(1, 3, y, queue.EX)
+		backup := m.lineUp(2, 4, dir, queue.PR)
+		m.stands(maintenance, writer, backup)
+		m.mustBlame(y, 2)
+
+		m.hosts[0].Release(held)
+		m.hosts[0].Release(maintenance.mustEnd(nil).l)
+		writer.mustEnd(nil)
+		backup.mustWait()
+		m.hosts[1].Release(writer.l)
+		backup.mustEnd(nil)
+	})
+}
+
+func TestReaderPassesAWriterOnlyWhileTheirDirectoryIsHeld(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		dir, x := m.make("/d/"), m.make("/d/x")
+		held := m.has(2, 1, m.make("/d/y"), queue.EX)
+		m.has(2, 5, m.make("/d/z"), queue.PR) // so that this host keeps its intent on the directory
+		backup := m.lineUp(1, 2, dir, queue.PR)
+		writer := m.lineUp(0, 3, x, queue.EX)
+		reader := m.lineUp(2, 4, x, queue.PR)
+		m.stands(backup, writer, reader)
+
+		m.hosts[2].Release(held)
+		backup.mustEnd(nil)
+		m.hosts[2].Release(reader.mustEnd(nil).l)
+		m.requestFrom(2, 4, lockd.Request{Ino: x, Mode: queue.PR, Wait: time.Millisecond}).mustEnd(nil)
+		writer.mustWait()
+	})
+}
+
+func TestStoppedRequestNamesTheHolderOfItsDirectory(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		x := m.make("/d/x")
+		m.has(0, 1, m.make("/d/"), queue.EX)
+		m.lineUp(1, 2, x, queue.EX)
+		m.lineUp(2, 3, x, queue.EX)
+		m.mustBlame(x, 1)
+	})
+}
+
+// Only the order keeps the backup waiting, so there is no deadlock, and nobody is refused.
+func TestStoppedRequestEntersOnceItsOwnerIsAwaited(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		x, other := m.make("/d/x"), m.make("/other")
+		m.has(0, 1, x, queue.PR)
+		m.has(2, 3, other, queue.EX)
+		writer := m.lineUp(1, 2, x, queue.EX)
+		backup := m.lineUp(2, 3, m.make("/d/"), queue.PR)
+		m.stands(writer, backup)
+
+		reader := m.lineUp(0, 1, other, queue.EX)
+		backup.mustEnd(nil)
+		m.stands(writer, reader)
+	})
+}
+
+func TestCrowdPassesTheGateInBatches(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		x := m.make("/d/x")
+		held := m.has(0, 1, x, queue.EX)
+		maintenance := m.lineUp(1, 2, m.make("/d/"), queue.EX)
+		var readers []*pendingCall
+		for i := range uint32(600) {
+			readers = append(readers, m.requestFrom(2, 100+i, lockd.Request{Ino: x, Mode: queue.PR}))
+		}
+		m.hosts[0].Release(held)
+		m.hosts[1].Release(maintenance.mustEnd(nil).l)
+		for _, reader := range readers {
+			reader.mustEnd(nil)
+		}
+	})
+}
