@@ -1,0 +1,207 @@
+package table_test
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// TestScenarios runs many small random scenarios. Each uses a random subset of the features. The
+// first failure of each kind is shrunk and traced.
+//
+// LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed.
+func TestScenarios(t *testing.T) {
+	first := numberFromEnv("LOCKFS_SCENARIOS_FROM", 0)
+	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
+	failedSeeds := make(map[string][]uint64)
+	var entries, grants int
+	for seed := first; seed < first+count; seed++ {
+		w := newWorld(randomScenario(seed), seed)
+		w.run()
+		entries += len(w.log)
+		grants += w.grants
+		for kind := range w.findings {
+			failedSeeds[kind] = append(failedSeeds[kind], seed)
+		}
+	}
+
+	t.Logf("%d scenarios from seed %d: %d log entries, %d grants", count, first, entries, grants)
+	for _, kind := range slices.Sorted(maps.Keys(failedSeeds)) {
+		seeds := failedSeeds[kind]
+		t.Errorf("%d failures, as with the seeds %v\n%s", len(seeds), seeds[:min(8, len(seeds))], explain(randomScenario(seeds[0]), seeds[0], kind))
+	}
+}
+
+// TestScenariosNoticeMissingOrder shows that the check of the order can fail.
+func TestScenariosNoticeMissingOrder(t *testing.T) {
+	for seed := range uint64(100) {
+		s := randomScenario(seed)
+		s.oldHosts = len(s.latency)
+		w := newWorld(s, seed)
+		s.oldHosts = 0 // the tables have no gates, but the check expects them
+		w.run()
+		if w.findings["order across hosts"] != "" {
+			return
+		}
+	}
+	t.Error("100 scenarios without the gate kept the order")
+}
+
+func numberFromEnv(name string, otherwise uint64) uint64 {
+	if n, err := strconv.ParseUint(os.Getenv(name), 10, 64); err == nil {
+		return n
+	}
+	return otherwise
+}
+
+func pick[T any](rng *rand.Rand, of ...T) T { return of[rng.IntN(len(of))] }
+
+func randomScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	has := func(percent int) bool { return rng.IntN(100) < percent }
+	tries := has(20)
+	timeouts := has(20)
+	nested := has(20)
+	conversions := has(10)
+	headQue := has(10)
+	tasks := has(15)
+	modes := []queue.Mode{queue.PR, queue.EX}
+	if has(15) {
+		modes = []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX}
+	}
+	nodes := pick(rng, []int{5}, []int{1, 5}, []int{1, 5, 5, 6}, []int{1, 5, 6}, []int{0, 1, 5}, []int{1, 2, 3, 3}, []int{0, 1, 2, 3, 3, 4, 5}, []int{0, 1, 5, 7, 8, 9})
+
+	s := &scenario{latency: make([]int64, 2+rng.IntN(3)), checksTables: has(2)}
+	latency := pick(rng, ms/3, ms, ms, 4*ms)
+	for i := range s.latency {
+		s.latency[i] = latency
+	}
+	if has(10) {
+		s.latency[rng.IntN(len(s.latency))] = 25 * ms
+	}
+	if has(10) {
+		s.oldHosts = 1
+	}
+	if has(10) {
+		s.reloadEvery = pick(rng, 300*ms, 2000*ms)
+	}
+
+	times := func(means ...int64) func() int64 {
+		a, b := pick(rng, means...), pick(rng, means...)
+		return func() int64 { return int64(rng.ExpFloat64()*float64(pick(rng, a, b))) * ms }
+	}
+	pause, hold := times(5, 50, 200, 500), times(2, 30, 100, 400, 1500)
+	rounds, processes := 1+rng.IntN(3), 3+rng.IntN(7)
+	if has(3) { // short holds and long queues, at every level of the tree
+		pause, hold = times(5, 30), times(5, 20, 50)
+		rounds, processes = 2+rng.IntN(3), 8+rng.IntN(13)
+		nodes = pick(rng, []int{1, 5, 5}, []int{0, 1, 5, 5, 5}, []int{1, 2, 3, 3, 3}, []int{0, 1, 2, 3, 3, 3, 5, 5})
+	}
+	for range processes {
+		p := program{host: rng.IntN(len(s.latency)), isTask: tasks && has(70)}
+		for range rounds {
+			u := use{pause: pause(), node: pick(rng, nodes...), mode: pick(rng, modes...), hold: hold()}
+			switch x := rng.IntN(4); {
+			case x == 0 && tries:
+				u.flags = queue.NoQueue
+			case x == 3 && headQue:
+				u.flags = queue.HeadQue
+			case x == 1 && timeouts:
+				u.limit = ms + hold()
+			case x == 2 && conversions:
+				u.then = pick(rng, modes...)
+			}
+			// A second lock follows the manual's advice: directories first, strongest mode first.
+			inner := use{pause: pause() / 4, node: pick(rng, nodes...), mode: pick(rng, modes...), hold: hold()}
+			if nested && rng.IntN(2) == 0 && inner.node > u.node && u.mode.Covers(inner.mode) && u.then == queue.None {
+				u.keeps = true
+				p.uses = append(p.uses, u)
+				u = inner
+			}
+			p.uses = append(p.uses, u)
+		}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// explain shrinks a scenario while some timing still gives that kind of finding, and traces it.
+func explain(s *scenario, seed uint64, kind string) string {
+	fails := func(s *scenario, seed uint64) bool {
+		w := newWorld(s, seed)
+		w.run()
+		return w.findings[kind] != ""
+	}
+	for hasShrunk := true; hasShrunk; {
+		hasShrunk = false
+		for _, smaller := range s.simplifications() {
+			for try := seed; try < seed+8 && !hasShrunk; try++ {
+				if fails(smaller, try) {
+					s, seed, hasShrunk = smaller, try, true
+				}
+			}
+		}
+	}
+
+	failures := 0
+	for try := range uint64(100) {
+		if fails(s, try) {
+			failures++
+		}
+	}
+	w := newWorld(s, seed)
+	w.trace = new(strings.Builder)
+	w.run()
+	return fmt.Sprintf("%s: %s\n%d of 100 timings fail with %v%s", kind, w.findings[kind], failures, s, w.trace)
+}
+
+// simplifications returns copies of s that each lack one thing.
+func (s *scenario) simplifications() (list []*scenario) {
+	vary := func(change func(*scenario)) {
+		c := new(*s)
+		c.programs = slices.Clone(s.programs)
+		for i := range c.programs {
+			c.programs[i].uses = slices.Clone(c.programs[i].uses)
+		}
+		change(c)
+		c.programs = slices.DeleteFunc(c.programs, func(p program) bool { return len(p.uses) == 0 })
+		if c.String() != s.String() {
+			list = append(list, c)
+		}
+	}
+	for i := range s.programs {
+		vary(func(c *scenario) { c.programs[i].uses = nil })
+		vary(func(c *scenario) { c.programs[i].isTask = false })
+	}
+	for i, p := range s.programs {
+		for j, u := range p.uses {
+			if j > 0 && p.uses[j-1].keeps {
+				vary(func(c *scenario) { c.programs[i].uses[j-1].keeps = false })
+			} else {
+				vary(func(c *scenario) { c.programs[i].uses = slices.Delete(c.programs[i].uses, j, j+1) })
+				if j+1 < len(p.uses) {
+					vary(func(c *scenario) {
+						c.programs[i].uses[j+1].pause += u.pause + u.hold
+						c.programs[i].uses = slices.Delete(c.programs[i].uses, j, j+1)
+					})
+				}
+			}
+			vary(func(c *scenario) { c.programs[i].uses[j].flags = 0 })
+			vary(func(c *scenario) { c.programs[i].uses[j].limit = 0 })
+			vary(func(c *scenario) { c.programs[i].uses[j].then = queue.None })
+			vary(func(c *scenario) { c.programs[i].uses[j].pause = (u.pause + 50*ms) / (100 * ms) * (100 * ms) })
+			vary(func(c *scenario) { c.programs[i].uses[j].hold = (u.hold + 50*ms) / (100 * ms) * (100 * ms) })
+		}
+	}
+	vary(func(c *scenario) { c.latency = slices.Repeat([]int64{ms}, len(c.latency)) })
+	vary(func(c *scenario) { c.reloadEvery = 0 })
+	vary(func(c *scenario) { c.oldHosts = 0 })
+	return list
+}
