@@ -53,6 +53,8 @@ type obstacle struct {
 
 func (o obstacle) exists() bool { return o.local != nil || o.remote != nil }
 
+func (o obstacle) isLocalWait() bool { return o.local != nil && !o.local.lock.isTryLock() }
+
 // isOpen reports whether no request can have an obstacle.
 func (g *gate) isOpen() bool {
 	return g.reports == nil || (g.isEmpty() && g.reports.View().WaitCount() == 0)
@@ -181,7 +183,7 @@ func (g *gate) isBeingServed(w *state.Report) bool {
 func (g *gate) isKnownToWait(o obstacle) bool {
 	w := o.remote
 	if w == nil {
-		return o.local != nil && !o.local.lock.isTryLock()
+		return o.isLocalWait()
 	}
 	v := g.reports.View()
 	return v.HostLock(w.WaitsAt, w.Session) > queue.NL || v.HostWaitSince(w.WaitsAt, w.Session) != 0

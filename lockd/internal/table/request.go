@@ -94,7 +94,7 @@ func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	if try {
 		l.waiting.tryLockDeadline = t.now + int64(t.cfg.TryLockTimeout)
 	}
-	if o := t.obstacleToEntry(l); o.local != nil || (o.remote != nil && !try) {
+	if o := t.obstacleToEntry(l); o.exists() && (!try || o.isLocalWait()) {
 		t.stopRequest(l, o)
 		return
 	}
