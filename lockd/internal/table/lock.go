@@ -53,6 +53,7 @@ type waitState struct {
 	processIndex    *ProcessIndex         // further locks of the same owner; may be nil
 	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
 	stopped         *stoppedRequest       // nil unless the request waits at the gate
+	futileRaiseAt   *resource             // see raiseIsFutile
 	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
 	prevSame        *Lock                 // circular list of the requests for the same Ino, by rank

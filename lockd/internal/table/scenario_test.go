@@ -39,6 +39,23 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
+func TestScenariosThatHaveFoundBugs(t *testing.T) {
+	for _, seed := range []uint64{
+		309,     // requests pass one that has been stopped just before its grant
+		4473,    // a retreat grants a later request for the directory
+		7317,    // a try-lock enters ahead of a stopped request
+		13661,   // a request advances in the same batch as one that is stopped
+		24005,   // requests that were made together keep forcing each other to retreat
+		3002465, // the same with a host that has no gate
+	} {
+		w := newWorld(randomScenario(seed), seed)
+		w.run()
+		if len(w.findings) > 0 {
+			t.Errorf("seed %d: %v", seed, w.findings)
+		}
+	}
+}
+
 // TestScenariosNoticeMissingOrder shows that the check of the order can fail.
 func TestScenariosNoticeMissingOrder(t *testing.T) {
 	for seed := range uint64(100) {
