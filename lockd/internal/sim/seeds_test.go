@@ -55,6 +55,7 @@ func TestSim(t *testing.T) {
 func TestRetreatsDoNotStallTheEarliestRequest(t *testing.T) {
 	for _, seed := range []uint64{
 		91000056, // a try-lock meets a holder, and another try-lock at the gate
+		91000478, // the same, once it is queued
 		913177,   // it returns from a retreat behind a later request
 		9301821,  // it has retreated, and later requests still have their intents
 		47111691, // it has retreated to the root, and later requests have reached its directory first

@@ -114,7 +114,7 @@ func (t *Table) stopIfBehindStopped(l *Lock, r *resource) bool {
 		return false
 	}
 	o := t.obstacleToGrant(l)
-	if o.local == nil {
+	if !o.isLocalWait() {
 		return false
 	}
 	t.stopQueuedRequest(l, r, o)
