@@ -5,6 +5,7 @@
 //   locks, lock     what applications call: options, timeouts, leaders and sets of keys
 //   fake            a stand-in for everything below
 //   directory       requests a key's lock, and decides which errors are worth another attempt
+//   admission       sends one key's requests in order, and limits how many wait in the daemon
 //   lock-file       the descriptor of one request, and then of its lock
 //   feed            hears of grants, losses and the lease from the daemon
 //   threads         makes the file calls, which are in thread-source

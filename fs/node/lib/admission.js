@@ -1,0 +1,107 @@
+// Passes the requests for one key on to the daemon, whose queue decides who is next.
+//
+// Opens on different threads could overtake each other, so each starts when the previous one has
+// returned. A waiter in the daemon also costs a descriptor and counts toward max-waiters, so the tail
+// of a large crowd stays here until there is room.
+"use strict";
+
+const { codeOf } = require("./errors.js");
+
+/** @import { Grant } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
+
+const maxWaitersPerKey = 256;
+const maxWaiters = 512; // for all keys together, although each key can always have one
+
+/** The errors that can mean that there is no room for another waiter. */
+const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
+
+let waiterCount = 0;
+
+class Admission {
+	/** @type {Set<(result: void) => void>} starts each request that has not been sent yet */
+	#backlog = new Set();
+	#isOpening = false;
+	#waiterCount = 0;
+	#onWaiterGone = () => {};
+	#onIdle;
+
+	/** @param {() => void} onIdle called when the last request has ended */
+	constructor(onIdle) {
+		this.#onIdle = onIdle;
+	}
+
+	/**
+	 * Makes a request in its turn. The next one starts when this one calls onQueued, or ends.
+	 * @param {(onQueued: () => void) => Promise<Grant>} request
+	 * @param {Cancellation} stop
+	 */
+	async run(request, stop) {
+		await this.#awaitTurn(stop);
+		let isQueued = false;
+		const onQueued = () => {
+			if (isQueued) return;
+			isQueued = true;
+			this.#isOpening = false;
+			this.#countWaiter(1);
+			this.#startNext();
+		};
+		try {
+			for (;;) {
+				const waitersAhead = this.#waiterCount;
+				try {
+					return await request(onQueued);
+				} catch (error) {
+					if (isQueued || waitersAhead === 0 || !limitCodes.includes(codeOf(error))) throw error;
+				}
+				if (this.#waiterCount === waitersAhead) await this.#awaitRoom();
+				stop.throwIfCanceled();
+			}
+		} finally {
+			if (isQueued) {
+				this.#countWaiter(-1);
+				this.#onWaiterGone();
+			} else {
+				this.#isOpening = false;
+			}
+			this.#startNext();
+			if (!this.#isOpening && this.#waiterCount === 0) this.#onIdle();
+		}
+	}
+
+	/** @param {Cancellation} stop */
+	#awaitTurn(stop) {
+		return new Promise((/** @type {(result: void) => void} */ start, reject) => {
+			this.#backlog.add(start);
+			this.#startNext();
+			stop.onCancel((reason) => {
+				if (this.#backlog.delete(start)) reject(reason);
+			});
+		});
+	}
+
+	#awaitRoom() {
+		return new Promise((/** @type {(result: void) => void} */ resume) => {
+			this.#onWaiterGone = resume;
+		});
+	}
+
+	#startNext() {
+		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && waiterCount < maxWaiters;
+		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
+		if (this.#isOpening || !hasRoom) return;
+		const [start] = this.#backlog;
+		if (!start) return;
+		this.#backlog.delete(start);
+		this.#isOpening = true;
+		start();
+	}
+
+	/** @param {1 | -1} change */
+	#countWaiter(change) {
+		this.#waiterCount += change;
+		waiterCount += change;
+	}
+}
+
+module.exports = { Admission };

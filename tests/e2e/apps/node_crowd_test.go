@@ -1,0 +1,28 @@
+package apps
+
+import (
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+func TestNodeQueuesItsRequestsInTheDaemon(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.Start(t, "lock").MustRunScript(t, "node "+top+"/tests/e2e/apps/node/crowd.mjs 40 40")
+}
+
+func TestNodeServesMoreRequestsThanItHasDescriptors(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 512; node "+top+"/tests/e2e/apps/node/crowd.mjs 1000 256")
+}
+
+func TestNodeServesMoreRequestsThanMayWait(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--max-waiters", "5"}})
+	d.Start()
+	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/crowd.mjs 100 5")
+}
