@@ -77,6 +77,10 @@ func TestParseAlias(t *testing.T) {
 		{"a@ex,async,feed=7,tag=8", "a", Alias{Kind: Lock, Mode: queue.EX, Flags: ioc.Async, FeedID: 7, Tag: 8}, 0},
 		{"a@ex,grace=2", "a", Alias{Kind: Lock, Mode: queue.EX, Grace: 2 * time.Second}, 0},
 		{"a@ex,grace=0", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,task=4294967295", "a", Alias{Kind: Lock, Mode: queue.EX, Task: 1<<32 - 1}, 0},
+		{"a@ex,task=4294967296", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,task=0", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,task=1,task=2", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,async,feed=7", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,async,tag=8", "a", Alias{}, syscall.EINVAL},
@@ -141,7 +145,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
 		got = append(got, m[1])
 	}
-	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
+	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)
