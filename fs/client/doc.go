@@ -78,7 +78,10 @@
 // This applies to directories too: an exclusive lock on a directory keeps other goroutines from
 // locking the files below it. The goroutine that locked a directory may itself lock files below it,
 // and one that locked a file may lock the directory above. Other goroutines may do the same if they
-// use the context that [LockReentrant] returned for the first lock.
+// use the context that [LockReentrant] returned for the first lock. If either lock is a key of
+// [Locks], the context from [Locks.Do] or from the first lock's Context method works too, provided
+// that both paths spell the directory alike. Keys need a daemon of version 0.10 or later to exclude
+// other goroutines in this way.
 //
 // Deadlock detection sees only processes, not goroutines. If two processes wait for each other's
 // locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's --deadlock-wait), even

@@ -22,7 +22,7 @@ type HeldLock struct {
 	slot     int  // slot number if returned by LockSlot, otherwise 0
 	isLeader bool // returned by Campaign
 	fd       int
-	task     uint32        // see taskOf
+	task     *taskMember   // nil if the lock belongs to the whole process
 	lease    lease.Reading // the lease at the time of the grant
 
 	isAdopted bool // was an orphan lock
@@ -69,8 +69,10 @@ func lockWithTTL(ctx context.Context, path string, mode Mode, ttl time.Duration,
 		return nil, pathError("lock", path, err, requestErrors)
 	}
 
-	r := ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: taskOf(ctx), TTL: ttl}
-	l, err := lockUnlessFrozen(ctx, answerLimit(r.Flags), r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
+	l, err := lockAs(tasks.joinForPath(ctx, path), func(task uint32) (*HeldLock, error) {
+		r := ioc.Request{Mode: uint32(mode), Flags: joinFlags(flags), Task: task, TTL: ttl}
+		return lockUnlessFrozen(ctx, answerLimit(r.Flags), r.Flags, func() (*HeldLock, error) { return lockPath(ctx, path, r) })
+	})
 	return l, pathError("lock", path, err, requestErrors)
 }
 
@@ -102,7 +104,6 @@ func lockPath(ctx context.Context, path string, r ioc.Request) (*HeldLock, error
 	}
 
 	l := newHeldLockWithGrace(fd, file, g, graceOf(file, r.Flags, r.TTL))
-	l.task = r.Task
 	l.isPersistent.Store(r.Flags&ioc.Persistent != 0)
 	l.isAdopted = r.Flags&ioc.Adopt != 0
 	return l, nil
@@ -198,9 +199,15 @@ func (l *HeldLock) unlockUnlessFrozen() bool {
 func (l *HeldLock) refuseFurtherUse() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	isFirst := l.unlockedCtx.Err() == nil
+	if l.unlockedCtx.Err() != nil {
+		return false
+	}
 	l.unlock()
-	return isFirst
+	if l.isShared.Load() {
+		tasks.retire(l.task)
+	}
+	tasks.leave(l.task)
+	return true
 }
 
 // close waits for all calls that are using the descriptor. It then releases the lock and closes the

@@ -21,8 +21,11 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// noticeOptions comes last in an alias, so that openAlias can leave it out.
-const noticeOptions = ",replace,grace=1000ns"
+// These options come last in an alias, in this order, so that openAlias can leave them out.
+const (
+	noticeOptions = ",replace,grace=1000ns" // since version 0.9
+	taskOption    = ",task="                // since version 0.10
+)
 
 // wantsNotice reports whether the next holder should wait for this one to hear of a loss. The end
 // of a TTL is known in advance, and a persistent lock is meant to outlast a shutdown.
@@ -30,13 +33,16 @@ func wantsNotice(flags ioc.Flags, ttl time.Duration) bool {
 	return ttl <= 0 && flags&persistenceFlags == 0
 }
 
-// openAlias opens an alias, without its noticeOptions if the daemon is too old for them.
+// openAlias opens an alias, without the options that the daemon is too old for.
 func openAlias(alias string) (int, error) {
 	fd, err := lockfile.OpenExisting(alias, 0)
-	if !errors.Is(err, unix.EINVAL) {
-		return fd, err
+	dir, name := filepath.Split(alias)
+	for _, option := range []string{taskOption, noticeOptions} {
+		if older, _, hasOption := strings.Cut(name, option); hasOption && errors.Is(err, unix.EINVAL) {
+			fd, err = lockfile.OpenExisting(dir+older, 0)
+		}
 	}
-	return lockfile.OpenExisting(strings.TrimSuffix(alias, noticeOptions), 0)
+	return fd, err
 }
 
 // graceOf returns the grace period to declare for a lock that was taken by ioctl, or 0 for none.

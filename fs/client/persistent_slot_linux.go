@@ -49,7 +49,9 @@ func lockPersistentSlot(ctx context.Context, dir string, flags ioc.Flags) (*Held
 var errTurnLost = errors.New("the turn on this host was lost")
 
 func lockNewPersistentSlot(ctx context.Context, dir string, flags ioc.Flags, turn *HeldLock) (*HeldLock, error) {
-	l, err := lockSlot(ctx, dir, flags&^ioc.Persistent)
+	l, err := lockAs(tasks.joinForSlot(ctx, dir), func(task uint32) (*HeldLock, error) {
+		return lockSlot(ctx, dir, flags&^ioc.Persistent, task)
+	})
 	if err != nil {
 		return nil, err
 	}

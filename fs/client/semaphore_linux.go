@@ -79,9 +79,10 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 		case all&ioc.Persistent != 0:
 			l, err = lockPersistentSlot(ctx, dir, all)
 		default:
-			ctx := withTask(ctx)
 			limit := time.Duration(n) * answerLimit(all) // a try-lock may try every slot
-			l, err = lockUnlessFrozen(ctx, limit, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all) })
+			l, err = lockAs(tasks.joinForSlot(ctx, dir), func(task uint32) (*HeldLock, error) {
+				return lockUnlessFrozen(ctx, limit, all, func() (*HeldLock, error) { return lockSlot(ctx, dir, all, task) })
+			})
 		}
 		return l, err
 	})
@@ -90,7 +91,7 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 
 // lockSlot waits in the directory's queue and then locks a free slot. If the number of slots
 // changes in the meantime, it requests the slots again, but keeps its place in the queue.
-func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, error) {
+func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*HeldLock, error) {
 	inherited := inheritedSlots(dir)
 	var place *queuePlace
 	for {
@@ -113,7 +114,7 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags) (*HeldLock, erro
 			continue // the number may have changed during the wait
 		}
 
-		s := slotSearch{dir: dir, size: n, flags: flags, task: taskOf(ctx), place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
+		s := slotSearch{dir: dir, size: n, flags: flags, task: task, place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
 		s.freeSlots = withoutSlots(order, heldSlots(dir))
 		s.busySlots = withoutSlots(order, s.freeSlots)
 		l, err := s.run(ctx)

@@ -42,6 +42,11 @@ export interface Lock {
 	readonly valid: boolean | undefined;
 	/** Commits a new value, which needs an exclusive lock. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
+	/**
+	 * Calls `work` as part of this lock's task, as `using` does, and keeps the lock. If this is the
+	 * lock of a directory, only such work can take the keys below it.
+	 */
+	run<T>(work: () => T): T;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;
 	/** The same as release, for `await using`. */
@@ -54,6 +59,8 @@ export interface LockSet {
 	readonly signal: AbortSignal;
 	/** Returns the lock of one of the keys, with its own token and value. */
 	get(key: Key): Lock;
+	/** Calls `work` as part of these locks' task; see Lock.run. */
+	run<T>(work: () => T): T;
 	/** Releases all locks, and rejects with a LostError if any was lost. */
 	release(): Promise<void>;
 	/** The same as release, for `await using`. */

@@ -3,6 +3,7 @@
 // The modules in lib, from the top down:
 //
 //   locks, lock     what applications call: options, timeouts, leaders and sets of keys
+//   tasks           tells nested requests from independent ones
 //   fake            a stand-in for everything below
 //   directory       requests a key's lock, and decides which errors are worth another attempt
 //   admission       sends one key's requests in order, and limits how many wait in the daemon

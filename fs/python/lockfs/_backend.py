@@ -18,6 +18,7 @@ class Options(NamedTuple):
     ttl: float | None = None
     is_leader: bool = False
     stop: threading.Event | None = None  # see Locks.lead
+    task: int = 0  # set when the request starts; see _tasks.py
 
 
 class Grant(NamedTuple):

@@ -20,6 +20,7 @@ from typing import NoReturn
 from ._backend import LOST, Directory, File, Grant, Options
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
 from ._event import Event
+from ._tasks import TaskMember
 from ._threads import Job, PerProcess, Pool, new_mutex, sleep, start_thread
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
@@ -72,6 +73,7 @@ class Claim:
         self._directory = directory
         self._paths = paths
         self._options = options
+        self._task = TaskMember()
         self._pid = 0
         self._started_at = 0.0
         self._error: Exception | None = None
@@ -96,6 +98,7 @@ class Claim:
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
         self._pid = os.getpid()
         self._started_at = time.monotonic()
+        self._options = self._options._replace(task=self._task.join())
         pools.get().requests.submit(self._run)
         if self._options.stop:
             start_thread(partial(self._watch_for_stop, self._options.stop))
@@ -136,6 +139,7 @@ class Claim:
             self.closed.set()
         elif not self.closed.is_set():
             pools.get().releases.submit(self._run)
+        self._task.leave()
 
     def is_lost(self) -> bool:
         return self.lost.is_set() and not self._is_stopped

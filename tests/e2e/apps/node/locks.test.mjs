@@ -357,6 +357,37 @@ mounted("cancellation withdraws the request", ({ locks, dir }) =>
 	}),
 );
 
+mounted("a directory admits only the keys of its task", async ({ dir, keeper }) => {
+	const orders = new Locks(`${dir}/../../kept/acme`);
+	const getsOrder = () => isFree(orders, "1");
+	const released = await keeper.using("acme", async (lock) => {
+		await sleep(1);
+		assert.ok(await getsOrder());
+		return lock;
+	});
+	assert.ok(await keeper.usingAll(["acme", "other"], getsOrder));
+
+	const tenant = await keeper.acquire("acme");
+	assert.ok(await tenant.run(getsOrder));
+	assert.equal(await getsOrder(), isOldDaemon);
+	assert.equal(await released.run(getsOrder), isOldDaemon);
+	await tenant.release();
+
+	const order = await orders.acquire("1");
+	assert.equal(await isFree(keeper, "acme"), isOldDaemon);
+	assert.ok(await order.run(() => isFree(keeper, "acme")));
+	await order.release();
+});
+
+mounted("a directory's holder passes a crowd that waits for its key", async ({ dir, keeper }) => {
+	const orders = new Locks(`${dir}/../../kept/acme`);
+	const tenant = await keeper.acquire("acme");
+	const crowd = Array.from({ length: 300 }, () => orders.using("1", () => {}));
+	await tenant.run(() => orders.using("1", () => {}));
+	await tenant.release();
+	await Promise.all(crowd);
+});
+
 mounted("a removed directory is created again", async ({ locks, dir }) => {
 	fs.rmdirSync(dir);
 	assert.ok(await isFree(locks, "a"));

@@ -1,0 +1,69 @@
+// Decides which task a request belongs to. The daemon lets one task lock both a directory and the
+// keys below it, but makes different tasks exclude each other.
+//
+// A request starts a new task, unless it is made by work that runs under a lock that is still held.
+"use strict";
+
+const { AsyncLocalStorage } = require("node:async_hooks");
+const { randomInt } = require("node:crypto");
+
+const maxNumber = 2 ** 32 - 1;
+
+// Each Worker, and each copy of this package, counts for itself in the same process.
+let lastNumber = randomInt(maxNumber);
+
+/** @type {AsyncLocalStorage<TaskMember[]>} the locks under which code runs, the innermost last */
+const storage = new AsyncLocalStorage();
+
+/** The place in a task of one call that takes a lock, or a set of them. */
+class TaskMember {
+	#directory;
+	#heldCount = 0;
+
+	/** @param {string} directory of the keys */
+	constructor(directory) {
+		const enclosing = TaskMember.#enclosing();
+		this.#directory = `${directory}/`;
+		/** @type {number} */
+		this.number = enclosing.at(-1)?.number ?? nextNumber();
+		/** @type {boolean} whether other tasks' requests for these keys may be waiting for this task */
+		this.mayBlockOthers = enclosing.some((outer) => this.#isAboveOrBelow(outer));
+	}
+
+	noteGrant() {
+		this.#heldCount++;
+	}
+
+	noteRelease() {
+		this.#heldCount--;
+	}
+
+	/**
+	 * Calls `work`, whose requests belong to this task until this member's locks are released.
+	 * @template T
+	 * @param {() => T} work
+	 * @returns {T}
+	 */
+	run(work) {
+		const others = TaskMember.#enclosing().filter((member) => member !== this);
+		return storage.run([...others, this], work);
+	}
+
+	/** @returns {TaskMember[]} */
+	static #enclosing() {
+		return storage.getStore()?.filter((member) => member.#heldCount > 0) ?? [];
+	}
+
+	/** @param {TaskMember} other */
+	#isAboveOrBelow(other) {
+		const [ours, theirs] = [this.#directory, other.#directory];
+		return ours !== theirs && (ours.startsWith(theirs) || theirs.startsWith(ours));
+	}
+}
+
+function nextNumber() {
+	lastNumber = (lastNumber % maxNumber) + 1;
+	return lastNumber;
+}
+
+module.exports = { TaskMember };

@@ -1,0 +1,76 @@
+"""Tests of who may take the keys below a directory that the process has locked."""
+
+import asyncio
+import contextvars
+import os
+import tempfile
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import lockfs
+
+
+def is_free(locks: lockfs.Locks, key: str) -> bool:
+    try:
+        with locks.lock(key, timeout=0):
+            return True
+    except lockfs.BusyError:
+        return False
+
+
+class Tasks(unittest.TestCase):
+    def setUp(self) -> None:
+        top = tempfile.mkdtemp(dir=os.environ["M"])
+        self.tenants = lockfs.Locks(top, keep_values=True)
+        self.orders = lockfs.Locks(f"{top}/acme")
+        self.pool = ThreadPoolExecutor(1)
+        self.addCleanup(self.pool.shutdown)
+
+    def gets_order_in(self, context: contextvars.Context) -> bool:
+        return self.pool.submit(context.run, is_free, self.orders, "1").result()
+
+    async def gets_order(self) -> bool:
+        return is_free(self.orders, "1")
+
+    def test_directory_admits_its_thread_and_copies_of_its_context(self) -> None:
+        with self.tenants.lock("acme"):
+            self.assertTrue(is_free(self.orders, "1"))
+            self.assertTrue(contextvars.Context().run(is_free, self.orders, "1"))
+            self.assertTrue(asyncio.run(self.gets_order()))
+            self.assertTrue(self.gets_order_in(contextvars.copy_context()))
+            self.assertFalse(self.gets_order_in(contextvars.Context()))
+
+    def test_key_keeps_other_threads_from_the_directory(self) -> None:
+        with self.orders.lock("1"):
+            self.assertFalse(self.pool.submit(is_free, self.tenants, "acme").result())
+            self.assertTrue(is_free(self.tenants, "acme"))
+
+    def test_context_leaves_the_task_with_its_block(self) -> None:
+        with self.tenants.lock("acme"):
+            context = contextvars.copy_context()
+        with self.tenants.lock("acme"):
+            self.assertFalse(self.gets_order_in(context))
+
+    def test_only_asyncio_tasks_from_inside_the_block_are_admitted(self) -> None:
+        async def main() -> None:
+            outside = contextvars.copy_context()
+            async with self.tenants.lock("acme"):
+                self.assertTrue(await asyncio.create_task(self.gets_order()))
+                self.assertTrue(await asyncio.to_thread(is_free, self.orders, "1"))
+                self.assertFalse(await outside.run(asyncio.create_task, self.gets_order()))
+
+        asyncio.run(main())
+
+    def test_another_task_can_acquire_for_the_caller(self) -> None:
+        async def main() -> None:
+            request = self.tenants.lock("acme")
+            await asyncio.create_task(request.aacquire())
+            self.assertTrue(await self.gets_order())
+            self.assertTrue(await asyncio.create_task(self.gets_order()))
+            await request.arelease()
+
+        asyncio.run(main())
+
+
+if __name__ == "__main__":
+    unittest.main()
