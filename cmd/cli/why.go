@@ -41,6 +41,10 @@ to, and tells you if that host is no longer in the cluster.`,
 			return explainDenial(err)
 		}
 
+		if len(r.Waiting) > 0 && r.staleReason == "" {
+			r.SilentHost = control.FindSilentHost(r.mount.PathInMount(strings.TrimPrefix(r.Path, "/")))
+		}
+
 		isFree := r.isFree()
 		switch {
 		case *asJSON:
@@ -74,6 +78,8 @@ type lockReport struct {
 	Above    []control.Lock `json:"above"` // locks on the resource's ancestors
 	Below    []control.Lock `json:"below"` // locks inside the resource, if it is a directory
 	Obstacle string         `json:"obstacle,omitempty"`
+	// SilentHost does not respond, and holds up the queue until its session expires.
+	SilentHost string `json:"silent-host,omitempty"`
 
 	mount       control.Mount
 	allWaiting  []control.Lock // every waiting request in the tree
@@ -159,6 +165,9 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 		fmt.Fprintf(b, "%s below it %s\n", output.Printable(l.Path), r.describeHeld(now, l))
 	}
 
+	if r.SilentHost != "" {
+		fmt.Fprintf(b, "the host %s does not answer; requests behind it wait until its session expires\n", output.Printable(r.SilentHost))
+	}
 	if r.isFree() && r.Obstacle != "" {
 		fmt.Fprintf(b, "%s is held by no process, but %s\n", path, r.Obstacle)
 	} else if r.isFree() {

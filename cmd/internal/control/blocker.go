@@ -68,6 +68,15 @@ func (m Mount) ProbeBlocker(path string) string {
 	return ""
 }
 
+// FindSilentHost returns a host that does not respond, and has the lock on path or a place in its
+// queue. It returns "" if there is none, and may block for a second.
+func FindSilentHost(path string) string {
+	if host := computedAttribute(path, "silent"); host != "" {
+		return host
+	}
+	return computedAttribute(path, "silent-waiter")
+}
+
 func describeUnresponsiveHost(name string) string {
 	return "the host " + output.Printable(name) + " holds it and does not answer; the lock is released when that host's session expires"
 }
