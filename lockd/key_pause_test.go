@@ -12,7 +12,7 @@ import (
 
 // keyOfTask returns a request as the packages make it.
 func (m *many) keyOfTask(task uint32, path string, wait time.Duration) lockd.Request {
-	return lockd.Request{Ino: m.make(path), Mode: queue.EX, Flags: queue.NoDlckWt, Opens: true, Task: task, Wait: wait}
+	return lockd.Request{Ino: m.make(path), Mode: queue.EX, Flags: queue.NoDlckWt, HasAliasTask: true, Task: task, Wait: wait}
 }
 
 func TestOnlyATaskThatHoldsAKeyIsNotPaused(t *testing.T) {

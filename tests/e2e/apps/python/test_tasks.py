@@ -3,7 +3,9 @@
 import asyncio
 import contextvars
 import os
+import subprocess
 import tempfile
+import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -22,7 +24,8 @@ class Tasks(unittest.TestCase):
     def setUp(self) -> None:
         top = tempfile.mkdtemp(dir=os.environ["M"])
         self.tenants = lockfs.Locks(top, keep_values=True)
-        self.orders = lockfs.Locks(f"{top}/acme")
+        self.directory = f"{top}/acme"
+        self.orders = lockfs.Locks(self.directory)
         self.pool = ThreadPoolExecutor(1)
         self.addCleanup(self.pool.shutdown)
 
@@ -44,6 +47,25 @@ class Tasks(unittest.TestCase):
         with self.orders.lock("1"):
             self.assertFalse(self.pool.submit(is_free, self.tenants, "acme").result())
             self.assertTrue(is_free(self.tenants, "acme"))
+
+    def test_overlapping_threads_do_not_starve_the_directory(self) -> None:
+        relief = threading.Condition()
+        stop = threading.Event()
+
+        def hold_until_relieved(key: int) -> None:
+            while not stop.is_set():
+                with self.orders.lock(key), relief:
+                    relief.notify()
+                    relief.wait(0.5)
+
+        with ThreadPoolExecutor(2) as server:
+            results = server.map(hold_until_relieved, (0, 1))
+            try:
+                command = [os.environ["BIN"], "run", "-w", "100", self.directory, "true"]
+                subprocess.run(command, check=True)
+            finally:
+                stop.set()
+            list(results)
 
     def test_context_leaves_the_task_with_its_block(self) -> None:
         with self.tenants.lock("acme"):
