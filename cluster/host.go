@@ -29,6 +29,8 @@ type Host interface {
 
 	// HoldsLock reports whether a process on this host holds the lock l.
 	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
+	// LocalHolders lists the locks that processes on this host hold on a resource.
+	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockInfo, error)
 	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
 	// held it.
 	RevokeLocal(r lockd.Revocation) (held bool)

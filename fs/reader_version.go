@@ -2,7 +2,6 @@ package fs
 
 import (
 	"bytes"
-	"sync"
 	"syscall"
 	"time"
 
@@ -173,32 +172,4 @@ func (f *FS) holdsLockGrantedAfter(pid uint32, since time.Duration) bool {
 		}
 	}
 	return false
-}
-
-// syncTimes records when processes last called fsync(2) or were granted a byte range, in a hash
-// table keyed by PID. Unlike other locks, these leave no descriptor that would show the time.
-type syncTimes struct {
-	mu    sync.Mutex
-	slots [1024]syncTime
-}
-
-type syncTime struct {
-	pid uint32
-	at  time.Duration
-}
-
-func (s *syncTimes) note(pid uint32, at time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.slots[pid%uint32(len(s.slots))] = syncTime{pid, at}
-}
-
-// lastOf returns 0 if the process is not in the table.
-func (s *syncTimes) lastOf(pid uint32) time.Duration {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if slot := s.slots[pid%uint32(len(s.slots))]; slot.pid == pid {
-		return slot.at
-	}
-	return 0
 }

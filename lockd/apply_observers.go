@@ -4,6 +4,7 @@ package lockd
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"github.com/lockfs/lockfs/lockd/state"
 )
@@ -19,6 +20,8 @@ type observers struct {
 	callbackMu sync.Mutex
 	list       []func(index uint64, changes []state.Change, from []any)
 	origins    []any // buffer that originsOf reuses for each entry
+
+	skippedIndex atomic.Uint64 // see Host.LastSkippedIndex
 }
 
 // OnChange registers f to be called with the changes of every applied entry or snapshot. It must be
@@ -68,7 +71,7 @@ func (o *observers) publishEntry(index uint64, changes []state.Change, view *sta
 func (o *observers) publishSnapshot(view *state.View) (old *state.View, changes []state.Change) {
 	o.callbackMu.Lock()
 	defer o.callbackMu.Unlock()
-	old = o.view.Swap(view)
+	old = o.skipTo(view)
 	if !o.isRunning() {
 		return nil, nil
 	}
@@ -78,6 +81,18 @@ func (o *observers) publishSnapshot(view *state.View) (old *state.View, changes 
 	}
 	return old, changes
 }
+
+// skipTo makes a view visible whose entries the callbacks have not seen, and returns the previous one.
+func (o *observers) skipTo(view *state.View) (old *state.View) {
+	o.skippedIndex.Store(view.Index())
+	return o.view.Swap(view)
+}
+
+// LastSkippedIndex returns the log index of the last snapshot or reload. The OnChange callbacks get
+// the changes of every later entry.
+func (h *Host) LastSkippedIndex() uint64 { return h.observers.lastSkippedIndex() }
+
+func (o *observers) lastSkippedIndex() uint64 { return o.skippedIndex.Load() }
 
 // originsOf returns a slice that says who made each of an entry's changes. For a change that a
 // local caller made to the tree, the slice holds that caller's Call.Origin. Its other elements are

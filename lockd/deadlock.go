@@ -177,6 +177,8 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 		return &statepb.Confirm{Wrong: true} // see deadlock_shortcut.go
 	case isStuck:
 		return &statepb.Confirm{Stuck: true}
+	case hasTimeLimit && d.hasWaitingAncestor(x, part):
+		return &statepb.Confirm{Wrong: true}
 	case !mayDeny || d.View().Suspicion(x.ID) == nil:
 		return nil
 	case hasTimeLimit && len(part.ancestorDescriptors) == 0 && d.View().HasManySuspicions(part.uid):

@@ -16,6 +16,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -46,6 +47,46 @@ func (d *deadlockDetector) shortcutDelay(part localCyclePart, outside outsideWai
 		return wholeCycleTime + max(d.cfg.DeadlockWait, 0)
 	}
 	return wholeCycleTime
+}
+
+// hasWaitingAncestor reports whether a cycle leads through the lock of an ancestor that has a request
+// of its own. /proc does not show that if the ancestor waits in poll(2), or has other threads.
+//
+// Such a cycle may be a shortcut too. The reply that the lock can be released would hide the cycle
+// through the ancestor's request, which is a deadlock once it has outlasted Config.DeadlockWait.
+func (d *deadlockDetector) hasWaitingAncestor(x *state.Suspicion, part localCyclePart) bool {
+	v := d.View()
+	if len(part.ancestorDescriptors) == 0 || len(v.Suspicions()) >= fewSuspicions {
+		return false
+	}
+	for i, link := range x.Links {
+		lock := v.Report(link.Blocker)
+		next := v.Report(x.Links[(i+1)%len(x.Links)].Wait)
+		if lock == nil || next == nil || lock.Session != d.session.loadID() {
+			continue
+		}
+		if slices.Contains(next.HeldByParents, link.Blocker) && d.reporter.hasWaitOf(lock.Tgid) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasWaitOf reports whether a process has a reported request that takes part in deadlock detection.
+// In a crowd of requests, it checks only some. The caller must not hold the mutex.
+func (rp *reporter) hasWaitOf(pid uint32) bool {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	v := rp.View()
+	looks := 0
+	for t := rp.reportedWaits.First(); t != nil && looks < CrowdSize; t = t.links.Next() {
+		looks++
+		r := v.Report(state.ReportKey{Ino: t.ino(), Session: rp.session.id(), ID: t.id})
+		if r != nil && r.Tgid == pid && r.Flags&queue.NoDlckWt == 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // retractReleasable withdraws this host's earlier reply that the only lock of a shortcut can be

@@ -34,6 +34,9 @@ func (h *Host) withRemoteLocks(infos []LockInfo, ino uint64, withHeld bool) []Lo
 	for _, r := range held {
 		infos = append(infos, h.reportedLockInfo(v, r))
 	}
+	if withHeld {
+		infos = append(infos, h.holderQueries.unreportedLocks(v, ino)...)
+	}
 	slices.SortStableFunc(waits, compareQueuePositions)
 	for i, r := range waits {
 		info := h.reportedLockInfo(v, r)

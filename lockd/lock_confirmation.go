@@ -122,13 +122,21 @@ func (h *Host) OnConfirm(f func(ctx context.Context, ino uint64) error) {
 	h.onConfirm = append(h.onConfirm, f)
 }
 
+// awaitCloses calls the functions that were registered with OnConfirm.
+func (h *Host) awaitCloses(ctx context.Context, ino uint64) error {
+	for _, await := range h.onConfirm {
+		if err := await(ctx, ino); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // HoldsLock reports whether a process on this host currently holds lock l. It returns an error if
 // that cannot be determined.
 func (h *Host) HoldsLock(ctx context.Context, l LockRef) (bool, error) {
-	for _, awaitCloses := range h.onConfirm {
-		if err := awaitCloses(ctx, l.Ino); err != nil {
-			return false, err
-		}
+	if err := h.awaitCloses(ctx, l.Ino); err != nil {
+		return false, err
 	}
 	h.lockAndUpdateTime()
 	defer h.unlock()

@@ -45,6 +45,18 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 		return
 	}
 
+	n := nf.describeBlocking(l, e)
+	if mode && l.Listener != nil && l.entry.Flags&queue.NoBAST == 0 {
+		nf.counts.Blocking++
+		nf.notifyListener(l, n)
+	}
+	if request {
+		nf.publish(n)
+	}
+}
+
+// describeBlocking returns the notice for a Blocking event about l.
+func (nf *notifier) describeBlocking(l *Lock, e *table.Event) notice.Notice {
 	n := nf.lockNotice(notice.Blocking, l)
 	n.Wanted = e.Mode
 	if e.Waiter != nil {
@@ -53,14 +65,7 @@ func (nf *notifier) notifyBlocking(l *Lock, e *table.Event) {
 		s, _ := nf.View().Session(e.Requester.Session)
 		n.By = notice.ProcessIdentity{Host: s.Host, PID: e.Requester.PID, Comm: e.Requester.Comm}
 	}
-
-	if mode && l.Listener != nil && l.entry.Flags&queue.NoBAST == 0 {
-		nf.counts.Blocking++
-		nf.notifyListener(l, n)
-	}
-	if request {
-		nf.publish(n)
-	}
+	return n
 }
 
 // blockingNotice records a blocking notice that was sent, so that it is not repeated for the same

@@ -5,6 +5,7 @@ package lockd
 import (
 	"cmp"
 	"iter"
+	"sync"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -67,6 +68,16 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 				return
 			}
 		}
+		isExplained := sync.OnceValue(func() bool { return isBlockedByOthers(v, w, needed) })
+		for r := range v.OwnConflicts(w) {
+			if r.Ino != w.Ino && isExplained() {
+				continue // a process may be exempt from its own locks above and below
+			}
+			isBlocked = true
+			if !yield(ReportedLock(v, r)) {
+				return
+			}
+		}
 		for r := range v.Blockers(w) {
 			if isStoppedBehind(r, w) {
 				continue
@@ -114,6 +125,22 @@ func directoryLocksAhead(v *state.View, w *state.Report) iter.Seq[StateLock] {
 			}
 		}
 	}
+}
+
+// isBlockedByOthers reports whether another process or host holds a lock in the way of w, which
+// needs the given mode at the resource where it is queued.
+func isBlockedByOthers(v *state.View, w *state.Report, needed queue.Mode) bool {
+	for r := range v.Blockers(w) {
+		if !r.IsWait() {
+			return true
+		}
+	}
+	for x := range v.HostLocks(w.WaitsAt) {
+		if x.Session != w.Session && x.Mode != queue.None && !queue.Compatible(x.Mode, needed) {
+			return true
+		}
+	}
+	return false
 }
 
 // InheritedLocks yields the locks that a waiting process has inherited from other processes.

@@ -16,6 +16,11 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/run"
 )
 
+var contactMessages = map[string]string{
+	"jeopardy": "this host has lost contact with its cluster; still waiting",
+	"safe":     "this host is in contact with its cluster again",
+}
+
 func eventsCommand() *cobra.Command {
 	var (
 		follow bool
@@ -37,6 +42,8 @@ The event types are granted, blocking, converted, released, deadlock, lost, valu
 removed, renamed, jeopardy, safe, leader, host-joined, host-left and overflow. "overflow n=N" means
 that N notices were dropped because they were not read in time. If the n field is missing, an
 unknown number were dropped because this host lost its session or its position in the log.
+"jeopardy" means that this host has lost contact with its cluster, and "safe" that it is back. With
+PATH but without -f, these two go to standard error as messages, and do not count as notices.
 
 With --since, events prints history instead: who acquired, converted, released and lost the locks on
 PATH, on all hosts, and who held them at TIME. Each host keeps at least its last 16 MiB of history,
@@ -97,6 +104,10 @@ line with a count, n. Byte-range locks are not recorded.`,
 					Do: "watch the directory above it instead", Code: exit.NoInput, Err: err}
 			case err != nil:
 				return exit.Of("events", m.PathInMount(path), err)
+			case isAboutContact(event) && path != "" && !follow:
+				// A script that waits for an event on PATH must not take this for one.
+				output.Linef(cmd.ErrOrStderr(), "lockfs: events %s: %s", m.PathInMount(path), contactMessages[event.Kind])
+				continue
 			case *asJSON:
 				err = output.JSON(cmd.OutOrStdout(), noticeObject(event.Line))
 			default:

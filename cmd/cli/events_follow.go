@@ -46,12 +46,19 @@ func watchName(ctx context.Context, path, treePath string) iter.Seq2[client.Even
 		}
 		go w.followFirstFile(ctx)
 
+		var lastContact string
 		for {
 			var next watchResult
 			select {
 			case next = <-w.results:
 			case <-ctx.Done():
 				next.err = ctx.Err()
+			}
+			if isAboutContact(next.event) {
+				if next.event.Kind == lastContact {
+					continue // after a rename, two streams report it
+				}
+				lastContact = next.event.Kind
 			}
 			if !yield(next.event, next.err) || next.err != nil {
 				return
@@ -71,6 +78,9 @@ func (w nameWatch) send(ctx context.Context, event client.Event, err error) bool
 }
 
 func isGone(err error) bool { return errors.Is(err, syscall.ESTALE) || errors.Is(err, os.ErrNotExist) }
+
+// isAboutContact reports whether an event says that this host has lost or regained its cluster.
+func isAboutContact(event client.Event) bool { return event.Kind == "jeopardy" || event.Kind == "safe" }
 
 func (w nameWatch) isAboutName(event client.Event) bool {
 	return event.Path == w.treePath || ioc.Field(event.Line, "to") == w.treePath
@@ -145,7 +155,7 @@ func (w nameWatch) followDirectory(ctx context.Context) (isReplaced bool) {
 		if isGone(err) {
 			<-w.firstFileGone // it may have moved to another directory
 		}
-		isWanted := err != nil || w.isAboutName(event) || event.Kind == "overflow"
+		isWanted := err != nil || w.isAboutName(event) || event.Kind == "overflow" || isAboutContact(event)
 		if isWanted && !w.send(ctx, event, err) {
 			break
 		}

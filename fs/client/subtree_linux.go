@@ -14,7 +14,8 @@ type subtree struct{ path string } // from the root of the tree, starting with "
 func (s *subtree) matches(line string) bool {
 	kind, _, _ := strings.Cut(line, " ")
 	from, to := ioc.Field(line, "path"), ioc.Field(line, "to")
-	matches := kind == "overflow" || s.contains(from) || s.contains(to)
+	concernsAllPaths := kind == "overflow" || kind == "jeopardy" || kind == "safe"
+	matches := concernsAllPaths || s.contains(from) || s.contains(to)
 	if kind != "renamed" || from == "" {
 		return matches
 	}

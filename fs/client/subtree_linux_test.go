@@ -14,6 +14,8 @@ func TestSubtreeFiltersEventsAndFollowsRenames(t *testing.T) {
 		{"granted mode=EX by=h:1 path=/d", false},
 		{"leader host=h", false},
 		{"overflow n=3", true},
+		{"jeopardy by=h", true},
+		{"safe by=h", true},
 		{"renamed path=/x to=/d/a", true}, // another file takes its place
 		{"renamed path=/d to=/e\\040f dir=1", false},
 		{"value path=/d/a", false},

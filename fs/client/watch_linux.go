@@ -22,6 +22,9 @@ import (
 // falls behind, events are dropped and replaced by one whose Kind is "overflow". The watch stops
 // when the caller stops iterating or ctx is done. If the file is removed, it ends with ESTALE.
 //
+// Every watch yields "jeopardy" when this host loses contact with its cluster, and "safe" when it is
+// back. It starts with a "blocking" event if one of the caller's own locks is blocking a request.
+//
 //	for event, err := range client.Watch(ctx, "/locks/db") {
 //		if err != nil {
 //			return err // includes cancellation of ctx

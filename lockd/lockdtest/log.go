@@ -346,6 +346,15 @@ func (m *Member) ConfirmLock(ctx context.Context, host string, l lockd.LockRef) 
 	return h.HoldsLock(ctx, l)
 }
 
+// ListHolders implements lockd.Log.
+func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+	h, err := m.reachableHost(host)
+	if err != nil {
+		return nil, err
+	}
+	return h.LocalHolders(ctx, ino)
+}
+
 // RevokeLock implements lockd.Log.
 func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
 	h, err := m.reachableHost(host)

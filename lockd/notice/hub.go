@@ -84,12 +84,12 @@ func (h *Hub) remove(s *Subscription) {
 }
 
 // find returns the subscriptions that may want n: those for its resource, for its ancestors, and
-// for the whole tree. An Overflow notice goes to all subscriptions.
+// for the whole tree. Some kinds of notices go to all subscriptions.
 func (h *Hub) find(n *Notice) (found []*Subscription) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	inos := append(make([]uint64, 0, 16), 0, n.Ino)
-	if n.Kind == Overflow {
+	if n.Kind.concernsAllStreams() {
 		inos = slices.AppendSeq(inos, maps.Keys(h.byResource))
 	}
 	for _, dirs := range [...][]*state.Node{n.dirs, n.toDirs} {

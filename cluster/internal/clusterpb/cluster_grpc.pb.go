@@ -31,6 +31,7 @@ const (
 	Cluster_Prepare_FullMethodName     = "/lockfs.cluster.v1.Cluster/Prepare"
 	Cluster_Vacant_FullMethodName      = "/lockfs.cluster.v1.Cluster/Vacant"
 	Cluster_ConfirmLock_FullMethodName = "/lockfs.cluster.v1.Cluster/ConfirmLock"
+	Cluster_ListHolders_FullMethodName = "/lockfs.cluster.v1.Cluster/ListHolders"
 	Cluster_RevokeLock_FullMethodName  = "/lockfs.cluster.v1.Cluster/RevokeLock"
 	Cluster_History_FullMethodName     = "/lockfs.cluster.v1.Cluster/History"
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
@@ -73,6 +74,9 @@ type ClusterClient interface {
 	// only the host lock, so it does not show that the process has closed its descriptor, or that
 	// another process on the host holds the lock instead.
 	ConfirmLock(ctx context.Context, in *ConfirmLockRequest, opts ...grpc.CallOption) (*ConfirmLockAnswer, error)
+	// ListHolders returns the called host's locks on one resource, including those that are too new
+	// to have been reported. Versions before 0.10 do not implement it.
+	ListHolders(ctx context.Context, in *ListHoldersRequest, opts ...grpc.CallOption) (*ListHoldersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -196,6 +200,16 @@ func (c *clusterClient) ConfirmLock(ctx context.Context, in *ConfirmLockRequest,
 	return out, nil
 }
 
+func (c *clusterClient) ListHolders(ctx context.Context, in *ListHoldersRequest, opts ...grpc.CallOption) (*ListHoldersAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ListHoldersAnswer)
+	err := c.cc.Invoke(ctx, Cluster_ListHolders_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevokeLockAnswer)
@@ -299,6 +313,9 @@ type ClusterServer interface {
 	// only the host lock, so it does not show that the process has closed its descriptor, or that
 	// another process on the host holds the lock instead.
 	ConfirmLock(context.Context, *ConfirmLockRequest) (*ConfirmLockAnswer, error)
+	// ListHolders returns the called host's locks on one resource, including those that are too new
+	// to have been reported. Versions before 0.10 do not implement it.
+	ListHolders(context.Context, *ListHoldersRequest) (*ListHoldersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -350,6 +367,9 @@ func (UnimplementedClusterServer) Vacant(context.Context, *VacantRequest) (*Vaca
 }
 func (UnimplementedClusterServer) ConfirmLock(context.Context, *ConfirmLockRequest) (*ConfirmLockAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method ConfirmLock not implemented")
+}
+func (UnimplementedClusterServer) ListHolders(context.Context, *ListHoldersRequest) (*ListHoldersAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListHolders not implemented")
 }
 func (UnimplementedClusterServer) RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeLock not implemented")
@@ -508,6 +528,24 @@ func _Cluster_ConfirmLock_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_ListHolders_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ListHoldersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).ListHolders(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_ListHolders_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).ListHolders(ctx, req.(*ListHoldersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_RevokeLock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RevokeLockRequest)
 	if err := dec(in); err != nil {
@@ -660,6 +698,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ConfirmLock",
 			Handler:    _Cluster_ConfirmLock_Handler,
+		},
+		{
+			MethodName: "ListHolders",
+			Handler:    _Cluster_ListHolders_Handler,
 		},
 		{
 			MethodName: "RevokeLock",

@@ -326,6 +326,14 @@ func (l *pendingLog) ConfirmLock(ctx context.Context, host string, held lockd.Lo
 	return false, errNotOpen
 }
 
+// ListHolders implements lockd.Log.
+func (l *pendingLog) ListHolders(ctx context.Context, host string, ino uint64) ([]lockd.LockInfo, error) {
+	if n := l.node.Load(); n != nil {
+		return n.ListHolders(ctx, host, ino)
+	}
+	return nil, errNotOpen
+}
+
 // History implements lockd.Log.
 func (l *pendingLog) History(ctx context.Context, host string, q history.Query) (history.Result, error) {
 	if n := l.node.Load(); n != nil {

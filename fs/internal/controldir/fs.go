@@ -170,6 +170,10 @@ func (f *FS) List(c *lockd.Call, id uint64, reply func([]fuse.DirEntry) fuse.Sta
 		return fuse.ENOTDIR
 	}
 
+	if locks, ok := dir.(locksDir); ok {
+		locks.askForHolders(f, c) // before the turn, so that a slow host delays no other listing
+	}
+
 	leave, errno := f.options.Shared.listingTurns.Enter(c)
 	if errno != 0 {
 		return fuse.Status(errno)

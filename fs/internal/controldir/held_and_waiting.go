@@ -104,6 +104,22 @@ func (d locksDir) lookup(f *FS, name string) (controlNode, bool) {
 	return locksDir{ino: child.Ino, showsWaiters: d.showsWaiters}, true
 }
 
+// askForHolders prepares a listing of one resource's locks, so that it includes those that other
+// hosts have not reported yet.
+func (d locksDir) askForHolders(f *FS, c *lockd.Call) {
+	v := f.host.View()
+	n := v.Node(d.ino)
+	if n == nil || d.showsWaiters {
+		return
+	}
+	if !n.Dir || d.isDirLock {
+		f.host.AskForHolders(c, d.ino)
+	}
+	if file := d.hiddenFile(v); file != nil {
+		f.host.AskForHolders(c, file.Ino)
+	}
+}
+
 func (d locksDir) list(f *FS) (entries []fuse.DirEntry) {
 	v := f.host.View()
 	n := v.Node(d.ino)

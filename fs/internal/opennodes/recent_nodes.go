@@ -36,6 +36,13 @@ func (r *recentNodes) add(e DeletedNode) {
 	r.bytes += len(e.Node.Value)
 }
 
+func (r *recentNodes) drop(ino uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.young, ino)
+	delete(r.old, ino)
+}
+
 // rotate discards the old generation of nodes, and replaces it with the young one.
 func (r *recentNodes) rotate() {
 	r.mu.Lock()

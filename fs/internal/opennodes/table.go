@@ -173,11 +173,13 @@ func (o *Table) HasWriter(ino uint64) bool {
 func (o *Table) NoteDeletion(e DeletedNode) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch {
-	case e.Node == nil:
-	case o.counts[e.Node.Ino].descriptors() == 0:
+	if e.Node == nil {
+		return
+	}
+	o.recent.drop(e.Node.Ino) // an older copy must go even if there is no room for this one
+	if o.counts[e.Node.Ino].descriptors() == 0 {
 		o.recent.add(e)
-	default:
+	} else {
 		o.keepRemoved(e)
 	}
 }

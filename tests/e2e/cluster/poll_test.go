@@ -55,7 +55,7 @@ func TestPoll(t *testing.T) {
 			holder.MustReturn("ok", "open f rdwr "+test.name, "watch level f pri", "watch edge f pri,et")
 			// When a host reports a lock, it notifies the holder of all reported requests, even
 			// one that has just been canceled. Avoid that extra notice by waiting for the report.
-			observer.WaitUntil("ls $M/.lockfs/held/" + test.name + " | grep -q EX")
+			observer.WaitUntil("ls $M/.lockfs/held | grep -qx " + test.name)
 			for turn := range 2 {
 				holder.MustReturn("[]", test.check)
 				holder.StartCall(test.wait)

@@ -341,6 +341,15 @@ func (m *model) discardWritesOf(d descriptor) {
 	m.discard(d.openFile)
 }
 
+// isLastHeir reports whether a process is the only one left with another process's write lock.
+func (m *model) isLastHeir(pid int) bool {
+	f := m.holder()
+	if f == nil || f.lock != exclusive || f.opener == pid {
+		return false
+	}
+	return !slices.ContainsFunc(m.descriptors, func(d descriptor) bool { return d.openFile == f && d.pid != pid })
+}
+
 func (m *model) kill(pid int) {
 	for _, d := range m.descriptorsOf(pid) {
 		if d.lock == exclusive && (d.pid == d.opener || d.hasWritten()) {

@@ -222,8 +222,14 @@ func (w *world) kill() {
 	p := w.processOf(w.drawDescriptor(isWriter))
 	w.t.Logf("process %d is killed", slices.Index(w.processes, p))
 	fixture.Must(w.test, unix.Kill(p.PID(), unix.SIGKILL))
+	isLastHeir := w.model.isLastHeir(p.PID())
 	w.model.kill(p.PID())
 	w.replace(p)
+	if isLastHeir {
+		// The mark depends on how long the heir has outlived the opener; see TestKilledHeir.
+		p.MustReturn("ok", "open probe rdonly "+w.file, "close probe") // waits for the last close
+		w.model.isValid = w.model.isValid && w.isValid(p)
+	}
 }
 
 // replace waits for a dying process, and starts another one in its place.

@@ -306,7 +306,7 @@ func TestSlowTryBlamesNoHealthyHost(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2})
 	c.Hosts[1].Shell(t).MustRun("$BIN run --slots 1 $M/pool true; exec 9<>$M/pool/1")
 	sh := c.Hosts[0].Shell(t)
-	sh.WaitUntil("ls $M/.lockfs/held/pool/1 2>/dev/null | grep -q .")
+	sh.WaitUntil("ls $M/.lockfs/held/pool 2>/dev/null | grep -qx 1")
 	c.Hosts[0].Pause(t)
 	loser := sh.Start("$BIN run -n --slots 1 $M/pool true")
 	time.AfterFunc(1200*time.Millisecond, c.Hosts[0].Continue)

@@ -1,0 +1,262 @@
+// This file asks other hosts who holds a resource. A lock is reported only once it is 50 ms old, so
+// by the reports alone, a key that changes hands faster than that would always look free.
+
+package lockd
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+const (
+	holderQueryTimeout = 500 * time.Millisecond
+	// holderAnswerTime is how long an answer stays in use. A program that has listed the locks then
+	// reads or revokes them by name, and must find them again until their reports arrive.
+	holderAnswerTime = time.Second
+	// silentHostTime is how long a host is not asked again after it has failed to answer, so that it
+	// delays only one of a series of questions.
+	silentHostTime = 5 * time.Second
+
+	maxHostsAsked      = 8  // about one resource
+	maxHolderQueries   = 16 // in flight, because each one needs a connection
+	maxHoldersAnswered = 64 // by one host
+	maxHolderRounds    = 3  // how often a question follows a lock that has moved to another host
+)
+
+// AskForHolders asks the hosts that may have unreported locks on a resource, so that [Lister.Locks]
+// and [Host.EachLockMode] include those locks. For a host that does not answer in time or is too
+// old, they go by its reports alone.
+func (h *Host) AskForHolders(c *Call, ino uint64) {
+	if h.CheckLease() == nil {
+		h.holderQueries.ask(c, ino)
+	}
+}
+
+// LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
+// which the replicated state has from the start.
+func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error) {
+	if err := h.awaitCloses(ctx, ino); err != nil {
+		return nil, err
+	}
+
+	var infos []LockInfo
+	base := h.bootWallTime()
+	h.lockAndUpdateTime()
+	looks := 0
+	for t := range h.table.ConflictingLocks(ino, queue.EX) {
+		looks++
+		if looks > maxHoldersAnswered {
+			break
+		}
+		if t.User.(*Lock).isHeldByProgram() && t.Flags&queue.Persistent == 0 {
+			infos = append(infos, h.lockInfo(t, base))
+		}
+	}
+	h.unlock()
+
+	lister := h.NewLister()
+	lister.addProcesses(infos)
+	answer := make([]LockInfo, len(infos))
+	for i, l := range infos {
+		answer[i] = LockInfo{
+			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since,
+			PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: lister.Comm(&l),
+		}
+	}
+	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
+	return answer, nil
+}
+
+// holderQueries asks other hosts for their holders, and keeps the answers briefly. Its methods do
+// not need core.mu.
+type holderQueries struct {
+	*core
+	session *session
+	turns   chan struct{} // semaphore of size maxHolderQueries
+
+	answersMu   sync.Mutex
+	answers     map[uint64]holderAnswer // by resource
+	silentUntil map[uint64]int64        // by session
+	prunedAt    int64
+}
+
+// holderAnswer is what the other hosts have said about one resource.
+type holderAnswer struct {
+	locks     []LockInfo
+	askedAt   int64
+	expiresAt int64
+}
+
+func newHolderQueries(c *core, s *session) *holderQueries {
+	return &holderQueries{
+		core:        c,
+		session:     s,
+		turns:       make(chan struct{}, maxHolderQueries),
+		answers:     make(map[uint64]holderAnswer),
+		silentUntil: make(map[uint64]int64),
+	}
+}
+
+func (q *holderQueries) ask(c *Call, ino uint64) {
+	var asked []uint64
+	for range maxHolderRounds {
+		sessions := q.sessionsToAsk(ino)
+		if len(sessions) == 0 || slices.Equal(sessions, asked) {
+			return
+		}
+		asked = sessions
+
+		c.ParkOnce()
+		askedAt := q.cfg.Now()
+		answers := make([][]LockInfo, len(sessions))
+		var queries sync.WaitGroup
+		for i, session := range sessions {
+			queries.Go(func() { answers[i] = q.askSession(session, ino) })
+		}
+		queries.Wait()
+		q.keepAnswer(ino, slices.Concat(answers...), askedAt)
+		if len(q.unreportedLocks(q.View(), ino)) > 0 {
+			return
+		}
+	}
+}
+
+// sessionsToAsk returns the other sessions that have a host lock on the resource, but have reported
+// no holder. It adds those that have just named one, because it may have left since.
+func (q *holderQueries) sessionsToAsk(ino uint64) (sessions []uint64) {
+	v := q.View()
+	n := v.Node(ino)
+	if n == nil {
+		return nil
+	}
+	for x := range v.HostLocks(ino) {
+		isOtherHost := x.Session != state.OrphanHolder && x.Session != q.session.loadID()
+		mayBeIntent := n.Dir && x.Mode <= queue.CW
+		if isOtherHost && x.Mode > queue.NL && !mayBeIntent && !q.isSilent(x.Session) {
+			sessions = append(sessions, x.Session)
+		}
+		if len(sessions) == maxHostsAsked {
+			break
+		}
+	}
+	if len(sessions) == 0 || len(q.answeredLocks(ino)) > 0 {
+		return sessions
+	}
+	known := knownGrants(v, ino)
+	return slices.DeleteFunc(sessions, func(session uint64) bool {
+		return slices.ContainsFunc(known, func(g knownGrant) bool { return g.session == session })
+	})
+}
+
+func (q *holderQueries) askSession(session, ino uint64) []LockInfo {
+	select {
+	case q.turns <- struct{}{}:
+		defer func() { <-q.turns }()
+	case <-time.After(holderQueryTimeout):
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
+	defer cancel()
+	host := q.View().HostOf(session)
+	locks, err := q.cfg.Log.ListHolders(ctx, host, ino)
+	if err != nil {
+		q.log.Debug("cannot ask for the holders of a lock", "host", host, "err", err)
+		q.noteSilence(session)
+		return nil
+	}
+	for i := range locks {
+		locks[i].Ino = ino
+		locks[i].Host = host
+		locks[i].session = session
+	}
+	return locks
+}
+
+func (q *holderQueries) noteSilence(session uint64) {
+	q.answersMu.Lock()
+	defer q.answersMu.Unlock()
+	q.silentUntil[session] = q.cfg.Now() + int64(silentHostTime)
+}
+
+func (q *holderQueries) isSilent(session uint64) bool {
+	q.answersMu.Lock()
+	defer q.answersMu.Unlock()
+	return q.cfg.Now() < q.silentUntil[session]
+}
+
+// keepAnswer stores an answer, unless a later question has been answered first.
+func (q *holderQueries) keepAnswer(ino uint64, locks []LockInfo, askedAt int64) {
+	q.answersMu.Lock()
+	defer q.answersMu.Unlock()
+	now := q.cfg.Now()
+	if now-q.prunedAt >= int64(holderAnswerTime) {
+		maps.DeleteFunc(q.answers, func(_ uint64, a holderAnswer) bool { return now >= a.expiresAt })
+		maps.DeleteFunc(q.silentUntil, func(_ uint64, until int64) bool { return now >= until })
+		q.prunedAt = now
+	}
+	if askedAt >= q.answers[ino].askedAt {
+		q.answers[ino] = holderAnswer{locks: locks, askedAt: askedAt, expiresAt: now + int64(holderAnswerTime)}
+	}
+}
+
+func (q *holderQueries) answeredLocks(ino uint64) []LockInfo {
+	q.answersMu.Lock()
+	defer q.answersMu.Unlock()
+	if answer, ok := q.answers[ino]; ok && q.cfg.Now() < answer.expiresAt {
+		return answer.locks
+	}
+	return nil
+}
+
+// unreportedLocks returns the locks of the last answer that v neither has nor contradicts. A listing
+// thus never shows a lock twice, or next to one that excludes it.
+func (q *holderQueries) unreportedLocks(v *state.View, ino uint64) (locks []LockInfo) {
+	answered := q.answeredLocks(ino)
+	if len(answered) == 0 {
+		return nil
+	}
+	known := knownGrants(v, ino)
+	unmatched := slices.Clone(known)
+	for _, l := range answered {
+		// Readers can share a token, but like the answer, their reports come oldest first.
+		if i := slices.Index(unmatched, knownGrant{l.session, l.Mode, l.Token}); i >= 0 {
+			unmatched = slices.Delete(unmatched, i, i+1)
+			continue
+		}
+		isExcluded := slices.ContainsFunc(known, func(g knownGrant) bool { return !queue.Compatible(g.mode, l.Mode) })
+		if !isExcluded && v.HostLock(ino, l.session).Covers(l.Mode) {
+			locks = append(locks, l)
+		}
+	}
+	return locks
+}
+
+// knownGrant is a lock that the replicated state has a report or a record of.
+type knownGrant struct {
+	session uint64
+	mode    queue.Mode
+	token   uint64
+}
+
+// knownGrants returns a resource's reported and orphan locks. In a crowd, it returns only some.
+func knownGrants(v *state.View, ino uint64) (grants []knownGrant) {
+	for r := range v.HeldReports(ino, CrowdSize) {
+		if r.Mode > queue.NL && !isReleased(v, r) {
+			grants = append(grants, knownGrant{r.Session, r.Mode, r.Token})
+		}
+	}
+	for p := range v.OrphanLocks(ino) {
+		if len(grants) >= CrowdSize {
+			break
+		}
+		grants = append(grants, knownGrant{state.OrphanHolder, p.Mode, p.Token})
+	}
+	return grants
+}

@@ -1,0 +1,101 @@
+package values
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+func TestKilledHeir(t *testing.T) {
+	// The heir has to outlive the opener's close by a quarter of a second.
+	const detach = `mkfifo $TMP/started; ulimit -c 0
+		sh -c 'echo >$TMP/started; exec sleep 1000' & read -r <$TMP/started; exec 9<&-; sleep 0.3; `
+	const check = `; wait $! || true; cat f@pr; valid f`
+	runScripts(t, []script{
+		{"killed", `exec 9<>f; ` + detach + `kill -KILL $!` + check, "old=value valid=0"},
+		{"crashed", `exec 9<f; flock 9; ` + detach + `kill -SEGV $!` + check, "old=value valid=0"},
+		{"asked to stop", `exec 9<>f; ` + detach + `kill -TERM $!` + check, "old=value valid=1"},
+		{"reader", `exec 9<f@pr; ` + detach + `kill -KILL $!` + check, "old=value valid=1"},
+		{"posix view", `exec 9<$POSIX/f; flock 9; ` + detach + `kill -KILL $!` + check, "old=value valid=1"},
+		{"not the last holder",
+			`exec 9<>f 8<&9; ` + detach + `kill -KILL $!; wait $! || true; exec 8<&-; cat f@pr; valid f`,
+			"old=value valid=1"},
+	})
+}
+
+func TestCopyToAnAliasKeepsTheMode(t *testing.T) {
+	fixture.NeedPrograms(t, "node")
+	const setUp = `chmod 640 f; echo new >$TMP/new; chmod 666 $TMP/new; `
+	const check = `; cat f; valid f; stat -c %a f`
+	var scripts []script
+	for name, command := range map[string]string{
+		"cp":      `cp -p`,
+		"Python":  `python3 -c 'import shutil, sys; shutil.copy2(*sys.argv[1:])'`,
+		"Node.js": `node -e 'fs.copyFileSync(...process.argv.slice(1))'`,
+	} {
+		scripts = append(scripts,
+			script{name, setUp + command + ` $TMP/new f@ex` + check, "new valid=1 640"},
+			script{name + " under a lock", setUp + `flock f ` + command + ` $TMP/new f@pw,held` + check, "new valid=1 640"})
+	}
+	runScripts(t, append(scripts,
+		script{"from an alias", setUp + `echo new >g; cp -p g@pr f@ex` + check, "new valid=1 640"},
+		script{"other aliases", `mkdir d; fails chmod 600 f@pr; fails chmod 600 f@events; fails chmod 700 d@ex`, ""}))
+}
+
+func TestSpliceOfAChangingValue(t *testing.T) {
+	// copy prints descriptor 7. A kernel before 6.5 needs no refusal, and serves the call like read(2).
+	const setUp = `copy() { python3 -c 'import errno, mmap, os, sys
+source, sink = os.pipe()
+try:
+    exec(sys.argv[1])
+    print(os.read(source, 99).decode())
+except OSError as error:
+    print(errno.errorcode[error.errno], os.read(7, 99).decode())' "$1"; }
+		`
+	const sendfile = `copy 'os.sendfile(sink, 7, None, 99)'`
+	const write = `exec 9>f 7<f; `
+	refused := "EINVAL old=value"
+	if !splicesUseThePageCache(t) {
+		refused = "old=value"
+	}
+	runScripts(t, []script{
+		{"sendfile next to a writer", setUp + write + sendfile + ` 9>&-`, refused},
+		{"splice next to a writer", setUp + write + `copy 'os.splice(7, sink, 99)' 9>&-`, refused},
+		{"no writer", setUp + `exec 7<f; ` + sendfile, "old=value"},
+		{"idle holder", setUp + `exec 9<>f 7<f; ` + sendfile + ` 9>&-`, "old=value"},
+		{"long after a commit", setUp + `exec 7<f; echo new >f; sleep 1.1; ` + sendfile, "new"},
+		{"under an inherited lock", setUp + write + sendfile, "old=value"},
+		{"under its own lock", setUp + `exec 7<f; echo new >f; flock -s 7; ` + sendfile, "new"},
+		{"with an offset", setUp + write + `copy 'os.sendfile(sink, 7, 0, 99)' 9>&-`, "old=value"},
+		{"mapping", setUp + write + `copy 'os.write(sink, mmap.mmap(7, 0, access=mmap.ACCESS_COPY)[:])' 9>&-`, "old=value"},
+		// With O_DIRECT, every kernel keeps the pipe locked while the read waits.
+		{"idle stream", `python3 -c 'import os
+os.sendfile(os.pipe()[1], os.open("f@events", os.O_RDONLY | os.O_DIRECT), None, 4096)' 2>&1 | grep -o Invalid || true`, "Invalid"},
+	})
+}
+
+func splicesUseThePageCache(t *testing.T) bool {
+	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
+	fixture.Must(t, err)
+	var major, minor int
+	_, err = fmt.Sscanf(string(release), "%d.%d", &major, &minor)
+	fixture.Must(t, err)
+	return major > 6 || (major == 6 && minor >= 5)
+}
+
+func TestRemovedFileOutlastsOtherRemovals(t *testing.T) {
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Views: []string{"posix"}})
+	remover, user := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
+	const removeOthers = `for i in {1..70}; do rm $P/other 7<>$P/other; done`
+	remover.MustRun(`echo one >$P/a; echo two >$P/b`)
+	user.MustRun(`sync $P; exec 8<>$P/a 9<>$P/b`)
+	remover.MustRun(`rm $P/a $P/b; ` + removeOthers)
+	user.MustRun(`sync $P; flock 8; test "$(cat <&8)" = one`)
+
+	c.Hosts[1].TakeOver()
+	remover.MustRun(removeOthers)
+	user.MustRun(`sync $P; flock 9; test "$(cat <&9)" = two`)
+}
