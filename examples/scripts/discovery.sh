@@ -21,7 +21,7 @@ service() { # MOUNT NAME ADDRESS
 }
 list() { # MOUNT: prints name and address of all services
 	for f in "$1"/web/*; do
-		address=$(cat "$f" 2>/dev/null) && echo "${f##*/}=$address"    # may have just been removed
+		address=$(dd if="$f" 2>/dev/null) && echo "${f##*/}=$address"    # may have just been removed
 	done | paste -sd' '
 }
 

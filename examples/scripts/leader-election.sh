@@ -18,7 +18,7 @@ candidate() { # MOUNT ADDRESS
 follower() { # MOUNT: prints the leader after every change that its input reports
 	seen=
 	while read -r change; do
-		now=$(cat "$1/leader")
+		now=$(dd if="$1/leader" status=none)           # gets a whole value without a lock
 		[ "$now" = "$seen" ] || echo "$now"
 		seen=$now
 	done

@@ -34,6 +34,7 @@ func TestMain(m *testing.M) {
 		"claim":            claimProgram,
 		"names-after":      namesAfterProgram,
 		"notices":          noticesProgram,
+		"observe":          observeProgram,
 		"poll-delay":       pollDelayProgram,
 		"read-after":       readAfterProgram,
 		"read-cached":      cachedValueProgram,
