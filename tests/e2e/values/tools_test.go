@@ -56,21 +56,21 @@ except OSError as error:
     print(errno.errorcode[error.errno], os.read(7, 99).decode())' "$1"; }
 		`
 	const sendfile = `copy 'os.sendfile(sink, 7, None, 99)'`
-	const write = `exec 9>f 7<f; `
+	nextToWriter := func(command string) string { return `exec 9>f; (exec 9>&- 7<f; ` + command + `)` }
 	refused := "EINVAL old=value"
 	if !splicesUseThePageCache(t) {
 		refused = "old=value"
 	}
 	runScripts(t, []script{
-		{"sendfile next to a writer", setUp + write + sendfile + ` 9>&-`, refused},
-		{"splice next to a writer", setUp + write + `copy 'os.splice(7, sink, 99)' 9>&-`, refused},
+		{"sendfile next to a writer", setUp + nextToWriter(sendfile), refused},
+		{"splice next to a writer", setUp + nextToWriter(`copy 'os.splice(7, sink, 99)'`), refused},
 		{"no writer", setUp + `exec 7<f; ` + sendfile, "old=value"},
-		{"idle holder", setUp + `exec 9<>f 7<f; ` + sendfile + ` 9>&-`, "old=value"},
+		{"idle holder", setUp + `exec 9<>f; (exec 9>&- 7<f; ` + sendfile + `)`, "old=value"},
 		{"long after a commit", setUp + `exec 7<f; echo new >f; sleep 1.1; ` + sendfile, "new"},
-		{"under an inherited lock", setUp + write + sendfile, "old=value"},
+		{"under an inherited lock", setUp + `exec 9>f; (exec 7<f; ` + sendfile + `)`, "old=value"},
 		{"under its own lock", setUp + `exec 7<f; echo new >f; flock -s 7; ` + sendfile, "new"},
-		{"with an offset", setUp + write + `copy 'os.sendfile(sink, 7, 0, 99)' 9>&-`, "old=value"},
-		{"mapping", setUp + write + `copy 'os.write(sink, mmap.mmap(7, 0, access=mmap.ACCESS_COPY)[:])' 9>&-`, "old=value"},
+		{"with an offset", setUp + nextToWriter(`copy 'os.sendfile(sink, 7, 0, 99)'`), "old=value"},
+		{"mapping", setUp + nextToWriter(`copy 'os.write(sink, mmap.mmap(7, 0, access=mmap.ACCESS_COPY)[:])'`), "old=value"},
 		// With O_DIRECT, every kernel keeps the pipe locked while the read waits.
 		{"idle stream", `python3 -c 'import os
 os.sendfile(os.pipe()[1], os.open("f@events", os.O_RDONLY | os.O_DIRECT), None, 4096)' 2>&1 | grep -o Invalid || true`, "Invalid"},
@@ -87,7 +87,7 @@ func splicesUseThePageCache(t *testing.T) bool {
 }
 
 func TestRemovedFileOutlastsOtherRemovals(t *testing.T) {
-	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Views: []string{"posix"}})
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Views: []string{"lock", "posix"}})
 	remover, user := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
 	const removeOthers = `for i in {1..70}; do rm $P/other 7<>$P/other; done`
 	remover.MustRun(`echo one >$P/a; echo two >$P/b`)
