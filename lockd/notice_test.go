@@ -95,7 +95,7 @@ func TestEventStream(t *testing.T) {
 		time.Sleep(6 * time.Second)
 		r.m.SetDeliveryPaused(false)
 		expect(t, lines(all), "jeopardy by=host1", "safe by=host1")
-		expect(t, lines(inDir))
+		expect(t, lines(inDir), "jeopardy by=host1", "safe by=host1")
 	})
 }
 

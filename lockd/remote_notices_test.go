@@ -269,7 +269,7 @@ func TestWatchesAreRepeatedInANewSession(t *testing.T) {
 		synctest.Wait()
 		r.log.EndSession(r.h.Session())
 		time.Sleep(2 * time.Second)
-		expect(t, lines(s), "overflow")
+		expect(t, lines(s), "jeopardy by=host1", "overflow", "safe by=host1")
 		var l lockd.Lock
 		r.must(host2.Lock(call(2), &l, lockd.Request{Ino: ino, Mode: queue.EX}))
 		if got := lines(s); !strings.HasPrefix(got, "granted mode=EX by=host2:2") {
