@@ -59,12 +59,15 @@ func BenchmarkFirstLock(b *testing.B) {
 
 func TestFirstLockAllocatesLittle(t *testing.T) {
 	const limit = 70 // includes headroom for the host's background work
-	once := firstLocks(newRig(t))
+	r := newRig(t)
+	r.stoppedAt.Store(int64(r.host.Now())) // or a slow machine would release earlier locks in every round
+	once := firstLocks(r)
 	n := testing.AllocsPerRun(50, once)
-	// Take the minimum, because on a slow machine some rounds include the release of earlier locks.
+	// Take the minimum, because some rounds include more background work than others.
 	for range 40 {
 		n = min(n, testing.AllocsPerRun(50, once))
 	}
+	t.Logf("%v allocations", n)
 	if n > limit {
 		t.Errorf("%v allocations, want at most %d", n, limit)
 	}

@@ -1,6 +1,7 @@
 package fs
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -21,6 +22,7 @@ import (
 type rig struct {
 	tb         testing.TB
 	clockAhead atomic.Int64 // nanoseconds added to the host's clock
+	stoppedAt  atomic.Int64 // if not 0, the host's clock stays at this reading
 	log        *lockdtest.Log
 	host       *lockd.Host
 	member     *lockdtest.Member
@@ -40,7 +42,9 @@ func newRig(tb testing.TB) *rig {
 	start := time.Now()
 	r.host = lockd.New(lockd.Config{
 		Name: "test", Log: r.member, Logger: logger, OpTimeout: time.Second,
-		Now: func() int64 { return int64(time.Hour) + int64(time.Since(start)) + r.clockAhead.Load() },
+		Now: func() int64 {
+			return cmp.Or(r.stoppedAt.Load(), int64(time.Hour)+int64(time.Since(start))+r.clockAhead.Load())
+		},
 	})
 	r.member.Attach(r.host)
 	r.hostMounts = NewHostMounts(r.host)
