@@ -7,7 +7,7 @@ journal=$dir/shared/journal/workers
 run_chart() {
 	step nodes add_three_nodes
 	run_steps helm_install examples monitor failed_job journal helm_upgrade helm_rollback bad_values \
-		eviction voter_down full_node new_namespace rotation \
+		eviction voter_down full_node second_release new_namespace rotation \
 		replace_nodes lost_volume agent_crash dead_node restore reinstall lost_quorum uninstall new_cluster
 }
 
@@ -149,6 +149,8 @@ test_helm_rollback() { holding_on 'node1 node2 node3' replaces_all_daemons helm 
 test_bad_values() {
 	prints 'only a restore can change generation from 1 to 2' helm_upgrade --set generation=2
 	prints 'only a restore can change voters.replicas from 3 to 5' helm_upgrade --set voters.replicas=5
+	prints 'has the port 7420, which cannot change' helm_upgrade --set port=7430
+	prints 'cannot change' in_lockfs annotate --overwrite daemonset/lockfs-agent lockfs/port=7430
 	holding_on 'node1 node2 node3' apply_and_undo_typo
 }
 
@@ -219,9 +221,23 @@ restart_agents_on_full_node() {
 	END
 	kubectl wait --for=condition=Ready --timeout=5m pod/filler
 	in_lockfs rollout restart daemonset
-	await prints 'preemptionPolicy=Never' in_lockfs get pods --output jsonpath='{..conditions[*].message}'
-	kubectl delete pod/filler # fails if it was preempted
+	await prints NotFound kubectl get pod/filler
 	await_healthy
+}
+
+test_second_release() { holding_on node1 add_and_remove_release; }
+
+add_and_remove_release() {
+	local tree=/run/lockfs.7430/locks
+	follow 'Install a second release'
+	await prints Bound kubectl -n staging get pvc/locks
+	await at node1 test -d $tree/staging
+	exits 1 at node1 test -e /run/lockfs/locks/staging
+	at node1 mkdir $tree/shop
+	at node1 lockfs run --wait 60 $tree/shop/node1 true # held in the first release
+	at control helm -n lockfs-staging uninstall lockfs --wait
+	kubectl delete namespace lockfs-staging staging
+	kubectl get priorityclass/lockfs validatingadmissionpolicy/lockfs
 }
 
 test_new_namespace() {

@@ -38,9 +38,22 @@ renders 'name: lockfs-restore' --set restoring=true,generation=2
 renders 'replicas: 0' --set restoring=true,generation=2
 renders 'enable-ds-eviction":"false","team":"shop"' --set enabled=true,agents.podAnnotations.team=shop
 renders '{"team":"shop"}' --set voters.podAnnotations.team=shop
-renders 'kind: ResourceQuota' --set agents.priorityClassName=system-node-critical
+renders 'kind: ResourceQuota'
+renders 'priorityClassName: "system-node-critical"'
+renders 'priorityClassName: "lockfs.7430"' --set port=7430
+renders ']:7420' --set port=null
+renders 'kind: ValidatingAdmissionPolicy' --set admissionPolicy=null
 renders 'kind: ValidatingAdmissionPolicy' --kube-version 1.30.1-gke.1
 
+[[ $(helm template chart --set admissionPolicy=false) != *AdmissionPolicy* ]] ||
+	fail "admissionPolicy=false renders a policy"
+
+if helm template chart --values my-values.yaml --set port=7430,podMonitor.enabled=true |
+	grep -E '(:|port: )742[012]| path: /(run|var)/[^.]*$'; then
+	fail "a second release shares these ports or paths with the first"
+fi
+
+refuses port --set port=7421
 refuses squashroot --set squashroot=true
 refuses replicas --set voters.replicas=2
 refuses mode --set namespaces.shop.user=1000,namespaces.shop.mode=770

@@ -72,7 +72,7 @@ add_three_nodes() {
 # local volumes, because kubelet applies fsGroup to those as it does to a disk.
 add_volumes() {
 	local number
-	for number in {1..12}; do
+	for number in {1..15}; do
 		mkdir -p "$dir/shared/disks/$number"
 		cat <<-END
 			---

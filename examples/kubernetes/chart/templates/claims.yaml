@@ -1,5 +1,5 @@
 {{- range $namespace, $_ := .Values.namespaces }}
-{{- $volume := print "lockfs-" $namespace }}
+{{- $volume := print "lockfs-" $namespace (include "lockfs.suffix" $) }}
 {{- if eq (lookup "v1" "PersistentVolume" "" $volume | dig "status" "phase" "") "Released" }}
   {{- fail (printf "the claim in the namespace %s was deleted, and a new one cannot bind to its volume; run kubectl delete pv %s, which deletes no data, and try again"
     $namespace $volume) }}
@@ -10,7 +10,7 @@
 apiVersion: v1
 kind: PersistentVolume
 metadata:
-  name: lockfs-{{ $namespace }}
+  name: {{ $volume }}
   labels:
     {{- include "lockfs.labels" "claim" | nindent 4 }}
 spec:
@@ -22,7 +22,7 @@ spec:
     namespace: {{ quote $namespace }}
     name: locks
   hostPath:
-    path: /run/lockfs
+    path: /run/lockfs{{ include "lockfs.suffix" $ }}
     type: Directory
 ---
 apiVersion: v1
@@ -34,7 +34,7 @@ metadata:
     {{- include "lockfs.labels" "claim" | nindent 4 }}
 spec:
   storageClassName: ""
-  volumeName: lockfs-{{ $namespace }}
+  volumeName: {{ $volume }}
   accessModes: [ReadWriteMany]
   resources:
     requests:

@@ -46,7 +46,7 @@ spec:
   volumes:
     - name: admin-mounts
       hostPath:
-        path: /run/lockfs-admin
+        path: /run/lockfs-admin{{ include "lockfs.suffix" $ }}
         type: DirectoryOrCreate
 {{- end }}
 

@@ -24,10 +24,10 @@ spec:
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_ip]
           regex: "([^:]+)"
-          replacement: "${1}:7422"
+          replacement: "${1}:{{ include "lockfs.httpPort" . }}"
           targetLabel: __address__
         - sourceLabels: [__meta_kubernetes_pod_ip]
           regex: "(.*:.*)"
-          replacement: "[${1}]:7422"
+          replacement: "[${1}]:{{ include "lockfs.httpPort" . }}"
           targetLabel: __address__
 {{- end }}

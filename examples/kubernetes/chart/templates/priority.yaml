@@ -1,12 +1,11 @@
 {{- $classes := list .Values.voters.priorityClassName .Values.agents.priorityClassName }}
 {{- if and (has "lockfs" $classes) (.Capabilities.APIVersions.Has "scheduling.k8s.io/v1") }}
 ---
-# An upgrade briefly runs two agents on each node. With a class that preempts, the second one would
-# evict lock holders from a full node.
+# A voter can wait for room, or for a new node, so it need not evict lock holders.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:
-  name: lockfs
+  name: lockfs{{ include "lockfs.suffix" $ }}
   labels:
     {{- include "lockfs.labels" "priority" | nindent 4 }}
 description: lockfs daemons take priority over applications, but never preempt them.

@@ -9,6 +9,7 @@ metadata:
     {{- include "lockfs.labels" "restore" | nindent 4 }}
 spec:
   {{- include "lockfs.pod" . | nindent 2 }}
+  {{- include "lockfs.priority" (list . .Values.voters.priorityClassName) | nindent 2 }}
   {{- /* With anti-affinity, this pod would keep a returning voter off its node for minutes. */}}
   {{- include "lockfs.placement" (omit .Values.voters "separateNodes") | nindent 2 }}
   hostname: lockfs-voter-0

@@ -1,6 +1,7 @@
 {{- /*
-Two kinds of change are refused:
+These changes are refused:
 
+- A new port would give the agents new paths, and cut them off from the running voters.
 - A new generation or number of voters would strand the running voters, except during a restore.
 - A rollout restarts the last voter even while another is down, because it ignores the disruption
   budget. It is allowed if the last voter is the one that is down after a failed rollout.
@@ -12,6 +13,11 @@ skip that check, so an admission policy enforces the same rules.
   "or set voters.updateStrategy=OnDelete and delete only that voter's pod" }}
 
 {{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace "lockfs-voter" }}
+{{- $runningPort := dig "metadata" "annotations" "lockfs/port" "7420" $running }}
+{{- if and $running (ne $runningPort (include "lockfs.port" .)) }}
+  {{- fail (printf "the release in this namespace has the port %s, which cannot change; install another release in a namespace of its own" $runningPort) }}
+{{- end }}
+
 {{- $replicas := dig "spec" "replicas" 0 $running | int64 }}
 {{- if and $replicas (not .Values.restoring) }}
   {{- range $name, $wanted := dict "generation" .Values.generation "voters.replicas" .Values.voters.replicas }}
@@ -35,11 +41,12 @@ skip that check, so an admission policy enforces the same rules.
   {{- end }}
 {{- end }}
 
-{{- if and (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1") }}
+{{- $wantsPolicy := ne (toString .Values.admissionPolicy) "false" }}
+{{- if and $wantsPolicy (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) (.Capabilities.APIVersions.Has "admissionregistration.k8s.io/v1") }}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
-  name: lockfs
+  name: lockfs{{ include "lockfs.suffix" $ }}
   labels:
     {{- include "lockfs.labels" "policy" | nindent 4 }}
 spec:
@@ -78,6 +85,10 @@ spec:
         variables.wasRolling && dyn(oldObject.status).currentRevision != dyn(oldObject.status).updateRevision &&
         dyn(oldObject.status).?currentReplicas.orValue(0) == dyn(oldObject.spec).replicas - 1
   validations:
+    - expression: >-
+        object.metadata.?annotations[?'lockfs/port'].orValue('7420') ==
+        oldObject.metadata.?annotations[?'lockfs/port'].orValue('7420')
+      message: the port of a lockfs release cannot change
     - expression: variables.dataDirectories[0] == variables.dataDirectories[1]
       message: only a restore can change the generation of lockfs; do not roll back across a restore
     - expression: >-
@@ -90,10 +101,10 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: lockfs
+  name: lockfs{{ include "lockfs.suffix" $ }}
   labels:
     {{- include "lockfs.labels" "policy" | nindent 4 }}
 spec:
-  policyName: lockfs
+  policyName: lockfs{{ include "lockfs.suffix" $ }}
   validationActions: [Deny]
 {{- end }}

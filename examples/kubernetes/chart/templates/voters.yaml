@@ -13,7 +13,7 @@ spec:
     {{- include "lockfs.labels" "voter" | nindent 4 }}
   ports:
     - name: gossip
-      port: 7421
+      port: {{ include "lockfs.gossipPort" . }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -62,6 +62,7 @@ spec:
       {{- end }}
     spec:
       {{- include "lockfs.pod" . | nindent 6 }}
+      {{- include "lockfs.priority" (list . .Values.voters.priorityClassName) | nindent 6 }}
       {{- include "lockfs.placement" .Values.voters | nindent 6 }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
@@ -86,7 +87,7 @@ spec:
           readinessProbe:
             httpGet:
               path: /readyz
-              port: 7422
+              port: {{ include "lockfs.httpPort" . }}
             periodSeconds: 5
             timeoutSeconds: 5
           livenessProbe:
