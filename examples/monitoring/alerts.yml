@@ -123,6 +123,7 @@ groups:
           description: >-
             Once it expires, the other hosts will reject this one. Create a new certificate with
             lockfs cert host and replace the old one. You do not need to restart the daemon.
+            If the daemon's log says that a CA expires, renew that first.
             See "Set up a cluster" in the manual.
 
       - alert: LockfsJobNeedsAttention

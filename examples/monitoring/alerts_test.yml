@@ -282,7 +282,7 @@ tests:
                 description: >-
                   Once it expires, the other hosts will reject this one. Create a new certificate
                   with lockfs cert host and replace the old one. You do not need to restart the
-                  daemon.
+                  daemon. If the daemon's log says that a CA expires, renew that first.
                   See "Set up a cluster" in the manual.
 
   - name: LockfsJobNeedsAttention fires for each bad state, and clears although a host that is cut off lags behind
