@@ -83,6 +83,7 @@ type leadershipManager struct {
 	space          *diskSpace
 	relayState     *relayState
 	forwardStreams *streamSet
+	isDisputed     func(raft.ServerID) bool // see stateArbiter.isDisputed
 
 	leaderCh chan bool // raft reports here when it gains or loses leadership
 	// lastYield is when a leader last stepped down because of a full disk, or nil if unknown.

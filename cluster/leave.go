@@ -17,13 +17,18 @@ import (
 // errLastPermanentHost explains why a cluster's only non-transient host cannot leave it.
 var errLastPermanentHost = errors.New("it is the only permanent host of its cluster")
 
+// ErrDisputed explains why a host cannot leave while the remaining voters have another state.
+var ErrDisputed = errors.New("no other voter shares this host's state, so none can take over; run lockfs snapshot save on each host; " +
+	"then keep this host's state by removing the other with lockfs leave --force NAME, or keep the other's by restoring its snapshot")
+
 // leaver asks the leader to remove this host or another one. The leader's side is in
 // member_removal.go.
 type leaver struct {
 	*localHost
-	replica    *replica
-	roster     *roster
-	membership *membership
+	replica           *replica
+	roster            *roster
+	membership        *membership
+	leadershipManager *leadershipManager
 }
 
 // Leave permanently removes this host from its cluster, after passing its leadership and its vote
@@ -50,6 +55,9 @@ func (n *Node) CheckLeave() error { return n.leaver.checkLeave() }
 func (l *leaver) checkLeave() error {
 	self, voters := raft.ServerID(l.id()), l.roster.voters()
 	if !slices.Equal(voters, []raft.ServerID{self}) {
+		if slices.Contains(voters, self) && len(l.leadershipManager.listCandidates()) == 0 {
+			return ErrDisputed
+		}
 		return checkQuorumWithout(self, voters, l.roster.probeHosts(voters))
 	}
 
@@ -208,7 +216,7 @@ func (l *leaver) transferBeforeLeaving(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := l.replica.raft.LeadershipTransfer(transferTimeout); err != nil {
+	if err := l.replica.raft.LeadershipTransferToServer(transferTimeout, l.leadershipManager.listCandidates()...); err != nil {
 		return fmt.Errorf("make another host the leader: %w", err)
 	}
 	return nil

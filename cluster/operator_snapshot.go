@@ -27,6 +27,8 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	ready := n.awaitFirstLeader()
 	if ready {
 		n.awaitCommitted()
+	} else if n.IsQuarantined() {
+		ready = n.catchUpInQuarantine()
 	}
 	switch {
 	case !n.replica.contactLostAt().IsZero():
@@ -43,6 +45,16 @@ func (n *Node) SaveSnapshot(w io.Writer) error {
 	return storage.SaveSnapshot(w, view, storage.SnapshotInfo{
 		Cluster: n.Identity().Cluster, Host: n.Name(), Index: view.Index(), Created: time.Now().UTC(),
 	})
+}
+
+// catchUpInQuarantine waits for the entries that this host knows to be committed, and reports whether
+// it has applied them. A host that starts in quarantine never becomes ready, but its state must be
+// available, because it may be the only intact one.
+func (n *Node) catchUpInQuarantine() bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*lostContactFactor*n.config.leaderTimeout)
+	defer cancel()
+	index := max(n.Identity().QuarantinedAt, n.replica.leaderIndex())
+	return n.replica.appliedWaiters.Wait(ctx, index, n.replica.stateIndex) == nil
 }
 
 // awaitCommitted waits until this host has applied everything that was committed before the call.

@@ -159,6 +159,19 @@ func (s *simulation) quarantineFollower(followers []*simHost) *simHost {
 	return wrong
 }
 
+func TestLeadershipIsNotPassedToAHostThatDiffers(t *testing.T) {
+	simulateComparison(t, 0, func(s *simulation, leader *simHost, followers []*simHost) {
+		wrong := s.quarantineFollower(followers)
+		term := leader.node().Status().Term
+		leader.node().PrepareForReload()
+		leader.node().leadershipManager.yieldTo([]raft.ServerID{wrong.id}, "its disk is full")
+		s.pause(s.options.ttl)
+		if got := leader.node().Status().Term; got != term {
+			s.fail("the term is %d, want still %d", got, term)
+		}
+	})
+}
+
 func TestQuarantineOutlastsTheDaemon(t *testing.T) {
 	for name, replaceDaemon := range map[string]func(h *simHost){
 		"restart": func(h *simHost) { h.kill(); h.start() },
@@ -178,7 +191,7 @@ func TestQuarantineOutlastsTheDaemon(t *testing.T) {
 
 				s.network.Heal()
 				s.within(commitLimit, "the election of "+wrong.name, func() bool {
-					leader.node().leadershipManager.transferLeadership()
+					_ = leader.node().replica.raft.LeadershipTransfer(transferTimeout) // retried
 					return s.leader() == wrong
 				})
 				s.pause(3 * s.options.ttl)

@@ -30,7 +30,9 @@ func (d *daemon) requestLeave(ctx context.Context) error {
 	if err := d.node.CheckMajority(); err != nil {
 		return err
 	}
-	if err := d.node.CheckLeave(); err != nil {
+	if err := d.node.CheckLeave(); errors.Is(err, cluster.ErrDisputed) {
+		return err
+	} else if err != nil {
 		return fmt.Errorf("%w; first start the hosts that are down, or remove them with lockfs leave NAME", err)
 	}
 

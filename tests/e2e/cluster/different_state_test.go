@@ -143,6 +143,19 @@ func TestTwoHostsRecoverFromAQuarantine(t *testing.T) {
 	})
 	quarantined, leader := c.Hosts[follower], c.Hosts[1-follower]
 	leader.MustRunScript(t, "until $BIN ready --data-dir $T/data; do sleep 0.1; done")
+
+	t.Log("the leader may not leave, and both states can be saved")
+	harness.WaitUntil(t, limit, "the leader knows of the mismatch", func() (string, bool) { return "", leader.Status()["differs-from"] != "" })
+	// On a busy machine, the command may first be refused for lack of a majority.
+	harness.WaitUntil(t, limit, "the refusal", func() (string, bool) {
+		r := leader.RunScript(t, "$BIN leave --mount $M", limit)
+		return r.Out, r.Code != 0 && strings.Contains(r.Out, "no other voter shares this host's state")
+	})
+	for _, d := range c.Hosts {
+		d.MustRunScript(t, "until $BIN snapshot save $T/own.snap --data-dir $T/data; do sleep 1; done")
+		d.MustRunScript(t, "$BIN snapshot restore $T/own.snap --data-dir $T/trial")
+	}
+
 	leader.MustRunScript(t, "$BIN leave --force --mount $M "+harness.HostName(follower))
 	quarantined.WaitExit(limit)
 
