@@ -64,7 +64,7 @@ lint: ## run the linters (golangci-lint, ruff, eslint, shellcheck, actionlint, h
 
 .PHONY: vulncheck
 vulncheck: ## look for known vulnerabilities in the code that lockfs calls; needs the network
-	GOTOOLCHAIN=$$(sed -n 's/^toolchain //p' go.mod) $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./...
+	GOTOOLCHAIN=$$(cat cmd/packaging/go-toolchain) $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./...
 
 .PHONY: golden
 golden: ## regenerate the golden help texts

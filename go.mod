@@ -2,8 +2,6 @@ module github.com/lockfs/lockfs
 
 go 1.26.0
 
-toolchain go1.27.3
-
 require (
 	github.com/BurntSushi/toml v1.6.0
 	github.com/cockroachdb/datadriven v1.0.3

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # make demo: a guided tour of lockfs that prints each command and checks its output. It starts three
 # hosts on this machine, each with its own daemon, loopback address and mount, in a temporary
-# directory inside the checkout. It needs no input, cleans up afterward, and fails if any step gives
-# an unexpected result.
+# directory. It needs no input, cleans up afterward, and fails if any step gives an unexpected
+# result. After changing it, run tests/scripts/demo-transcript.sh --update.
 #
 # The shells A, B and C are bash processes on hosts a, b and c, and receive one command at a time.
 #
@@ -14,7 +14,11 @@
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/mount.bash"
-lockfs_check_machine || exit 77 # make test-all counts this exit code as a skip
+if ! obstacle=$(lockfs_check_machine 2>&1); then
+	echo "The demo cannot run here, but $here/demo-transcript.txt shows what it prints." >&2
+	echo "$obstacle" >&2
+	exit 77 # make test-all counts this exit code as a skip
+fi
 
 bold= plain=
 [ -t 1 ] && bold=$'\e[1m' plain=$'\e[0m'

@@ -1,5 +1,5 @@
 # Source this file from bash. It starts hosts for run.sh and demo.sh, with their data and mounts in
-# a temporary directory inside the checkout.
+# a temporary directory inside the checkout, or in TMPDIR if the checkout is read-only.
 #
 #   lockfs_check_machine  fails, and says what to do, if FUSE or a program is missing
 #   lockfs_up [N]         builds lockfs, unless LOCKFS_BIN names a binary, and starts N hosts (default 1) named a, b, c. Sets LOCKS, the
@@ -52,7 +52,7 @@ declare -A lockfs_pid lockfs_args lockfs_killed
 lockfs_up() {
 	local hosts=${1:-1} host i
 	lockfs_top=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-	lockfs_dir=$(mktemp -d "$lockfs_top/demo.XXXXXX") || return 1
+	lockfs_dir=$(mktemp -d "$lockfs_top/demo.XXXXXX" 2>/dev/null || mktemp -d -t demo.XXXXXX) || return 1
 	trap 'lockfs_down >/dev/null 2>&1' EXIT
 	trap 'exit 130' INT
 	trap 'exit 143' TERM
@@ -60,7 +60,7 @@ lockfs_up() {
 	if [ -n "${LOCKFS_BIN:-}" ]; then
 		ln -s "$(realpath "$LOCKFS_BIN")" "$lockfs_dir/bin/lockfs"
 	else
-		(cd "$lockfs_top" && go build -o "$lockfs_dir/bin/lockfs" ./cmd/lockfs) || return 1
+		(cd "$lockfs_top" && go build -buildvcs=false -o "$lockfs_dir/bin/lockfs" ./cmd/lockfs) || return 1
 	fi
 	PATH=$lockfs_dir/bin:$PATH
 	LOCKS=$lockfs_dir/a/locks

@@ -20,7 +20,6 @@ jobs:
       run:
         shell: bash
     env:
-      GOTOOLCHAIN: auto
       DEBFULLNAME: ${{ vars.DEBFULLNAME }}
       DEBEMAIL: ${{ vars.DEBEMAIL }}
     steps:
@@ -49,7 +48,7 @@ jobs:
             echo "::error::The tag $GITHUB_REF_NAME does not match Version in cmd/internal/daemon/command.go."
             exit 1
           fi
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: lockfs-${{ github.ref_name }}
           path: build/dist

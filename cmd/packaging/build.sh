@@ -16,7 +16,7 @@ set -eu
 cd "$(dirname "$0")/../.."
 export LC_ALL=C TZ=UTC CGO_ENABLED=0 GOFLAGS=-trimpath GOAMD64=v1 GOARM64=v8.0 RELEASE=${RELEASE:-1}
 # An older Go may have known vulnerabilities, so ignore a setting that prefers this machine's own.
-GOTOOLCHAIN=$(sed -n 's/^toolchain //p' go.mod)
+GOTOOLCHAIN=$(cat cmd/packaging/go-toolchain)
 export GOTOOLCHAIN
 umask 022
 nfpm=github.com/goreleaser/nfpm/v2/cmd/nfpm@v2.48.0

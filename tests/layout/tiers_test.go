@@ -67,3 +67,10 @@ func TestWorkflowRunsEveryStep(t *testing.T) {
 		}
 	}
 }
+
+// With a toolchain line, an older Go tries to download that version, and every command fails offline.
+func TestModuleNamesNoToolchain(t *testing.T) {
+	if strings.Contains(read(t, "go.mod"), "\ntoolchain ") {
+		t.Error("go.mod has a toolchain line; name the version in cmd/packaging/go-toolchain instead")
+	}
+}
