@@ -47,23 +47,25 @@ func (s Status) State() string {
 
 // Counters counts events since the daemon started.
 type Counters struct {
-	Grants       uint64  // locks and conversions granted
-	CachedGrants uint64  // grants made immediately from the cache
-	Waits        uint64  // requests that could not be granted immediately
-	Busy         uint64  // failed try-locks
-	Timeouts     uint64  // waits that timed out
-	Interrupts   uint64  // waits that were interrupted
-	Blocking     uint64  // blocking notices sent to holders
-	LocksLost    uint64  // locks lost or revoked, for any reason
-	Commands     uint64  // commands proposed
-	Entries      uint64  // log entries proposed for those commands
-	Failed       uint64  // failed proposals, whose commands are proposed again
-	RangeLocks   uint64  // requests for byte-range locks
-	Notices      uint64  // notices published to subscribers
-	Recalls      uint64  // host locks recalled for other hosts
-	Reports      uint64  // locks and waits reported to the cluster
-	Commits      uint64  // values committed
-	Proposal     Latency // time from proposing an entry until it is committed
+	Grants       uint64    // locks and conversions granted
+	CachedGrants uint64    // grants made immediately from the cache
+	Waits        uint64    // requests that could not be granted immediately
+	Busy         uint64    // failed try-locks
+	Timeouts     uint64    // waits that timed out
+	Interrupts   uint64    // waits that were interrupted
+	Blocking     uint64    // blocking notices sent to holders
+	LocksLost    uint64    // locks lost or revoked, for any reason
+	Commands     uint64    // commands proposed
+	Entries      uint64    // log entries proposed for those commands
+	Failed       uint64    // failed proposals, whose commands are proposed again
+	RangeLocks   uint64    // requests for byte-range locks
+	Notices      uint64    // notices published to subscribers
+	Recalls      uint64    // host locks recalled for other hosts
+	Reports      uint64    // locks and waits reported to the cluster
+	Commits      uint64    // values committed
+	Proposal     Latency   // time from proposing an entry until it is committed
+	WaitTimes    LockTimes // time from a request until its grant
+	HoldTimes    LockTimes // time from a grant until the release, loss or next conversion
 	Subscribers  int
 }
 
@@ -82,6 +84,7 @@ func (h *Host) Status() Status {
 	s.Cached = h.table.CachedCount()
 	h.deadlocks.addToStatus(&s)
 	s.Counters = h.counts
+	s.Counters.WaitTimes.Counts[0] += h.counts.CachedGrants // added here to keep cached locks fast
 	h.notifier.addToStatus(&s)
 	s.Pending = h.proposer.pendingCount()
 	return s
