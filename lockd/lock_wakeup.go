@@ -91,6 +91,10 @@ func (h *Host) finishWait(l *Lock, err error) {
 	h.threads.removeWait(w.tid)
 
 	switch err {
+	case nil:
+		if w.order != 0 { // it was queued
+			h.counts.countGrantedWait(w, h.cfg.Now())
+		}
 	case ErrBusy:
 		h.counts.Busy++
 	case ErrTimeout:
