@@ -49,6 +49,12 @@ func makeDirs(dir string) error {
 	return atomicfile.SyncDir(dir)
 }
 
+// HasIdentity reports whether a daemon has ever initialized the data directory.
+func HasIdentity(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, storeName))
+	return !errors.Is(err, os.ErrNotExist)
+}
+
 // isNew reports whether a data directory has not been initialized yet. It returns an error if
 // lockfs.db is missing from a directory that has been used, or if the directory contains unrelated
 // files.

@@ -48,10 +48,13 @@ func Main() int {
 
 	root := build()
 	root.SetArgs(os.Args[1:])
-	err := root.Execute()
+	command, err := root.ExecuteC()
 	explainFullDisk(err)
 	if awaited {
 		exit.Report(os.Stdout, err)
+	}
+	if command.Name() == "mount" {
+		return daemon.ReportExit(os.Stderr, err)
 	}
 	return exit.Report(os.Stderr, err)
 }

@@ -93,7 +93,7 @@ func (d *daemon) awaitMembership(ctx context.Context) error {
 		d.notifyManager("STATUS=waiting " + o.brief)
 		d.log.Log(ctx, o.level, o.text, o.logAttrs...)
 		if IsAwaited() {
-			fmt.Fprintln(d.out, WaitingPrefix+o.String())
+			fmt.Fprintln(d.streams.stdout, WaitingPrefix+o.String())
 		}
 	}
 }

@@ -21,6 +21,9 @@
 //	denied_keyed_locks.go    stopping keyed-lock holders if the cluster has lost their locks
 //	inherited_files.go       inherited descriptors that the daemon must close
 //	warnings.go              warnings about unprotected mount points and a full tree
+//	clock_slew.go            the warning about a clock that runs too fast or too slowly
+//	yama.go                  the warning about a kernel that hides processes' system calls
+//	streams.go               the log and standard output, whose readers may hang
 //	mount_propagation.go     whether programs outside a container see its mounts
 //	oom_score.go             keeping the OOM killer away from a daemon in a container
 //	fence.go                 fenced locks, and `lockfs watchdog`

@@ -52,7 +52,10 @@ type webSources struct {
 // from the goroutine that starts the daemon.
 func (d *daemon) publishSources(mounted bool) {
 	d.webSources.Store(&webSources{
-		Sources: metrics.Sources{Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Fence: d.fence, Expires: d.certificateExpiry},
+		Sources: metrics.Sources{
+			Version: Version, Host: d.host, Node: d.node, Mounts: d.mounts, Fence: d.fence, Expires: d.certificateExpiry,
+			DroppedLogLines: d.streams.stderr.Dropped,
+		},
 		mounted: mounted,
 	})
 }

@@ -36,6 +36,7 @@ func (d *daemon) becomeIdle(signals chan os.Signal) error {
 	if err != nil {
 		return err
 	}
+	d.streams.flush()
 	return replaceProcess(signals, []string{"lockfs", "idle"}, append(os.Environ(), idleEnv+"="+string(run)))
 }
 

@@ -110,6 +110,7 @@ func (d *daemon) checkNextSettings() error {
 // exit with. If the start was aborted with errRestart, finish restarts the daemon instead, provided
 // that the shutdown succeeded and no signal is pending.
 func (d *daemon) finish(reason, stopErr error, signals <-chan os.Signal) error {
+	d.streams.flush()
 	switch {
 	case !errors.Is(reason, errRestart):
 		return errors.Join(reason, stopErr)

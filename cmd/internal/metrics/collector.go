@@ -27,6 +27,8 @@ type Sources struct {
 	Mounts  []*fs.Mounted
 	Fence   *fence.Client
 	Expires func() time.Time // returns when the host's certificate expires; nil without TLS
+
+	DroppedLogLines func() uint64
 }
 
 // A Collector is a prometheus.Collector for a daemon's metrics. It reports nothing until the daemon
@@ -74,6 +76,7 @@ func (c Collector) Collect(to chan<- prometheus.Metric) {
 
 	g := collection{to}
 	g.send(build, 1, s.Version, runtime.Version(), revision)
+	g.sendCount(droppedLogLines, s.DroppedLogLines())
 	g.sendLocks(s.Host.Status())
 	g.send(longestWait, s.Host.LongestWait().Seconds())
 	g.sendState(s)
@@ -156,19 +159,21 @@ func (g collection) sendLocks(s lockd.Status) {
 	}
 	g.send(leaseLeft, s.Lease.Seconds())
 	g.sendBool(leaderKnown, s.Leader != "")
-	g.sendHistogram(commit, c.Proposal)
+	g.sendHistogram(commit, lockd.LatencyBounds[:], c.Proposal.Counts[:], c.Proposal.Sum.Seconds())
+	g.sendHistogram(waitDuration, lockd.LockTimeBounds[:], c.WaitTimes.Counts[:], c.WaitTimes.Seconds())
+	g.sendHistogram(holdDuration, lockd.LockTimeBounds[:], c.HoldTimes.Counts[:], c.HoldTimes.Seconds())
 }
 
 // sendHistogram sends a latency distribution as a Prometheus histogram, whose buckets are
 // cumulative.
-func (g collection) sendHistogram(desc *prometheus.Desc, l lockd.Latency) {
-	buckets, sum := make(map[float64]uint64, len(lockd.LatencyBounds)), uint64(0)
-	for i, bound := range lockd.LatencyBounds {
-		sum += l.Counts[i]
+func (g collection) sendHistogram(desc *prometheus.Desc, bounds []time.Duration, counts []uint64, seconds float64) {
+	buckets, sum := make(map[float64]uint64, len(bounds)), uint64(0)
+	for i, bound := range bounds {
+		sum += counts[i]
 		buckets[bound.Seconds()] = sum
 	}
-	sum += l.Counts[len(lockd.LatencyBounds)]
-	g.to <- prometheus.MustNewConstHistogram(desc, sum, l.Sum.Seconds(), buckets)
+	sum += counts[len(bounds)]
+	g.to <- prometheus.MustNewConstHistogram(desc, sum, seconds, buckets)
 }
 
 // sendState sends the metrics for the replicated state.

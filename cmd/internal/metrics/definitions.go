@@ -36,6 +36,8 @@ var (
 	grants        = counter("grants", "Granted locks and conversions, by path: cached (without a log entry) or cold (with one).", "path")
 	waits         = counter("waits", "Requests that could not be granted immediately.")
 	refused       = counter("refused", "Requests that failed to get a lock, by reason.", "reason")
+	waitDuration  = describe("wait_duration_seconds", "Time from a request or conversion until its grant.")
+	holdDuration  = describe("hold_duration_seconds", "Time from a grant until the lock's release, loss or next conversion.")
 	blocking      = counter("blocking_notices", "Blocking notices (ASTs) sent to holders.")
 	recalls       = counter("recalls", "Times that this host's locks were recalled for another host.")
 	locksLost     = counter("locks_lost", "Locks lost because the session was lost or their TTL expired.")
@@ -123,7 +125,7 @@ var (
 	received      = counter("entries_received", "Entries that this host received from other hosts as the leader.")
 	followers     = gauge("relay_followers", "Hosts that use this host as their relay.")
 	relayChanges  = counter("relay_changes", "Times that this host has lost or left its relay.")
-	certificate   = gauge("certificate_expiry_timestamp_seconds", "Time at which this host's certificate expires.")
+	certificate   = gauge("certificate_expiry_timestamp_seconds", "Time at which this host's certificate, or a CA that it depends on, expires.")
 )
 
 // Metrics of the mounts.
@@ -134,7 +136,8 @@ var (
 
 // Information about the program and the host.
 var (
-	build         = gauge("build_info", "Always 1.", "version", "goversion", "revision")
-	host          = gauge("host_info", "Always 1.", "host", "cluster", "address")
-	readableLevel = gauge("format_level_readable", "Newest format level that this host's version of lockfs supports.")
+	build           = gauge("build_info", "Always 1.", "version", "goversion", "revision")
+	host            = gauge("host_info", "Always 1.", "host", "cluster", "address")
+	droppedLogLines = counter("log_lines_dropped", "Log lines dropped because the reader of standard error did not keep up.")
+	readableLevel   = gauge("format_level_readable", "Newest format level that this host's version of lockfs supports.")
 )

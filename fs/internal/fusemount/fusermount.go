@@ -97,7 +97,7 @@ func receiveDevice(socket int) (fd int, err error) {
 // there is any, and otherwise its exit status.
 func helperError(helper string, err error, stderr *bytes.Buffer) error {
 	if text := strings.TrimSpace(stderr.String()); text != "" {
-		return fmt.Errorf("%s: %s", helper, text)
+		return fmt.Errorf("%s: %s", helper, strings.TrimPrefix(text, helper+": "))
 	}
 	return fmt.Errorf("%s: %w", helper, err)
 }

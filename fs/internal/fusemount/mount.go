@@ -100,13 +100,7 @@ func New(o Options) (*Mount, error) {
 	}
 
 	m := &Mount{options: o, point: point, device: -1}
-	if os.Geteuid() == 0 {
-		err = m.mountDirectly()
-	}
-	if os.Geteuid() != 0 || errors.Is(err, unix.EPERM) {
-		err = m.mountByHelper()
-	}
-	if err != nil {
+	if err := m.attach(); err != nil {
 		return nil, err
 	}
 
@@ -121,6 +115,25 @@ func New(o Options) (*Mount, error) {
 	m.setUpAborter()
 	m.ArmAborter()
 	return m, nil
+}
+
+// attach mounts in whichever way this process may. Its error includes advice.
+func (m *Mount) attach() (err error) {
+	if os.Geteuid() != 0 {
+		err = m.mountByHelper()
+	} else {
+		err = m.mountDirectly()
+		if _, missing := findHelper(); missing == nil && errors.Is(err, unix.EPERM) {
+			err = m.mountByHelper()
+		}
+	}
+	if err == nil {
+		return nil
+	}
+	if advice := adviseOnFailure(err); advice != "" {
+		return fmt.Errorf("%w; %s", err, advice)
+	}
+	return err
 }
 
 // mountDirectly opens /dev/fuse and mounts it with mount(2), which requires privileges.

@@ -15,6 +15,7 @@ import (
 	"github.com/lockfs/lockfs/lockd/history"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/spool"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -31,6 +32,9 @@ type Recorder struct {
 	Comm      func(pid uint32) string         // returns the name of a process; may do I/O
 	CallLater func(f func())                  // calls f once Mu has been released
 	RunAfter  func(d time.Duration, f func()) // calls f in a goroutine after d
+
+	spoolOnce sync.Once
+	spool     spool.Writer // use it through writer
 
 	// Mu guards the fields below. It is the host's mutex, so that recording an event takes no
 	// additional lock.
@@ -62,6 +66,13 @@ type Event struct {
 // recordInterval is the time between two writes to the history.
 const recordInterval = time.Second
 
+// These timeouts limit the wait for the history's disk: in a query or at shutdown, and while a
+// reload has frozen the host.
+const (
+	flushTimeout       = 5 * time.Second
+	frozenFlushTimeout = 250 * time.Millisecond
+)
+
 type lockUseKey struct {
 	ino, pseudoPID uint64
 	process        uint32
@@ -84,7 +95,7 @@ func (r *Recorder) Note(e Event) {
 	key := lockUseKey{ino: e.Ino, pseudoPID: e.PseudoPID, process: e.PID}
 	if !r.isDue {
 		r.isDue = true
-		r.RunAfter(recordInterval, r.Write)
+		r.RunAfter(recordInterval, r.queueEvents)
 	}
 
 	u := r.uses[key]
@@ -151,14 +162,22 @@ func (r *Recorder) addUse(key lockUseKey) *lockUse {
 
 // Write flushes the buffered events to the history. The caller must not hold Mu.
 func (r *Recorder) Write() {
+	r.queueEvents()
+	r.writer().Flush(flushTimeout)
+}
+
+func (r *Recorder) queueEvents() {
 	r.Mu.Lock()
 	lines := r.takeLines()
 	r.Mu.Unlock()
 	r.append(lines)
 }
 
-// WriteLocked is like Write, but the caller must hold Mu.
-func (r *Recorder) WriteLocked() { r.append(r.takeLines()) }
+// WriteLocked is like Write, but the caller must hold Mu. It therefore waits only briefly.
+func (r *Recorder) WriteLocked() {
+	r.append(r.takeLines())
+	r.writer().Flush(frozenFlushTimeout)
+}
 
 // takeLines drains the buffered events and returns them as history lines, followed by an overflow
 // line if any were dropped. It also resets the per-user limits on buffered events. The caller must
@@ -166,7 +185,7 @@ func (r *Recorder) WriteLocked() { r.append(r.takeLines()) }
 func (r *Recorder) takeLines() []byte {
 	lines := r.takeUses()
 	if r.dropped > 0 {
-		lines = appendRecord(lines, &notice.Notice{Kind: notice.Overflow, Time: wallTime(), Count: r.dropped, By: notice.ProcessIdentity{Host: r.HostName}}, 0)
+		lines = r.appendOverflow(lines, r.dropped)
 	}
 	r.dropped, r.isDue = 0, false
 	r.shares.startInterval(r.Now())
@@ -220,13 +239,37 @@ func appendRecord(lines []byte, n *notice.Notice, parent uint64) []byte {
 	return append(lines, '\n')
 }
 
+func (r *Recorder) appendOverflow(lines []byte, dropped uint64) []byte {
+	n := notice.Notice{Kind: notice.Overflow, Time: wallTime(), Count: dropped, By: notice.ProcessIdentity{Host: r.HostName}}
+	return appendRecord(lines, &n, 0)
+}
+
+// append queues lines for the history, and never waits for the disk.
 func (r *Recorder) append(lines []byte) {
-	if len(lines) == 0 {
-		return
+	if len(lines) > 0 {
+		_, _ = r.writer().Write(lines) // cannot fail
 	}
-	if err := r.History.Append(lines); err != nil {
-		r.Logger.Debug("cannot write the history of the locks", "err", err)
+}
+
+func (r *Recorder) writer() *spool.Writer {
+	r.spoolOnce.Do(func() {
+		r.spool.To = historyWriter{r.History, r.Logger}
+		r.spool.OnDrained = func(dropped uint64) { r.append(r.appendOverflow(nil, dropped)) }
+	})
+	return &r.spool
+}
+
+// historyWriter appends to a history, and logs any error instead of returning it.
+type historyWriter struct {
+	history *history.Log
+	logger  *slog.Logger
+}
+
+func (w historyWriter) Write(lines []byte) (int, error) {
+	if err := w.history.Append(lines); err != nil {
+		w.logger.Debug("cannot write the history of the locks", "err", err)
 	}
+	return len(lines), nil
 }
 
 // NoteStart records in the history that the daemon has started, and therefore holds no locks.
@@ -248,6 +291,7 @@ func (r *Recorder) Read(q history.Query) (history.Result, error) {
 	lines := r.takeUses()
 	r.Mu.Unlock()
 	r.append(lines)
+	r.writer().Flush(flushTimeout)
 	return r.History.Read(q)
 }
 

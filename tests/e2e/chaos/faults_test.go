@@ -46,6 +46,7 @@ var faults = []fault{
 	{name: "reload with a full /dev/shm", cause: reloadWithoutSharedMemory, short: 1, whole: 6},
 	{name: "short pause", cause: pauseBriefly, short: 1, whole: 6},
 	{name: "short cut", cause: cutBriefly, short: 1, whole: 6},
+	{name: "stuck log", cause: stallLogs, short: 1, whole: 6},
 	{name: "guard stopped", cause: stopGuard, short: 1, whole: 6},
 	{name: "clone booted during a cut", cause: bootClone, whole: 3},
 	{name: "disk rolled back", cause: rollBackDisk, kind: losesLocks, whole: 3},
@@ -121,6 +122,18 @@ func cutBriefly(r *round, host int) {
 	r.cluster.Network.CutLink(host)
 	time.Sleep(briefTime)
 	r.cluster.Network.RestoreLink(host)
+}
+
+// stallLogs stops the readers of all logs. It then reloads the leader, so that every host has
+// something to log.
+func stallLogs(r *round, _ int) {
+	leader := r.cluster.Leader()
+	for _, d := range r.cluster.Hosts {
+		resume := d.StallLog(r.t)
+		defer resume()
+	}
+	reload(r, leader)
+	r.awaitProgress()
 }
 
 // bootClone starts a clone of a host's machine while that host is partitioned. The clone must

@@ -166,6 +166,20 @@ func TestLogOnlyWatchdogNamesWhatSurvives(t *testing.T) {
 	})
 }
 
+func TestFenceCommandRunsWhileTheLogIsStuck(t *testing.T) {
+	t.Parallel()
+	d, sh := startHost(t, func(d *harness.Daemon) []string {
+		return []string{"--session-ttl", "10s", "--fence-command", d.LockMount + "=echo stopping $((6 * 7)); touch " + d.Dir + "/stopped"}
+	})
+	resume := d.StallLog(t)
+	sh.MustRun(`fence kill; hold $M/kill/a; $BIN revoke $M/kill/a`)
+	sh.WaitUntil(`test -e $T/stopped`)
+	resume()
+	harness.WaitUntil(t, time.Minute, "the command's output is in the log", func() (string, bool) {
+		return d.Log(), strings.Contains(d.Log(), "stopping 42")
+	})
+}
+
 func TestDaemonWhoseGuardWouldDieWithItRefuses(t *testing.T) {
 	t.Parallel()
 	cgroup := makeCgroup(t)

@@ -41,6 +41,7 @@ type Daemon struct {
 
 	cmd         *exec.Cmd
 	log         *logBuffer
+	logGate     logGate         // see StallLog
 	ready       <-chan struct{} // receives a value when the process is ready
 	exited      chan struct{}   // closed when the process has exited
 	paused      bool
@@ -200,7 +201,7 @@ func (d *Daemon) startProcess(args []string) (ready <-chan struct{}) {
 		d.cmd = d.testBinaryCommand()
 	}
 
-	d.cmd.Stderr = d.log
+	d.cmd.Stderr = io.MultiWriter(&d.logGate, d.log)
 	if d.hasFenceGuard {
 		pipe := d.openLogPipe()
 		defer pipe.Close()
@@ -250,7 +251,7 @@ func (d *Daemon) openLogPipe() *os.File {
 	}
 	go func() {
 		defer r.Close()
-		_, _ = io.Copy(d.log, r) // writes to the log cannot fail
+		_, _ = io.Copy(io.MultiWriter(&d.logGate, d.log), r) // writes to the log cannot fail
 	}()
 	return w
 }

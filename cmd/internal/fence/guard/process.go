@@ -1,7 +1,6 @@
 package guard
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/cmd/internal/socket"
+	"github.com/lockfs/lockfs/lockd/spool"
 )
 
 // processName is the argv[0] that makes this program run as a guard. None of the guard's arguments
@@ -56,8 +56,11 @@ func runProcess(logFormat string) error {
 		return err
 	}
 
-	logLines := newWorker()
-	g, err := newGuard(dir, newLogger(logFormat, logWriter{logLines}))
+	log := newLogger(logFormat, stderr)
+	stderr.OnDrained = func(dropped uint64) {
+		log.Error("the guard dropped log lines, because the reader of standard error did not keep up", "lines", dropped)
+	}
+	g, err := newGuard(dir, log)
 	if err != nil {
 		return err
 	}
@@ -78,7 +81,7 @@ func runProcess(logFormat string) error {
 	g.run()
 	err = listener.Close()
 	g.disk.finish()
-	logLines.finish()
+	stderr.Flush(finishTimeout)
 	return err
 }
 
@@ -138,13 +141,5 @@ func newLogger(format string, to io.Writer) *slog.Logger {
 	return slog.New(slog.NewTextHandler(to, nil))
 }
 
-// A logWriter writes to standard error in the background, so that a slow reader cannot block the
-// guard.
-type logWriter struct{ lines *worker }
-
-func (w logWriter) Write(line []byte) (int, error) {
-	line = bytes.Clone(line)
-	// Ignore errors: the reader may have exited along with the daemon.
-	w.lines.add(func() { _, _ = os.Stderr.Write(line) })
-	return len(line), nil
-}
+// stderr keeps a slow reader of standard error from blocking the guard or its fence commands.
+var stderr = &spool.Writer{To: os.Stderr}

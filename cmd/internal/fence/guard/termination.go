@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"slices"
@@ -173,12 +174,23 @@ func runCommands(h *holder, commands []string) (failed, failures []string) {
 // runCommand runs one fence command, and kills its process group if it takes longer than the
 // session TTL.
 func runCommand(h *holder, command string) error {
+	// With a pipe of its own making, package exec would wait for the command's background processes.
+	r, w, err := os.Pipe()
+	if err != nil {
+		return err
+	}
+	defer w.Close()
+	go func() {
+		defer r.Close()
+		_, _ = io.Copy(stderr, r)
+	}()
+
 	ctx, cancel := context.WithTimeout(context.Background(), h.lease.TTL)
 	defer cancel()
 	c := exec.CommandContext(ctx, "/bin/sh", "-c", command)
 	c.Dir = "/"
-	c.Stdout = os.Stderr
-	c.Stderr = os.Stderr
+	c.Stdout = w
+	c.Stderr = w
 	c.Env = []string{"PATH=" + commandPath, "LOCKFS_PATH=" + h.Path, fmt.Sprint("LOCKFS_PID=", h.PID), fmt.Sprint("LOCKFS_TOKEN=", h.Token)}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return unix.Kill(-c.Process.Pid, unix.SIGKILL) }
