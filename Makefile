@@ -8,6 +8,7 @@ HISTORIES  ?= 30m
 OLDER      ?= 5m
 SEARCH     ?= 20m
 SEEDS      ?= 20000
+SCENARIOS  ?= 1000000
 CLUSTER_SEEDS ?= 2000
 REMOVE     ?= .
 CHAOS      ?= 10
@@ -101,6 +102,10 @@ histories: ## fuzz the state machine for HISTORIES (30m) at the newest format le
 .PHONY: sim-long
 sim-long: sim-cluster ## run the cluster simulation, and the lock simulation with SEEDS (20000) seeds
 	LOCKFS_SIM_SEEDS=$(SEEDS) LOCKFS_SIM_FROM=$(SEED) $(LONG_TEST) -run TestSim -v ./lockd/internal/sim
+
+.PHONY: scenarios
+scenarios: ## check the order of requests in SCENARIOS (1000000) small random scenarios
+	LOCKFS_SCENARIOS=$(SCENARIOS) LOCKFS_SCENARIOS_FROM=$(SEED) $(LONG_TEST) -run 'TestScenarios$$' -v ./lockd/internal/table
 
 .PHONY: sim-cluster
 sim-cluster: ## run the real consensus code in simulated time, with CLUSTER_SEEDS (2000) seeds of random faults
