@@ -86,6 +86,26 @@ func TestStoppedRequestEntersOnceItsOwnerIsAwaited(t *testing.T) {
 	})
 }
 
+// Process 1 holds a key that process 2 wants, and its next key is free. It must not stay behind a
+// request for the directory, which waits for process 2.
+func TestKeysWithoutATaskDoNotDeadlockThroughTheirDirectory(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		key := func(path string) lockd.Request {
+			return lockd.Request{Ino: m.make(path), Mode: queue.EX, Flags: queue.NoDlckWt}
+		}
+		outer, x, y := key("/u/x"), key("/d/x"), key("/d/y")
+		m.requestFrom(0, 1, outer).mustEnd(nil)
+		m.requestFrom(1, 2, x).mustEnd(nil)
+		m.lineUp(2, 3, x.Ino, queue.EX)
+		m.lineUp(1, 4, m.make("/d/"), queue.EX)
+		inner := m.requestFrom(0, 1, y)
+		m.stands(inner)
+
+		m.requestFrom(1, 2, outer)
+		inner.mustEnd(nil)
+	})
+}
+
 func TestCrowdPassesTheGateInBatches(t *testing.T) {
 	hosts(t, 3, func(m *many) {
 		x := m.make("/d/x")

@@ -36,7 +36,7 @@ func (t *Table) isOwnerAwaited(l *Lock) (isAwaited bool, examined int) {
 		}
 		if examined == maxDelayedLocks {
 			// When in doubt, give up the order rather than hide a deadlock from the search.
-			return !areSeparateKeys(l, held), examined
+			return !t.haveSeparateOwners(l, held), examined
 		}
 	}
 	return t.cfg.Reports.View().MayHoldAwaitedRange(report), examined
@@ -74,9 +74,7 @@ func (t *Table) isAwaitedFor(l, held *Lock) bool {
 	v := t.cfg.Reports.View()
 	for w := range v.ConflictingWaits(held.Ino, held.Mode) {
 		isOver := w.Session == t.session && t.cfg.Reports.FindWait(w.ID) == nil
-		// A server's keys have different owners, or one busy key would exempt all of its requests.
-		// But one task may be waiting for another, so a request for their directory counts.
-		isForOtherOwner := areSeparateKeys(l, held) && w.Ino == held.Ino
+		isForOtherOwner := w.Ino == held.Ino && t.haveSeparateOwners(l, held)
 		if !isOver && !isForOtherOwner {
 			return true
 		}
@@ -84,10 +82,23 @@ func (t *Table) isAwaitedFor(l, held *Lock) bool {
 	return v.WaitCount() > state.MaxAwaitedResources && v.HasChildren(held.Ino)
 }
 
-// areSeparateKeys reports whether two locks have opted out of deadlock detection, as the keys of an
-// application do, and are not known to belong to the same task.
-func areSeparateKeys(a, b *Lock) bool {
-	areKeys := a.Flags&b.Flags&queue.NoDlckWt != 0
-	isSameTask := a.Task != 0 && a.Task == b.Task
-	return areKeys && !isSameTask
+// haveSeparateOwners reports whether the request l is taken to be independent of a lock of the same
+// process. That applies to a server's keys, which opt out of deadlock detection, unless they name the
+// same task. Otherwise one busy key would exempt all of its requests.
+//
+// One task may still be waiting for another. In the queue of a single file, that adds no cycle that
+// one host would not have too. A request for a directory ties unrelated keys together, so while there
+// is one on l's path, the whole process is the owner.
+func (t *Table) haveSeparateOwners(l, held *Lock) bool {
+	areKeys := l.Flags&held.Flags&queue.NoDlckWt != 0
+	isSameTask := l.Task != 0 && l.Task == held.Task
+	if !areKeys || isSameTask || t.cfg.Reports.View().HasChildren(l.Ino) {
+		return false
+	}
+	for dir := l.resource.parent; dir != nil; dir = dir.parent {
+		if t.IsRequested(dir.ino) {
+			return false
+		}
+	}
+	return true
 }

@@ -25,14 +25,15 @@ const (
 
 type proc struct {
 	*host
-	number       int
-	isTask       bool
-	uses         []use
-	phase        phase
-	due          int64
-	locks        []*lock
-	wait         *lock
-	awaitedUntil int64 // see noteExcuses
+	number              int
+	isTask              bool
+	uses                []use
+	phase               phase
+	due                 int64
+	locks               []*lock
+	wait                *lock
+	processAwaitedUntil int64
+	awaitedUntil        int64 // see noteExcuses
 }
 
 type lock struct {
