@@ -8,9 +8,11 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // blockingLock is a local lock, with a notice for each mode in which it blocks a request.
@@ -97,13 +99,23 @@ func (h *Host) blockingNoticesOf(l *Lock) (notices []notice.Notice) {
 	v := h.View()
 	var modes []queue.Mode
 	for _, e := range h.table.BlockingEvents(&l.entry, v) {
-		hasGivenUp := e.Waiter == nil && v.HostWaitSince(e.Ino, e.Requester.Session) == 0
+		hasGivenUp := e.Waiter == nil && !isHostWaiting(v, e.Ino, e.Requester.Session)
 		if !hasGivenUp && !slices.Contains(modes, e.Mode) {
 			modes = append(modes, e.Mode)
 			notices = append(notices, h.notifier.describeBlocking(l, &e))
 		}
 	}
 	return notices
+}
+
+// isHostWaiting reports whether a host is queued for a resource, or has a request for it at its gate.
+func isHostWaiting(v *state.View, ino, session uint64) bool {
+	for w := range v.FirstWaits(ino) {
+		if w.Session == session && table.IsStoppedPlace(w.Rank) {
+			return true
+		}
+	}
+	return v.HostWaitSince(ino, session) != 0
 }
 
 // isHeldByProgram reports whether a program has been given l, and still has it.
