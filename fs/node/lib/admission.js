@@ -5,6 +5,8 @@
 // of a large crowd stays here until there is room.
 "use strict";
 
+const fs = require("node:fs");
+
 const { codeOf } = require("./errors.js");
 
 /** @import { Grant } from "./types.js" */
@@ -12,11 +14,15 @@ const { codeOf } = require("./errors.js");
 
 const maxWaitersPerKey = 256;
 const maxWaiters = 512; // for all keys together, although each key can always have one
+const fewWaiters = 16; // fit under any limit on descriptors
+const descriptorShare = 1 / 8; // The application needs the rest.
 
 /** The errors that can mean that there is no room for another waiter. */
 const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
 
 let waiterCount = 0;
+/** @type {number | undefined} */
+let descriptorLimit;
 
 class Admission {
 	/** @type {Set<(result: void) => void>} starts each request that has not been sent yet */
@@ -87,7 +93,7 @@ class Admission {
 	}
 
 	#startNext() {
-		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && waiterCount < maxWaiters;
+		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && processHasRoom();
 		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
 		if (this.#isOpening || !hasRoom) return;
 		const [start] = this.#backlog;
@@ -101,6 +107,22 @@ class Admission {
 	#countWaiter(change) {
 		this.#waiterCount += change;
 		waiterCount += change;
+	}
+}
+
+function processHasRoom() {
+	if (waiterCount < fewWaiters) return true;
+	descriptorLimit ??= readDescriptorLimit();
+	return waiterCount < Math.min(maxWaiters, descriptorLimit * descriptorShare);
+}
+
+function readDescriptorLimit() {
+	const usualLimit = 1024;
+	try {
+		const limits = fs.readFileSync("/proc/self/limits", "utf8");
+		return Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? usualLimit);
+	} catch {
+		return usualLimit;
 	}
 }
 

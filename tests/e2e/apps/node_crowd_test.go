@@ -15,7 +15,7 @@ func TestNodeQueuesItsRequestsInTheDaemon(t *testing.T) {
 func TestNodeServesMoreRequestsThanItHasDescriptors(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
-	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 512; node "+top+"/tests/e2e/apps/node/crowd.mjs 1000 256")
+	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 256; node "+top+"/tests/e2e/apps/node/crowd.mjs 500 32")
 }
 
 func TestNodeServesMoreRequestsThanMayWait(t *testing.T) {

@@ -15,6 +15,7 @@ const numbers = Array.from({ length: count }, (_, number) => number);
 const served = [];
 const requests = numbers.map((number) => locks.using("a", () => served.push(number)));
 while (!fs.existsSync(listing) || fs.readdirSync(listing).length < listedCount) await sleep(20);
+for (let round = 0; round < count; round++) await locks.using("free", () => {});
 await first.release();
 await Promise.all(requests);
 assert.deepEqual(served, numbers);
