@@ -112,6 +112,9 @@ func (rp *reporter) newWaitReport(t *waitReport, base time.Time) unsentReport {
 // example, a request may have to step back to the queue of a directory above its file, to avoid a
 // deadlock. Other requests can overtake it before it returns.
 func (rp *reporter) hasMoved(t *waitReport) bool {
+	if at := t.lock.entry.AdmittedAt(); at != 0 && rp.cfg.Now()-at < int64(recheckTick) {
+		return false // most requests are granted soon after the gate, and need no second report
+	}
 	first, rank := rp.table.Place(&t.lock.entry)
 	return t.lock.entry.WaitsAt() != t.waitsAt || first != t.isAmongConversions || rank != t.rank
 }

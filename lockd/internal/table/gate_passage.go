@@ -33,6 +33,9 @@ func IsStoppedPlace(rank int64) bool { return rank >= firstStoppedPlace }
 // IsStopped reports whether l's request is waiting at the gate, for an earlier request.
 func (l *Lock) IsStopped() bool { return l.waiting != nil && l.waiting.stopped != nil }
 
+// AdmittedAt returns when l's waiting request last left the gate, or 0 if it never has.
+func (l *Lock) AdmittedAt() int64 { return l.waiting.admittedAt }
+
 // skipsQueue reports whether l's request goes ahead of earlier ones.
 func (l *Lock) skipsQueue() bool { return l.isConversion() || l.Flags&queue.HeadQue != 0 }
 
@@ -178,6 +181,7 @@ func (t *Table) admitIfUnobstructed(l *Lock) bool {
 	t.setWaitResource(l, nil)
 	t.gate.remove(stopped)
 	l.waiting.stopped = nil
+	l.waiting.admittedAt = t.now
 	t.setWaitResource(l, t.requestPath(l)[0])
 	t.passCount++
 	t.advanceRequest(l, nil)

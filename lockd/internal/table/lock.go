@@ -54,6 +54,7 @@ type waitState struct {
 	exemptions      *exemptions           // computed from ownLocks; nil: not computed yet
 	stopped         *stoppedRequest       // nil unless the request waits at the gate
 	futileRaiseAt   *resource             // see raiseIsFutile
+	admittedAt      int64                 // when it last left the gate
 	tryLockDeadline int64                 // when a try-lock times out
 	links           intrusive.Links[Lock] // in Table.waitingLocks
 	prevSame        *Lock                 // circular list of the requests for the same Ino, by rank
