@@ -122,3 +122,20 @@ func TestCrowdPassesTheGateInBatches(t *testing.T) {
 		}
 	})
 }
+
+func TestNewStreamHearsOfARequestAtAnotherHostsGate(t *testing.T) {
+	hosts(t, 3, func(m *many) {
+		x, y := m.make("/d/x"), m.make("/d/y")
+		m.has(0, 1, y, queue.PR)
+		m.has(2, 2, x, queue.EX)
+		m.lineUp(2, 3, x, queue.EX)
+		m.lineUp(1, 4, m.make("/d/"), queue.EX)
+
+		stream := m.h.Subscribe(notice.Filter{Ino: y})
+		defer stream.Close()
+		m.h.AddPendingNotices(call(1), stream, y)
+		if n, _ := stream.Next(); n.Kind != notice.Blocking || n.By.PID != 4 {
+			t.Errorf("first notice = %+v, want a blocking notice about process 4", n)
+		}
+	})
+}
