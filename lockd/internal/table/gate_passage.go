@@ -102,10 +102,16 @@ func (t *Table) stopFollowers(l *Lock) {
 	if !l.waiting.stopped.isFirst() {
 		return // the first of its line has stopped them
 	}
-	for _, r := range slices.Clone(t.requestPath(l)) {
-		// From the back, so that removing one request does not grant the next.
-		for _, e := range slices.Backward(slices.Collect(r.q.WaitingEntries())) {
-			t.stopIfBehindStopped(e.Holder, r)
+	path := slices.Clone(t.requestPath(l))
+	for hasStoppedAny := true; hasStoppedAny; { // a follower can have followers of its own
+		hasStoppedAny = false
+		for _, r := range path {
+			// From the back, so that removing one request does not grant the next.
+			for _, e := range slices.Backward(slices.Collect(r.q.WaitingEntries())) {
+				if t.stopIfBehindStopped(e.Holder, r) {
+					hasStoppedAny = true
+				}
+			}
 		}
 	}
 }

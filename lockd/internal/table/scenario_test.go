@@ -47,6 +47,7 @@ func TestScenariosThatHaveFoundBugs(t *testing.T) {
 		13661,   // a request advances in the same batch as one that is stopped
 		24005,   // requests that were made together keep forcing each other to retreat
 		3002465, // the same with a host that has no gate
+		5127315, // a reader follows a writer that follows a stopped reader
 	} {
 		w := newWorld(randomScenario(seed), seed)
 		w.run()
