@@ -3,14 +3,20 @@
 // Opens on different threads could overtake each other, so each starts when the previous one has
 // returned. A waiter in the daemon also costs a descriptor and counts toward max-waiters, so the tail
 // of a large crowd stays here until there is room.
+//
+// A request starts over if a release has just deleted its file. Later calls can then be granted
+// first, so they give the lock back, and ask again in their turn.
 "use strict";
 
 const fs = require("node:fs");
 
 const { codeOf } = require("./errors.js");
+const { outagePause } = require("./waiting.js");
 
 /** @import { Grant } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
+
+/** @typedef {{shared: boolean, stop: Cancellation, onFirst?: (result: void) => void}} Sent */
 
 const maxWaitersPerKey = 256;
 const maxWaiters = 512; // for all keys together, although each key can always have one
@@ -27,6 +33,9 @@ let descriptorLimit;
 class Admission {
 	/** @type {Set<(result: void) => void>} starts each request that has not been sent yet */
 	#backlog = new Set();
+	/** @type {Set<Sent>} the requests that have been sent and have not ended, oldest first */
+	#sent = new Set();
+	#givingWayCount = 0;
 	#isOpening = false;
 	#waiterCount = 0;
 	#onWaiterGone = () => {};
@@ -40,10 +49,13 @@ class Admission {
 	/**
 	 * Makes a request in its turn. The next one starts when this one calls onQueued, or ends.
 	 * @param {(onQueued: () => void) => Promise<Grant>} request
+	 * @param {boolean} shared
 	 * @param {Cancellation} stop
 	 */
-	async run(request, stop) {
+	async run(request, shared, stop) {
 		await this.#awaitTurn(stop);
+		const sent = { shared, stop };
+		this.#sent.add(sent);
 		let isQueued = false;
 		const onQueued = () => {
 			if (isQueued) return;
@@ -54,16 +66,26 @@ class Admission {
 		};
 		try {
 			for (;;) {
-				const waitersAhead = this.#waiterCount;
+				const otherWaiters = this.#waiterCount - (isQueued ? 1 : 0);
 				try {
-					return await request(onQueued);
+					const grant = await request(onQueued);
+					if (!this.#hasPassedEarlier(sent)) return grant;
+					await this.#giveWay(sent, grant);
 				} catch (error) {
-					if (isQueued || waitersAhead === 0 || !limitCodes.includes(codeOf(error))) throw error;
+					const isAlone = otherWaiters === 0 && this.#sent.size === 1;
+					if (isAlone || !limitCodes.includes(codeOf(error))) throw error;
+					if (isQueued) {
+						await stop.pause(outagePause);
+					} else if (this.#waiterCount === otherWaiters) {
+						await this.#awaitRoom();
+					}
 				}
-				if (this.#waiterCount === waitersAhead) await this.#awaitRoom();
 				stop.throwIfCanceled();
 			}
 		} finally {
+			this.#sent.delete(sent);
+			const [first] = this.#sent;
+			first?.onFirst?.();
 			if (isQueued) {
 				this.#countWaiter(-1);
 				this.#onWaiterGone();
@@ -72,6 +94,36 @@ class Admission {
 			}
 			this.#startNext();
 			if (!this.#isOpening && this.#waiterCount === 0) this.#onIdle();
+		}
+	}
+
+	/** @param {Sent} granted */
+	#hasPassedEarlier(granted) {
+		for (const earlier of this.#sent) {
+			if (earlier === granted) break;
+			const areBothShared = earlier.shared && granted.shared;
+			if (!areBothShared && !earlier.stop.isCanceled) return true;
+		}
+		return false;
+	}
+
+	/**
+	 * Releases a grant that has come too soon, and waits until all earlier requests have ended.
+	 * @param {Sent} sent
+	 * @param {Grant} grant
+	 */
+	async #giveWay(sent, grant) {
+		const isFirst = new Promise((/** @type {(result: void) => void} */ resume) => {
+			sent.onFirst = resume;
+			sent.stop.onCancel(() => resume());
+		});
+		this.#givingWayCount++;
+		try {
+			await grant.close();
+			sent.stop.throwIfCanceled();
+			await isFirst;
+		} finally {
+			this.#givingWayCount--;
 		}
 	}
 
@@ -95,7 +147,7 @@ class Admission {
 	#startNext() {
 		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && processHasRoom();
 		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
-		if (this.#isOpening || !hasRoom) return;
+		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
 		const [start] = this.#backlog;
 		if (!start) return;
 		this.#backlog.delete(start);
