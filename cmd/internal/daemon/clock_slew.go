@@ -69,7 +69,7 @@ func (d *slewDetector) add(now clockReading) {
 	slew := float64(now.slewed-last.slewed)/float64(elapsed) - 1
 	isSlewing := math.Abs(slew) > maxSlew
 	if isSlewing && !d.isSlewing {
-		d.log.Warn("the clock is being slewed by more than 1%, so a host that is cut off could keep its locks for too long; "+
+		d.log.Warn("the clock is being slewed by more than 1%, so a partitioned host could keep its locks for too long; "+
 			"with chrony, set maxslewrate 1000", "percent", math.Round(slew*1000)/10)
 	}
 	d.isSlewing = isSlewing
