@@ -7,12 +7,14 @@ does, with an OSError.
 from __future__ import annotations
 
 import threading
+from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
 LOST = "the lock was lost"
 
 
-class Options(NamedTuple):
+@dataclass
+class Options:
     shared: bool = False
     timeout: float | None = None
     ttl: float | None = None
@@ -59,10 +61,10 @@ class File(Protocol):
 
 
 class Directory(Protocol):
-    path: str
+    prefix: str  # what precedes the name of a key's file in its path
 
-    def open(self, path: str, options: Options, listener: Listener) -> File:
-        """Request a lock, without waiting for the grant."""
+    def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> File:
+        """Request a lock, without waiting for the grant. wait is what is left of the timeout."""
 
     def is_locked(self, path: str) -> bool: ...
 

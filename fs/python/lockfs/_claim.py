@@ -98,7 +98,7 @@ class Claim:
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
         self._pid = os.getpid()
         self._started_at = time.monotonic()
-        self._options = self._options._replace(task=self._task.join())
+        self._options.task = self._task.join()
         pools.get().requests.submit(self._run)
         if self._options.stop:
             start_thread(partial(self._watch_for_stop, self._options.stop))
@@ -218,14 +218,14 @@ class Claim:
         return True
 
     def _open(self, path: str) -> File:
-        options = self._options
-        if options.timeout:
-            time_left = self._started_at + options.timeout - time.monotonic()
+        wait = self._options.timeout
+        if wait:
+            time_left = self._started_at + wait - time.monotonic()
             if time_left <= 0 and self._opens > 0:
                 raise from_errno(errno.ETIMEDOUT, path)
-            options = options._replace(timeout=max(time_left, _SHORTEST_WAIT))
+            wait = max(time_left, _SHORTEST_WAIT)
         self._opens += 1
-        return self._directory.open(path, options, self)
+        return self._directory.open(path, self._options, wait, self)
 
     def _retry_or_raise(self, path: str, error: OSError) -> None:
         if file := self._files.pop(path, None):

@@ -10,7 +10,7 @@ from ._threads import Doorbell, Job, new_mutex, start_thread
 
 class FakeDirectory:
     def __init__(self, keep_values: bool) -> None:
-        self.path = ""
+        self.prefix = ""
         self._keep_values = keep_values
 
         self.mutex = new_mutex()  # also guards the files
@@ -19,17 +19,17 @@ class FakeDirectory:
         self.invalid_paths: set[str] = set()
         self._last_token = 0
 
-    def open(self, path: str, options: Options, listener: Listener) -> FakeFile:
+    def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> FakeFile:
         file = FakeFile(self, path, options, listener)
         with self.mutex:
             self.queues.setdefault(path, []).append(file)
             self._grant_next(path)
             if file.token:
                 return file
-            if options.timeout == 0:
+            if wait == 0:
                 self.remove(file)
                 raise OSError(errno.EAGAIN, "busy")
-            file.start_timer(options.timeout, file.time_out)
+            file.start_timer(wait, file.time_out)
             return file
 
     def is_locked(self, path: str) -> bool:

@@ -24,7 +24,7 @@ class OpenFiles:
 
     def open(self, owner: object, alias: str, flags: int) -> int:
         self.close_inherited()
-        self._names[owner] = os.path.basename(alias)
+        self._names[owner] = alias
         try:
             return os.open(alias, flags)
         except OSError:
@@ -32,8 +32,10 @@ class OpenFiles:
             raise
 
     def close(self, owner: object, fd: int) -> None:
-        with suppress(OSError):  # It repeats an error that has been reported.
+        try:
             close_descriptor(fd)
+        except OSError:  # It repeats an error that has been reported.
+            pass
         del self._names[owner]
 
     def close_inherited(self) -> None:
@@ -43,7 +45,7 @@ class OpenFiles:
         # The child's own opens must wait, because they can have the same names.
         with self._mutexes.setdefault(pid, new_mutex()):
             if self._pid != pid and self._names:
-                _close_by_name(set(self._names.values()))
+                _close_by_name({os.path.basename(alias) for alias in self._names.values()})
                 self._names = {}
             self._pid = pid
 

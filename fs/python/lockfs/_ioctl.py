@@ -7,7 +7,6 @@ import os
 import struct
 import sys
 import time
-from contextlib import suppress
 from typing import NamedTuple
 
 if sys.platform != "win32":  # FakeLocks must work there too.
@@ -30,12 +29,14 @@ _RELEASE = 0xC0104C11
 _MAX_PIECE = 16288
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
-_INFO_STRUCT = struct.Struct("=16xQ11xB16xI8136x")  # token, state, valid
+_INFO_STRUCT = struct.Struct("=QQQ8xB2xB16xI8136x")  # see Info
 _LEASE_STRUCT = struct.Struct("=qQQ8xII")  # grace, left, session TTL, state, flags
 
+STATE_WAITING = 1
+STATE_HELD = 2
+STATE_LOST = 4
+
 _CLOCK_BOOTTIME = 7  # PyPy has no name for it.
-_STATE_HELD = 2
-_STATE_LOST = 4
 _ASK_DRAIN = 1
 _DRAINING = 2
 _LEADER_GRACE_NS = 2 * 10**9
@@ -69,21 +70,26 @@ class Lease(NamedTuple):
         return self.asked_at + self.left - self.session_ttl / 5
 
 
+class Info(NamedTuple):
+    inode: int
+    generation: int  # 0 if the file has never had a value
+    token: int
+    mode: int
+    state: int
+    valid: int
+
+
 def read_token(fd: int) -> int:
     reply = _call(fd, _TOKEN, bytes(_TOKEN_STRUCT.size))
     return int(_TOKEN_STRUCT.unpack(reply)[0])
 
 
-def read_token_and_validity(fd: int) -> tuple[int, bool]:
-    """Describe a lock that was granted. It fails with EIO if the lock has been lost since."""
+def read_info(fd: int) -> Info:
     while True:
-        with suppress(InterruptedError):
-            reply = _call_large(fd, _INFO, bytes(_INFO_STRUCT.size))
-            break
-    token, state, valid = _INFO_STRUCT.unpack(reply)
-    if state != _STATE_HELD:
-        raise OSError(errno.EIO, os.strerror(errno.EIO))
-    return token, bool(valid)
+        try:
+            return Info(*_INFO_STRUCT.unpack(_call_large(fd, _INFO, bytes(_INFO_STRUCT.size))))
+        except InterruptedError:
+            continue
 
 
 def invalidate(fd: int) -> None:
@@ -102,7 +108,7 @@ def read_lease(fd: int, grace_ns: int = 0, flags: int = 0) -> Lease:
         asked_at=asked_at,
         left=left_ns / 1e9,
         session_ttl=session_ttl_ns / 1e9,
-        is_lock_lost=state == _STATE_LOST,
+        is_lock_lost=state == STATE_LOST,
         is_draining=bool(reply_flags & _DRAINING),
     )
 

@@ -58,7 +58,8 @@ class Locks:
         It waits for up to `timeout` seconds: 0 is a try-lock, and None waits indefinitely. With a
         `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
         """
-        return LockRequest(self._new_claim([key], _checked_options(shared, timeout, ttl)))
+        options = _checked_options(shared, timeout, ttl)
+        return LockRequest(Claim(self._directory, [self._path_of(key)], options))
 
     def lock_all(
         self,
@@ -142,7 +143,7 @@ class Locks:
         return LockRequest(self._new_claim([key], Options(is_leader=True, stop=stop)))
 
     def _path_of(self, key: Key) -> str:
-        return os.path.join(self._directory.path, key_name(key))
+        return self._directory.prefix + key_name(key)
 
     def _new_claim(self, keys: Iterable[Key], options: Options) -> Claim:
         paths = sorted({self._path_of(key) for key in keys})

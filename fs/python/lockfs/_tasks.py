@@ -28,6 +28,7 @@ class _Scope:
         self.pid = os.getpid()
         self.task = weakref.ref(task)  # An asyncio task refers to its context, and so to us.
         self.members: set[TaskMember] = set()
+        self.is_new = True  # It has never had a member.
 
 
 _scopes: ContextVar[tuple[_Scope, ...]] = ContextVar("lockfs_scopes", default=())
@@ -42,7 +43,7 @@ class TaskMember:
 
     def __init__(self) -> None:
         self._task: object = _current_caller()
-        self._scopes = [self._find_scope()]
+        self._scopes = [self._find_scope(self._task)]
 
     def join(self) -> int:
         """Return the task's number for the alias.
@@ -50,8 +51,14 @@ class TaskMember:
         It comes from the task's address, which is reused once the task has ended. A counter would
         make ever new aliases, and those take twice as long to open.
         """
-        self._scopes.append(self._find_scope())
+        caller = _current_caller()
+        first = self._scopes[0]
+        is_same_caller = caller is self._task and first.caller_id == id(caller)
+        is_same_context = _scopes.get() == (first,) and first.pid == os.getpid()
+        if not (is_same_caller and is_same_context and first.is_new):
+            self._scopes.append(self._find_scope(caller))
         for scope in self._scopes:
+            scope.is_new = False
             scope.members.add(self)
         return id(self._task) % _LARGEST_32_BIT_PRIME + 1
 
@@ -61,9 +68,8 @@ class TaskMember:
             scope.members.discard(self)
         self._task = None
 
-    def _find_scope(self) -> _Scope:
+    def _find_scope(self, caller: object) -> _Scope:
         """Return the caller's scope, and adopt the task that its context carries, if any."""
-        caller = _current_caller()
         pid = os.getpid()
         active = [scope for scope in _scopes.get() if scope.members and scope.pid == pid]
         if active and (task := active[-1].task()) is not None:
@@ -76,11 +82,9 @@ class TaskMember:
 
 
 def _current_caller() -> object:
-    try:
-        if task := asyncio.current_task():
-            return task
-    except RuntimeError:  # No event loop is running.
-        pass
+    loop = asyncio._get_running_loop()  # Without a loop, the other functions raise, which is slow.
+    if loop and (task := asyncio.current_task(loop)):
+        return task
     greenlet = sys.modules.get("greenlet")  # Another thread may still be importing it.
     if greenlet and hasattr(greenlet, "getcurrent"):
         return greenlet.getcurrent()

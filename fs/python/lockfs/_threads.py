@@ -13,8 +13,8 @@ import signal
 import sys
 import threading
 import traceback
+from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from typing import Any, Generic, Protocol, TypeVar
 
 try:
@@ -73,37 +73,68 @@ class Doorbell:
 
 
 class Pool:
-    """Runs jobs in threads that it starts on demand. The owner starts the first, with serve."""
+    """Runs jobs in threads that it starts on demand. The owner starts the first, with serve.
+
+    A job wakes only the thread that was busy last, which wakes another if it finds more jobs. If
+    all threads waited on one SimpleQueue, each job would wake two of them.
+    """
 
     def __init__(self, max_threads: int) -> None:
         self._max_threads = max_threads
-        self._jobs: SimpleQueue[Job] = SimpleQueue()
+        self._jobs: deque[Job] = deque()
+        self._idle_threads: list[Doorbell] = []
         self._mutex = new_mutex()
         self._threads = 1
-        self._busy_threads = 0
+        self._is_growing = False
 
     def submit(self, job: Job) -> None:
         # The pool's own threads do all the bookkeeping, so that no signal can interrupt it.
-        self._jobs.put(job)
+        try:
+            self._jobs.append(job)
+            self._wake_thread()
+        except BaseException:  # from a signal handler
+            self._wake_thread()
+            raise
 
     def serve(self) -> None:
+        doorbell = Doorbell()
+        self._is_growing = False
         while True:
-            self._run(self._jobs.get())
+            self._idle_threads.append(doorbell)
+            if not self._jobs:
+                doorbell.wait()
+            self._idle_threads.remove(doorbell)
+            while self._jobs:
+                self._run_next_job()
 
-    def _run(self, job: Job) -> None:
-        with self._mutex:
-            self._busy_threads += 1
-            has_idle_thread = self._busy_threads < self._threads
-            if not has_idle_thread and self._threads < self._max_threads:
-                with suppress(RuntimeError):  # If the system allows no more, jobs wait longer.
-                    start_thread(self.serve)
-                    self._threads += 1
+    def _wake_thread(self) -> None:
+        for doorbell in self._idle_threads[-1:]:
+            doorbell.ring()
+
+    def _run_next_job(self) -> None:
+        try:
+            job = self._jobs.popleft()
+        except IndexError:  # Another thread was faster.
+            return
+        if not self._idle_threads:
+            self._add_spare_thread()
+        elif self._jobs:
+            self._wake_thread()
         try:
             job()
         except Exception:
             traceback.print_exc()
+
+    def _add_spare_thread(self) -> None:
         with self._mutex:
-            self._busy_threads -= 1
+            if self._is_growing or self._threads >= self._max_threads:
+                return
+            self._is_growing = True
+            try:
+                start_thread(self.serve)
+                self._threads += 1
+            except RuntimeError:  # If the system allows no more, jobs wait longer.
+                self._is_growing = False
 
 
 class Service(Protocol):
