@@ -91,8 +91,9 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 	var staleIno uint64
 	for attempt := 1; ; attempt++ {
 		o := a.openRequest()
-		o.wait = remainingWait(a.Wait, start)
-		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, o)
+		isBlocking := !isTryLock && a.Flags&ioc.Async == 0
+		timeout := creationTimeout(remainingWait(a.Wait, start), isBlocking)
+		ino, isNew, errno := f.findOrCreate(f.call(&in.InHeader, cancel), in, a.target, timeout)
 		switch {
 		case errno != 0:
 			return fuse.Status(errno)
@@ -121,7 +122,7 @@ func (f *FS) openCreatingAlias(cancel <-chan struct{}, in *fuse.OpenIn, a aliasN
 
 // findOrCreate returns the inode number of the target file, creating it if necessary. The file may
 // already have been deleted again by the time it returns.
-func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openRequest) (ino uint64, isNew bool, _ syscall.Errno) {
+func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, timeout time.Duration) (ino uint64, isNew bool, _ syscall.Errno) {
 	dir := f.host.View().Node(t.dir)
 	switch {
 	case dir == nil:
@@ -142,8 +143,7 @@ func (f *FS) findOrCreate(c *lockd.Call, in *fuse.OpenIn, t aliasTarget, o openR
 
 	op := &statepb.Make{Parent: t.dir, Name: []byte(t.name), Perm: newFilePerm(dir, c.PID) | state.KeyHint, Lock: true}
 	op.Uid, op.Gid = newFileOwner(dir, c)
-	isBlocking := o.wait >= 0 && o.flags&ioc.Async == 0 && in.Flags&syscall.O_NONBLOCK == 0
-	res, err := f.host.MakeForLock(c, op, creationTimeout(o.wait, isBlocking))
+	res, err := f.host.MakeForLock(c, op, timeout)
 	switch {
 	case errors.Is(err, state.NotFound):
 		return 0, false, syscall.ENOENT

@@ -37,26 +37,24 @@ func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) 
 	if h.joinFeed(o.feedID, o.tag) == nil {
 		return syscall.ENXIO
 	}
-	if r.Flags&queue.NoQueue != 0 {
-		// The request cannot be repeated as in requestWithRetry, so let earlier closes finish first.
-		h.fs.awaitOtherMounts(c, r.Ino)
-	}
-	r.Opens = false
-	return errno(h.fs.host.LockAsync(c, &h.lock, r), lockCall)
+	return errno(h.requestAsync(c, r), lockCall)
+}
+
+func (f *FS) findFeed(uid uint32, id uint64) *feed.Feed {
+	return f.feeds.Find(feed.Key{UID: uid, ID: id})
 }
 
 // joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
-// feed.
+// feed, or if the handle has been closed.
 func (h *handle) joinFeed(id, tag uint64) *feed.Member {
-	file := h.fs.feeds.Find(feed.Key{UID: h.lock.OpenerUID, ID: id})
-	if file == nil {
-		return nil
-	}
-	member := file.Join(tag, h)
+	file := h.fs.findFeed(h.lock.OpenerUID, id)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
-	h.ensureNotices().feedMember = member
-	return member
+	if file == nil || h.isClosed {
+		return nil
+	}
+	h.ensureNotices().feedMember = file.Join(tag, h)
+	return h.notices.feedMember
 }
 
 // rejoinFeeds links handles to their feeds after a reload. The handover does not say what the

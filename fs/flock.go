@@ -32,6 +32,9 @@ func (f *FS) setLock(cancel <-chan struct{}, in *fuse.LkIn, wait bool) fuse.Stat
 	if !ok {
 		return fuse.EBADF
 	}
+	if h.isPlaceholder() {
+		return fuse.EINVAL
+	}
 	if st := f.await(&in.InHeader, cancel, f.hostMounts.pendingOps.DoneOf(h.ino)); st != fuse.OK {
 		return st
 	}

@@ -116,6 +116,20 @@ func (t *handleTable) get(id uint64) openFile {
 	return nil
 }
 
+// replace makes the ID of one handle refer to another. It returns false if the ID is not in use.
+func (t *handleTable) replace(id uint64, h *handle) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.slot(id)
+	if s == nil {
+		return false
+	}
+	t.unlink(s)
+	s.file = h
+	t.link(uint32(id))
+	return true
+}
+
 // remove deletes an ID from the table and returns its file, or nil if the ID is unknown.
 func (t *handleTable) remove(id uint64) openFile {
 	t.mu.Lock()

@@ -20,6 +20,9 @@ func (f *FS) Ioctl(cancel <-chan struct{}, in *fuse.IoctlIn, payload []byte, out
 	if in.Cmd == ioc.CmdEntries {
 		return fuse.Status(f.ioctlEntries(f.call(&in.InHeader, cancel), in, payload, reply))
 	}
+	if errno, isDone := f.placeholderIoctl(in, reply); isDone {
+		return fuse.Status(errno)
+	}
 
 	c := f.call(&in.InHeader, cancel)
 	h, errno := f.ioctlHandle(c, in)

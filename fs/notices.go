@@ -188,3 +188,11 @@ func (h *handle) takeNotice() (t takenNotice, ok bool) {
 	defer h.updateNoticesCharge()
 	return h.notices.take()
 }
+
+// hasOutcome reports whether a new asynchronous request has stopped waiting.
+func (h *handle) hasOutcome() bool {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	hasEnded := h.notices != nil && (h.notices.requestErr != nil || h.notices.hasLoss)
+	return hasEnded || h.lock.Mode() != queue.None
+}

@@ -13,6 +13,9 @@ func (f *FS) Poll(fh, kh uint64, flags, _ uint32) uint32 {
 	switch file := f.handles.get(fh).(type) {
 	case *handle:
 		file.notePoll(kh, flags)
+		if file.isPlaceholder() && f.handles.get(fh) != openFile(file) {
+			return f.Poll(fh, kh, flags, 0) // its replacement may not have taken over kh
+		}
 		return file.pollEvents()
 	case virtualfile.File:
 		return file.Poll(kh, flags)
@@ -26,6 +29,16 @@ func (h *handle) notePoll(kh uint64, flags uint32) {
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
 	h.ensureNotices().pollWaiters.NotePoll(kh, flags)
+}
+
+// pollKey returns the kernel's poll handle, or 0 if nobody has polled.
+func (h *handle) pollKey() uint64 {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	if h.notices == nil {
+		return 0
+	}
+	return h.notices.pollWaiters.Key()
 }
 
 // wakePollers wakes the programs that are polling the handle. The caller must not hold any mutex.

@@ -58,6 +58,9 @@ func (r *Restrictions) groupsOf(c *lockd.Call) ([]uint32, error) {
 	if r.isSquashed(c.UID) {
 		return nil, nil
 	}
+	if c.Groups != nil {
+		return c.Groups, nil
+	}
 	return process.Groups(c.PID)
 }
 

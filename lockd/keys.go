@@ -21,6 +21,13 @@ func (h *Host) ShouldReserveKey(dir uint64, name string) bool {
 	return h.reservations.TakeMiss(dir, name)
 }
 
+// HasMissedKey reports whether the next call of ShouldReserveKey would return true.
+func (h *Host) HasMissedKey(dir uint64, name string) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.reservations.HasMiss(dir, name)
+}
+
 // sweepAbandonedKeys deletes some of the files that were created for a lock that was never granted.
 func (h *Host) sweepAbandonedKeys(now int64) {
 	if h.phase != phaseRunning || h.reload != nil || h.CheckLease() != nil {

@@ -146,6 +146,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 		got = append(got, m[1])
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
+	want = append(want, "notice", "background", "checkclose")
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

@@ -38,6 +38,7 @@ type Member struct {
 	tag      uint64
 	request  Request
 	position *list.Element // in feed.changed, or nil; guarded by feed.mu
+	hasLeft  bool          // guarded by feed.mu
 }
 
 // Join makes the feed report on a request, under a tag that the program chose. The member is charged
@@ -51,7 +52,7 @@ func (f *Feed) Join(tag uint64, request Request) *Member {
 func (m *Member) NoteChange() {
 	f := m.feed
 	f.mu.Lock()
-	if m.position == nil {
+	if m.position == nil && !m.hasLeft {
 		m.position = f.changed.PushBack(m)
 	}
 	f.mu.Unlock()
@@ -62,12 +63,13 @@ func (m *Member) NoteChange() {
 	}
 }
 
-// Leave drops any unread change. The member must not be used afterward.
+// Leave drops any unread change, and makes the feed ignore later ones.
 func (m *Member) Leave() {
 	f := m.feed
 	f.table.Host.Memory().Add(f.key.UID, -memberBytes)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	m.hasLeft = true
 	if m.position != nil {
 		f.changed.Remove(m.position)
 	}

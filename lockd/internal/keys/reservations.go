@@ -49,6 +49,12 @@ func (r *Reservations) TakeMiss(dir uint64, name string) bool {
 	return wasMissed
 }
 
+// HasMiss reports whether TakeMiss would return true.
+func (r *Reservations) HasMiss(dir uint64, name string) bool {
+	_, wasMissed := r.missed[keyName{dir, name}]
+	return wasMissed
+}
+
 // NoteMiss handles the NodeRemoved change of a file that has local requests.
 func (r *Reservations) NoteMiss(c *state.Change, v *state.View) {
 	if isEphemeralDir(v, c.Parent) {

@@ -1,0 +1,290 @@
+package fs
+
+import (
+	"container/list"
+	"syscall"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/conn"
+	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/process"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// This file implements the background alias option, as in KEY@ex,create,async,background.
+//
+// Creating a file takes a commit. If the OPEN waited for that, a program would need a thread for
+// each request in flight. Instead, the OPEN returns a placeholder: a handle without a file, which
+// looks like a waiting request. A goroutine then creates the file, requests its lock through a new
+// handle, and puts that handle in the placeholder's place. So a handle's file never changes.
+
+// maxTryLockDelay limits how long a try-lock waits for earlier opens and closes of its name. They
+// take that long only during an outage.
+const maxTryLockDelay = 5 * time.Second
+
+// A backgroundOpen is an OPEN that has been answered, but has not requested its lock yet.
+type backgroundOpen struct {
+	fs       *FS
+	in       fuse.OpenIn
+	alias    aliasNode
+	openedAt time.Duration
+
+	// The opener's thread may exit or change its groups, so these are read during the OPEN.
+	process uint32
+	groups  []uint32
+
+	placeholder *handle
+	fileID      uint64 // in the handle table
+
+	// The fields below belong to backgroundOpens.
+	position *list.Element
+	turn     chan struct{} // closed once no earlier open of the name is left
+	stop     chan struct{} // closed to interrupt the goroutine
+}
+
+// openInBackground handles the OPEN of an alias with the background option.
+func (f *FS) openInBackground(cancel <-chan struct{}, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	switch {
+	case in.Flags&(syscall.O_TRUNC|syscall.O_SYNC) != 0, f.rules.hasDomains:
+		return fuse.EINVAL
+	case a.FeedID != 0 && f.findFeed(in.Uid, a.FeedID) == nil:
+		return fuse.Status(syscall.ENXIO)
+	case !f.host.HasCapacityForLocks(in.Uid, f.backgroundOpens.countOf(in.Uid)+1):
+		return fuse.Status(syscall.ENOLCK)
+	}
+	if err := f.host.Memory().Check(in.Uid, fileBytes+backgroundOpenBytes); err != nil {
+		return status(err, lockCall)
+	}
+
+	b := &backgroundOpen{fs: f, in: *in, alias: a, openedAt: f.host.Now()}
+	c := f.call(&in.InHeader, cancel)
+	out.OpenFlags = fuse.FOPEN_DIRECT_IO
+	if ino := b.findReadyFile(c); ino != 0 {
+		h, errno := b.requestLock(c, ino, 0)
+		if errno == 0 {
+			out.Fh = f.handles.add(h, in.Uid)
+			b.joinFeed(h)
+		}
+		if errno != syscall.ESTALE {
+			return fuse.Status(errno)
+		}
+	}
+
+	b.process = process.Tgid(in.Pid)
+	b.groups = f.permissions.VisibilityOf(c).User.ListGroups()
+	b.placeholder = f.newPlaceholder(in)
+	b.fileID = f.handles.add(b.placeholder, in.Uid)
+	b.joinFeed(b.placeholder)
+	f.backgroundOpens.add(b)
+	out.Fh = b.fileID
+	return fuse.OK
+}
+
+// findReadyFile returns the inode number of the file if its lock can be requested right away, and
+// otherwise 0.
+func (b *backgroundOpen) findReadyFile(c *lockd.Call) uint64 {
+	f, t := b.fs, b.alias.target
+	dir := f.host.View().Node(t.dir)
+	n := f.findTarget(&b.in.InHeader, t)
+	switch {
+	case n == nil, dir == nil, !f.permissions.MaySearch(c, dir):
+		return 0
+	case f.backgroundOpens.hasTarget(t), dir.Ephemeral && f.host.HasMissedKey(t.dir, t.name):
+		return 0
+	}
+	return n.Ino
+}
+
+// run makes the open's request and publishes the result, unless stop is closed first.
+func (b *backgroundOpen) run(stop <-chan struct{}) {
+	h, errno := b.createAndRequest(stop)
+	switch errno {
+	case 0:
+		b.replacePlaceholder(h)
+	case syscall.EINTR: // withdrawn, or paused for a reload
+	default:
+		b.fs.backgroundOpens.finish(b, func() { b.placeholder.Notice(b.failureNotice(errno)) })
+	}
+}
+
+// createAndRequest is the counterpart of openCreatingAlias.
+func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscall.Errno) {
+	f := b.fs
+	if errno := b.await(stop, b.turn); errno != 0 {
+		return nil, errno
+	}
+	for attempt := 1; !b.isTryLock() || attempt <= maxTryLockAttempts; attempt++ {
+		timeout := creationTimeout(b.remainingWait(), !b.isTryLock())
+		ino, isNew, errno := f.findOrCreate(b.call(stop), &b.in, b.alias.target, timeout)
+		if errno == 0 {
+			errno = b.await(stop, f.hostMounts.pendingOps.DoneOf(ino))
+		}
+		if errno != 0 {
+			return nil, errno
+		}
+
+		var proven permission.Set
+		if isNew {
+			proven = permission.All
+		}
+		h, errno := b.requestLock(b.call(stop), ino, proven)
+		if errno == syscall.ESTALE {
+			continue
+		}
+		if errno != 0 && isNew {
+			f.deleteUnlockedEphemeral(ino)
+		}
+		return h, errno
+	}
+	return nil, syscall.EAGAIN
+}
+
+// await waits for a step that precedes the request, within the request's timeout. done may be nil.
+func (b *backgroundOpen) await(stop, done <-chan struct{}) syscall.Errno {
+	if done == nil {
+		return 0
+	}
+	select {
+	case <-done:
+		return 0
+	default:
+	}
+
+	limit, timeoutErrno := creationTimeout(b.remainingWait(), true), syscall.ETIMEDOUT
+	if b.isTryLock() {
+		limit, timeoutErrno = maxTryLockDelay, syscall.EIO
+	}
+	select {
+	case <-done:
+		return 0
+	case <-stop:
+		return syscall.EINTR
+	case <-time.After(limit):
+		return timeoutErrno
+	}
+}
+
+// requestLock returns a new handle that has requested the lock on a file. ESTALE means that the file
+// is gone, or that an operation is pending on it; see countOpen.
+func (b *backgroundOpen) requestLock(c *lockd.Call, ino uint64, proven permission.Set) (*handle, syscall.Errno) {
+	f := b.fs
+	f.openNodes.Add(ino, c.UID, b.in.Flags&syscall.O_ACCMODE != syscall.O_RDONLY)
+	h := f.newHandle(&b.in, ino)
+	h.lock.Opener = c.PID
+	h.lock.Opened = b.openedAt
+	h.ownMode = true
+
+	o := b.alias.openRequest()
+	o.ino = ino
+	o.wait = b.remainingWait()
+	o.kernelChecked = proven
+	if err := h.requestWithoutWaiting(c, o, b.isTryLock()); err != nil {
+		h.close()
+		return nil, errno(err, lockCall)
+	}
+
+	f.emptyFiles.createdSlot(ino).CompareAndSwap(ino, 0)
+	h.bindAlias(o.aliasFile)
+	f.staleSizes.FileOpened(b.in.NodeId)
+	h.applyOptions(o)
+	return h, 0
+}
+
+// requestWithoutWaiting is the counterpart of handle.open.
+func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock bool) error {
+	isBusy := h.fs.hostMounts.pendingOps.DoneOf(h.ino) != nil
+	n := h.currentNode()
+	switch {
+	case isBusy || n == nil || n.IsUnlinked():
+		return state.NotFound
+	case n.Symlink:
+		return state.IsSymlink
+	}
+
+	h.setPermissions(c, n, o.kernelChecked)
+	if err := h.checkRequest(o.mode, o.flags); err != nil {
+		return err
+	}
+	if err := h.requestAsync(c, o.lockRequest(isTryLock)); err != nil {
+		return err
+	}
+	if o.grace > 0 {
+		return h.fs.host.SetGrace(&h.lock, o.grace)
+	}
+	return nil
+}
+
+// replacePlaceholder makes the program's descriptor refer to h, or closes h if the program has given
+// up. The feed and the pollers hear of a grant only afterward, so they never find the placeholder.
+func (b *backgroundOpen) replacePlaceholder(h *handle) {
+	isReplaced := false
+	b.fs.backgroundOpens.finish(b, func() { isReplaced = b.fs.handles.replace(b.fileID, h) })
+	if !isReplaced {
+		h.close()
+		return
+	}
+
+	b.joinFeed(h)
+	if key := b.placeholder.pollKey(); key != 0 {
+		h.notePoll(key, conn.PollScheduleNotify)
+		h.wakePollers()
+	}
+	b.placeholder.close()
+}
+
+// joinFeed adds a handle to the open's feed, if any, and reports an outcome that has already arrived.
+func (b *backgroundOpen) joinFeed(h *handle) {
+	if b.alias.FeedID == 0 {
+		return
+	}
+	member := h.joinFeed(b.alias.FeedID, b.alias.Tag)
+	if member != nil && h.hasOutcome() {
+		member.NoteChange()
+	}
+}
+
+func (b *backgroundOpen) failureNotice(err error) notice.Notice {
+	return notice.Notice{Kind: notice.Failed, Time: time.Now(), Mode: queue.None, Wanted: b.alias.Mode, Err: err}
+}
+
+// call describes the opener. Its process stands in for a thread that has exited.
+func (b *backgroundOpen) call(stop <-chan struct{}) *lockd.Call {
+	c := &lockd.Call{PID: b.in.Pid, UID: b.in.Uid, GID: b.in.Gid, Cancel: stop}
+	c.Groups = append([]uint32{c.GID}, b.groups...)
+	if process.Tgid(c.PID) != b.process {
+		c.PID = b.process
+	}
+	return c
+}
+
+func (b *backgroundOpen) isTryLock() bool {
+	return b.alias.Wait < 0 || b.in.Flags&syscall.O_NONBLOCK != 0
+}
+
+func (b *backgroundOpen) remainingWait() time.Duration {
+	age := b.fs.host.Now() - b.openedAt
+	return remainingWait(b.alias.Wait, time.Now().Add(-age))
+}
+
+func (b *backgroundOpen) export() BackgroundOpenHandover {
+	return BackgroundOpenHandover{FileID: b.fileID, Flags: b.in.Flags, GID: b.in.Gid, Process: b.process, Groups: b.groups}
+}
+
+// importBackgroundOpen restores an open whose alias and placeholder have been imported.
+func (f *FS) importBackgroundOpen(x BackgroundOpenHandover) {
+	h := f.handles.get(x.FileID).(*handle)
+	h.notices.requestErr = nil // see backgroundOpens.exportTo
+	h.takeNotice()
+
+	b := &backgroundOpen{fs: f, openedAt: h.lock.Opened, process: x.Process, groups: x.Groups, placeholder: h, fileID: x.FileID}
+	b.alias, _ = f.aliases.Get(h.nodeID())
+	b.in.NodeId = h.nodeID()
+	b.in.Caller = fuse.Caller{Owner: fuse.Owner{Uid: h.lock.OpenerUID, Gid: x.GID}, Pid: h.lock.Opener}
+	b.in.Flags = x.Flags
+	f.backgroundOpens.add(b)
+}

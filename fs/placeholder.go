@@ -1,0 +1,62 @@
+package fs
+
+import (
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd/notice"
+)
+
+// A placeholder is the handle of a background open that has no file; see background_open.go. To its
+// program, it is an asynchronous request that is waiting or has failed.
+
+const placeholderIno = 0
+
+func (f *FS) newPlaceholder(in *fuse.OpenIn) *handle {
+	f.openNodes.Add(placeholderIno, in.Uid, false)
+	h := f.newHandle(in, placeholderIno)
+	h.permissions = permission.Read
+	h.ownMode = true
+	return h
+}
+
+func (h *handle) isPlaceholder() bool { return h.ino == placeholderIno }
+
+// placeholderIoctl answers the ioctls that would need a placeholder's file. If isDone is false, the
+// ioctl proceeds as usual, with the handle that the descriptor has by then.
+func (f *FS) placeholderIoctl(in *fuse.IoctlIn, reply []byte) (_ syscall.Errno, isDone bool) {
+	h, ok := f.handles.get(in.Fh).(*handle)
+	if !ok || !h.isPlaceholder() || ioctls[in.Cmd] == nil || len(reply) < ioc.Size(in.Cmd) {
+		return 0, false
+	}
+
+	switch in.Cmd {
+	case ioc.CmdNotice, ioc.CmdLease:
+		return 0, false
+	case ioc.CmdInfo:
+		h.placeholderInfo().Encode(reply)
+		return 0, true
+	case ioc.CmdCancel, ioc.CmdRelease:
+		if f.backgroundOpens.withdraw(in.Fh) {
+			h.Notice(notice.Notice{Kind: notice.Failed, Err: syscall.ECANCELED})
+		} else if f.handles.get(in.Fh) != openFile(h) {
+			return 0, false
+		}
+		ioc.Token{}.Encode(reply)
+		return 0, true
+	}
+	return h.notGrantedErrno(), true
+}
+
+func (h *handle) placeholderInfo() ioc.Info {
+	info := ioc.Info{View: h.fs.rules.ioc}
+	if !h.hasOutcome() {
+		a, _ := h.fs.aliases.Get(h.nodeID())
+		info.State = ioc.Waiting
+		info.Wanted = uint32(a.Mode)
+	}
+	return info
+}
