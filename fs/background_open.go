@@ -225,6 +225,7 @@ func (b *backgroundOpen) replacePlaceholder(h *handle) {
 	isReplaced := false
 	b.fs.backgroundOpens.finish(b, func() { isReplaced = b.fs.handles.replace(b.fileID, h) })
 	if !isReplaced {
+		h.setInvalidatesAtClose(false)
 		h.close()
 		return
 	}
@@ -242,14 +243,14 @@ func (b *backgroundOpen) joinFeed(h *handle) {
 	if b.alias.FeedID == 0 {
 		return
 	}
-	member := h.joinFeed(b.alias.FeedID, b.alias.Tag)
+	member := h.joinFeed(b.alias.FeedID, b.alias.Tag, b.alias.Blocking)
 	if member != nil && h.hasOutcome() {
 		member.NoteChange()
 	}
 }
 
-func (b *backgroundOpen) failureNotice(err error) notice.Notice {
-	return notice.Notice{Kind: notice.Failed, Time: time.Now(), Mode: queue.None, Wanted: b.alias.Mode, Err: err}
+func (b *backgroundOpen) failureNotice(errno syscall.Errno) notice.Notice {
+	return notice.Notice{Kind: notice.Failed, Time: time.Now(), Mode: queue.None, Wanted: b.alias.Mode, Err: errno}
 }
 
 // call describes the opener. Its process stands in for a thread that has exited.

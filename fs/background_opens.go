@@ -4,8 +4,6 @@ import (
 	"container/list"
 	"sync"
 	"syscall"
-
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // backgroundOpenBytes is the memory charged for a backgroundOpen, most of it its goroutine's stack.
@@ -160,7 +158,7 @@ func (s *backgroundOpens) exportTo(h *Handover) {
 	for _, x := range h.Files {
 		if b := s.byFileID[x.ID]; b != nil {
 			x.Handle.FailedErrno = int(syscall.ESTALE)
-			x.Handle.Notices = append(x.Handle.Notices, b.failureNotice(state.NotFound).Export())
+			x.Handle.Notices = append(x.Handle.Notices, b.failureNotice(syscall.ESTALE).Export())
 		}
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/feed"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -21,6 +23,17 @@ func (f *FS) openFeed(in *fuse.OpenIn, id uint64, out *fuse.OpenOut) fuse.Status
 	return f.replyVirtual(in, file, out)
 }
 
+// openStreamWithFeed handles the OPEN of name@events,feed=ID,tag=N.
+func (f *FS) openStreamWithFeed(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	file := f.findFeed(in.Uid, a.FeedID)
+	if file == nil {
+		return fuse.Status(syscall.ENXIO)
+	}
+	stream := f.notices.Subscribe(c, nodeid.Resource(a.node), in.Flags|syscall.O_NONBLOCK)
+	stream.JoinFeed(file, a.Tag)
+	return f.replyVirtual(in, stream, out)
+}
+
 // readFeed handles the READ of a feed. A new holder must not find stale data in the kernel's caches,
 // so a grant waits for them. Other replies don't, because that can take seconds in a partition.
 func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, buf []byte) (fuse.ReadResult, fuse.Status) {
@@ -34,7 +47,7 @@ func (f *FS) readFeed(cancel <-chan struct{}, in *fuse.ReadIn, file *feed.Feed, 
 // requestWithFeed requests a lock whose outcome is reported by a feed. Not even a try-lock waits for
 // its outcome, which takes a second if the holder's host is silent.
 func (h *handle) requestWithFeed(c *lockd.Call, r lockd.Request, o openRequest) syscall.Errno {
-	if h.joinFeed(o.feedID, o.tag) == nil {
+	if h.joinFeed(o.feedID, o.tag, o.reportsBlocking) == nil {
 		return syscall.ENXIO
 	}
 	return errno(h.requestAsync(c, r), lockCall)
@@ -46,7 +59,7 @@ func (f *FS) findFeed(uid uint32, id uint64) *feed.Feed {
 
 // joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
 // feed, or if the handle has been closed.
-func (h *handle) joinFeed(id, tag uint64) *feed.Member {
+func (h *handle) joinFeed(id, tag uint64, reportsBlocking bool) *feed.Member {
 	file := h.fs.findFeed(h.lock.OpenerUID, id)
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
@@ -54,18 +67,23 @@ func (h *handle) joinFeed(id, tag uint64) *feed.Member {
 		return nil
 	}
 	h.ensureNotices().feedMember = file.Join(tag, h)
+	h.notices.reportsBlocking = reportsBlocking
 	return h.notices.feedMember
 }
 
-// rejoinFeeds links handles to their feeds after a reload. The handover does not say what the
+// rejoinFeeds links handles and streams to their feeds after a reload. The handover does not say what the
 // programs have read, so every request is reported again.
 func (f *FS) rejoinFeeds(files []FileHandover) {
 	for _, x := range files {
+		if x.Stream != nil && x.Stream.FeedID != 0 {
+			f.handles.get(x.ID).(*virtualfile.NoticeStream).JoinFeed(f.findFeed(x.UID, x.Stream.FeedID), x.Stream.Tag)
+		}
 		if x.Handle == nil || x.Handle.FeedID == 0 {
 			continue
 		}
 		h := f.handles.get(x.ID).(*handle)
-		if member := h.joinFeed(x.Handle.FeedID, x.Handle.Tag); member != nil {
+		if member := h.joinFeed(x.Handle.FeedID, x.Handle.Tag, x.Handle.ReportsBlocking); member != nil {
+			h.setFeedConversion(feedConversion{id: x.Handle.Conversion, isWaiting: x.Handle.IsConverting, errno: syscall.Errno(x.Handle.ConversionErrno)})
 			member.NoteChange()
 		}
 	}
@@ -73,8 +91,17 @@ func (f *FS) rejoinFeeds(files []FileHandover) {
 
 // FeedStatus implements [feed.Request].
 func (h *handle) FeedStatus() feed.Status {
-	isHeld := h.lock.Mode() != queue.None
-	grant := feed.Status{Outcome: feed.Granted, Token: h.lock.Token()}
+	// Read the conversion first, so that its outcome never comes with the old mode.
+	conversion := h.latestFeedConversion()
+	mode := h.lock.Mode()
+	grant := feed.Status{Outcome: feed.Granted, Mode: mode, Token: h.lock.Token()}
+	if conversion.isWaiting {
+		grant.Outcome = feed.Waiting
+	} else if conversion.id != 0 {
+		grant.Outcome = feed.Converted
+		grant.Conversion = conversion.id
+		grant.Errno = conversion.errno
+	}
 	if n := h.currentNode(); n != nil {
 		grant.ValueSize = len(h.fs.rules.shownValue(n.Value, n.Invalid))
 		grant.IsValid = !n.Invalid
@@ -84,12 +111,13 @@ func (h *handle) FeedStatus() feed.Status {
 	if h.fs.host.CheckLock(&h.lock) != nil {
 		return feed.Status{Outcome: feed.Lost}
 	}
-	if isHeld {
-		return grant
-	}
 
 	h.noticesMu.Lock()
 	defer h.noticesMu.Unlock()
+	if mode != queue.None {
+		grant.IsBlocking = h.notices.reportsBlocking && h.notices.hasBlocking(mode)
+		return grant
+	}
 	if err := h.notices.requestErr; err != nil {
 		return feed.Status{Outcome: feed.Failed, Errno: errno(err, lockCall)}
 	}

@@ -26,7 +26,10 @@ type notices struct {
 	requestErr error // why an asynchronous request failed, leaving no lock
 
 	pollWaiters conn.PollWaiters
-	feedMember  *feed.Member // nil unless the lock was requested with a feed
+
+	feedMember      *feed.Member // nil unless the lock was requested with a feed
+	reportsBlocking bool         // the feed reports Blocking notices too
+	conversion      feedConversion
 }
 
 // maxNotices is the number of notices that are kept for a handle.
@@ -38,6 +41,13 @@ func (n *notices) add(next notice.Notice) {
 		n.dropped++
 	}
 	n.queue = append(n.queue, next)
+}
+
+// hasBlocking reports whether a notice says that the lock has blocked a request in the given mode.
+func (n *notices) hasBlocking(held queue.Mode) bool {
+	return slices.ContainsFunc(n.queue, func(queued notice.Notice) bool {
+		return queued.Kind == notice.Blocking && queued.Mode == held
+	})
 }
 
 // unchargedBytes is how much memory each handle may use for notices without counting toward its
@@ -137,7 +147,9 @@ func (h *handle) Notice(n notice.Notice) {
 		h.notices.add(n)
 	}
 	isOutcome := n.Kind == notice.Granted || n.Kind == notice.Failed || n.Kind == notice.Lost
-	if isOutcome && h.notices.feedMember != nil {
+	endsConversion := h.notices.conversion.noteNotice(&n)
+	isWanted := n.Kind == notice.Blocking && h.notices.reportsBlocking
+	if (isOutcome || endsConversion || isWanted) && h.notices.feedMember != nil {
 		h.notices.feedMember.NoteChange()
 	}
 	h.updateNoticesCharge()

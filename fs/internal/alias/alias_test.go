@@ -87,7 +87,23 @@ func TestParseAlias(t *testing.T) {
 		{"a@ex,async,adopt,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
 		{"a@events,feed=0", "a", Alias{}, syscall.EINVAL},
 		{"a@events,feed=18446744073709551616", "a", Alias{}, syscall.EINVAL},
-		{"a@events,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=7,tag=8", "a", Alias{Kind: Events, FeedID: 7, Tag: 8}, 0},
+		{"a@events,tag=8", "a", Alias{}, syscall.EINVAL},
+		{"a@events,feed=7,wait=1", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,notice", "a", Alias{Kind: Lock, Mode: queue.EX, Grace: ioc.NoticeGrace}, 0},
+		{"a@ex,notice,grace=1", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,background", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,create,async,background,persistent", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,async,blocking", "a", Alias{}, syscall.EINVAL},
+		{"a@ex,ttl=forever", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,slots=0", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,status", "a", Alias{Kind: Status}, 0},
+		{"a@ex,status", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,status,create", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,cancel,feed=7,tag=8", "a", Alias{Kind: Cancel, FeedID: 7, Tag: 8}, 0},
+		{"a@pr,convert=1,feed=7,tag=8,ttl=forever", "a", Alias{Kind: Convert, Mode: queue.PR, Conversion: 1, FeedID: 7, Tag: 8, TTL: ioc.Forever}, 0},
+		{"a@pr,convert=1", "a", Alias{}, syscall.EINVAL},
+		{"a@nl,convert=1,cancel,feed=7,tag=8", "a", Alias{}, syscall.EINVAL},
 		{"a@token,feed=7", "a", Alias{}, syscall.EINVAL},
 		{"a@events,async", "a", Alias{}, syscall.EINVAL},
 		{"@ex", "", Alias{}, syscall.EINVAL},
@@ -127,11 +143,12 @@ func FuzzAlias(f *testing.F) {
 			}
 			return
 		}
-		if base == "" || (a.Kind == Lock) != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
+		isRequest := a.Kind == Lock || a.Kind == Convert
+		if base == "" || isRequest != a.Mode.Valid() || a.Wait > maxWait || a.Wait < -1 {
 			t.Fatalf("Parse(%q) returned an invalid result: base %q, alias %+v", name, base, a)
 		}
-		if a.Kind != Lock && a != (Alias{Kind: a.Kind, FeedID: a.FeedID}) {
-			t.Fatalf("Parse(%q) = %+v, but only lock aliases may have options other than feed=", name, a)
+		if !isRequest && a != (Alias{Kind: a.Kind, FeedID: a.FeedID, Tag: a.Tag}) {
+			t.Fatalf("Parse(%q) = %+v, but only requests may have options other than feed= and tag=", name, a)
 		}
 	})
 }
@@ -146,7 +163,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 		got = append(got, m[1])
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
-	want = append(want, "notice", "background", "checkclose")
+	want = append(want, "notice", "background", "checkclose", "blocking", "slots=")
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

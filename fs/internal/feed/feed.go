@@ -20,16 +20,16 @@ import (
 
 const (
 	// MinReadSize is the smallest buffer that a read accepts. It fits the lease and one member.
-	MinReadSize = 256
-	maxLineSize = MinReadSize / 2
+	MinReadSize   = 256
+	maxMemberSize = 160 // of one member's lines
 
 	// A read returns after maxReadTime even if nothing has changed. With a short session TTL it
 	// returns sooner, so that its program's view of the lease stays current.
 	maxReadTime = 250 * time.Millisecond
 	readsPerTTL = 40
 
-	feedBytes   = 384 // the client memory of a feed
-	memberBytes = 128 // and of each of its members
+	feedBytes   = 576 // the client memory of a feed
+	memberBytes = 160 // and of each of its members
 )
 
 // A Feed is an open name@events,feed=ID. It implements virtualfile.File.
@@ -39,7 +39,8 @@ type Feed struct {
 	wake  chan struct{} // receives a value when a member changes
 
 	mu      sync.Mutex
-	changed list.List // of *Member, oldest first
+	changed list.List          // of *Member, oldest first
+	members map[uint64]*Member // by tag
 }
 
 // ID returns the number that the feed's program chose for it.
@@ -54,12 +55,12 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 
 	// Read the lease before the locks. In the opposite order, it could belong to a newer session.
 	text := f.appendLease(buf[:0])
-	for len(buf)-len(text) >= maxLineSize {
+	for len(buf)-len(text) >= maxMemberSize {
 		member := f.takeChanged()
 		if member == nil {
 			break
 		}
-		text = member.appendLine(text)
+		text = member.appendLines(text)
 	}
 	return len(text), 0
 }

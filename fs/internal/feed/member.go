@@ -5,6 +5,8 @@ import (
 	"container/list"
 	"fmt"
 	"syscall"
+
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 // Outcome says what has become of a lock request.
@@ -15,18 +17,25 @@ const (
 	Granted
 	Failed
 	Lost
+	Converted // a conversion has succeeded or failed
+	Ready     // an event stream has something to read
 )
 
 // Status is the current state of a lock request.
 type Status struct {
-	Outcome   Outcome
-	Token     uint64        // if Granted
-	ValueSize int           // if Granted
-	IsValid   bool          // if Granted: the value is not marked invalid
-	Errno     syscall.Errno // if Failed
+	Outcome    Outcome
+	Errno      syscall.Errno // if Failed or Converted
+	Conversion uint32        // if Converted
+
+	// These describe a lock that is held.
+	Mode       queue.Mode
+	Token      uint64
+	ValueSize  int
+	IsValid    bool // the value is not marked invalid
+	IsBlocking bool
 }
 
-// A Request is a lock request that a feed can report on.
+// A Request is a lock request or an event stream that a feed can report on.
 type Request interface {
 	// FeedStatus is called with no mutex held, and must not block.
 	FeedStatus() Status
@@ -45,7 +54,21 @@ type Member struct {
 // to the feed's user until it leaves.
 func (f *Feed) Join(tag uint64, request Request) *Member {
 	f.table.Host.Memory().Add(f.key.UID, memberBytes)
-	return &Member{feed: f, tag: tag, request: request}
+	m := &Member{feed: f, tag: tag, request: request}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.members[tag] = m
+	return m
+}
+
+// Find returns the request that last joined under a tag, or nil if it has left.
+func (f *Feed) Find(tag uint64) Request {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if m := f.members[tag]; m != nil {
+		return m.request
+	}
+	return nil
 }
 
 // NoteChange makes the feed's next read report the request's status.
@@ -70,6 +93,9 @@ func (m *Member) Leave() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	m.hasLeft = true
+	if f.members[m.tag] == m {
+		delete(f.members, m.tag)
+	}
 	if m.position != nil {
 		f.changed.Remove(m.position)
 	}
@@ -85,22 +111,32 @@ func (m *Member) Export() (feedID, tag uint64) {
 	return f.key.ID, m.tag
 }
 
-func (m *Member) appendLine(text []byte) []byte {
-	switch s := m.request.FeedStatus(); s.Outcome {
-	case Granted:
-		valid := 0
-		if s.IsValid {
-			valid = 1
-		}
-		return fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d\n", m.tag, s.Token, s.ValueSize, valid)
-	case Failed:
-		return fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
-	case Lost:
-		return fmt.Appendf(text, "lost tag=%d\n", m.tag)
-	default:
-		return text
+func (m *Member) appendLines(text []byte) []byte {
+	s := m.request.FeedStatus()
+	valid := 0
+	if s.IsValid {
+		valid = 1
 	}
+	switch s.Outcome {
+	case Granted:
+		text = fmt.Appendf(text, "granted tag=%d token=%d size=%d valid=%d\n", m.tag, s.Token, s.ValueSize, valid)
+	case Converted:
+		text = fmt.Appendf(text, "converted tag=%d id=%d errno=%d mode=%v token=%d size=%d valid=%d\n",
+			m.tag, s.Conversion, int(s.Errno), s.Mode, s.Token, s.ValueSize, valid)
+	case Failed:
+		text = fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
+	case Lost:
+		text = fmt.Appendf(text, "lost tag=%d\n", m.tag)
+	case Ready:
+		text = fmt.Appendf(text, "ready tag=%d\n", m.tag)
+	}
+	if s.IsBlocking {
+		text = fmt.Appendf(text, "blocking tag=%d\n", m.tag)
+	}
+	return text
 }
 
-// HasGrant reports whether the result of a read announces a grant.
-func HasGrant(text []byte) bool { return bytes.Contains(text, []byte("\ngranted ")) }
+// HasGrant reports whether the result of a read announces a grant or a conversion.
+func HasGrant(text []byte) bool {
+	return bytes.Contains(text, []byte("\ngranted ")) || bytes.Contains(text, []byte("\nconverted "))
+}

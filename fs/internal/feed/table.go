@@ -35,7 +35,7 @@ func (t *Table) Open(key Key) (*Feed, syscall.Errno) {
 	if t.feeds == nil {
 		t.feeds = make(map[Key]*Feed)
 	}
-	f := &Feed{table: t, key: key, wake: make(chan struct{}, 1)}
+	f := &Feed{table: t, key: key, wake: make(chan struct{}, 1), members: make(map[uint64]*Member)}
 	t.feeds[key] = f
 	return f, 0
 }

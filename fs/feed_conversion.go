@@ -1,0 +1,112 @@
+package fs
+
+import (
+	"errors"
+	"syscall"
+
+	"github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
+	"github.com/lockfs/lockfs/fs/internal/virtualfile"
+	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/notice"
+)
+
+// This file converts locks for programs that have no ioctl(2). They name a lock by its feed and tag,
+// as in NAME@pr,convert=1,feed=ID,tag=N, and read the outcome from the feed.
+
+// feedConversion is the latest conversion that was requested through an alias.
+type feedConversion struct {
+	id        uint32 // chosen by the program; 0 if there was none
+	isWaiting bool
+	errno     syscall.Errno
+}
+
+// noteNotice finishes the conversion if the notice is its outcome.
+func (c *feedConversion) noteNotice(n *notice.Notice) (isOutcome bool) {
+	isOutcome = c.isWaiting && (n.Kind == notice.Converted || n.Kind == notice.Failed)
+	if isOutcome {
+		c.isWaiting = false
+		c.errno = errno(n.Err, lockCall)
+	}
+	return isOutcome
+}
+
+// openConversion handles the OPEN of an alias with the convert= or cancel option. The descriptor
+// that it returns is an empty file.
+func (f *FS) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
+	var h *handle
+	if file := f.findFeed(in.Uid, a.FeedID); file != nil {
+		h, _ = file.Find(a.Tag).(*handle)
+	}
+	if h == nil || h.ino != nodeid.Resource(a.node) {
+		return fuse.Status(syscall.ENXIO)
+	}
+
+	// Add the descriptor first, because the OPEN must not fail once the lock has changed.
+	if st := f.replyVirtual(in, &virtualfile.Text{}, out); st != fuse.OK {
+		return st
+	}
+	errno := h.changeByAlias(c, a)
+	if errno != 0 {
+		f.handles.remove(out.Fh)
+	}
+	return fuse.Status(errno)
+}
+
+func (h *handle) changeByAlias(c *lockd.Call, a aliasNode) syscall.Errno {
+	if errno := h.lockTurnstile.Enter(c, false); errno != 0 {
+		return errno
+	}
+	defer h.lockTurnstile.Leave()
+
+	if a.Kind == alias.Convert {
+		return h.startFeedConversion(c, a)
+	}
+	if h.latestFeedConversion().isWaiting && h.fs.host.Cancel(&h.lock) {
+		h.Notice(notice.Notice{Kind: notice.Failed, Mode: h.lock.Mode(), Err: syscall.ECANCELED})
+	}
+	return 0
+}
+
+// startFeedConversion is the counterpart of ioctlConvert. The caller must hold h.lockTurnstile.
+func (h *handle) startFeedConversion(c *lockd.Call, a aliasNode) syscall.Errno {
+	previous := h.latestFeedConversion()
+	if previous.isWaiting && !h.isLost(0) {
+		return syscall.EBUSY
+	}
+
+	r := a.openRequest().lockRequest(false)
+	r.Opens = false
+	h.endLostLoan()
+	h.dropBlockingNotices() // those from before the previous conversion
+	h.setFeedConversion(feedConversion{id: a.Conversion, isWaiting: true})
+	err := h.convert(c, r, true)
+	if err == nil {
+		h.setInvalidatesAtClose(a.Flags&ioc.IvClose != 0)
+		return 0
+	}
+
+	h.setFeedConversion(previous)
+	if failed, isCommitFailure := errors.AsType[commitFailure](err); isCommitFailure {
+		return failed.errno
+	}
+	return errno(err, lockCall)
+}
+
+func (h *handle) latestFeedConversion() feedConversion {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	return h.notices.conversion
+}
+
+func (h *handle) setFeedConversion(conversion feedConversion) {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	h.notices.conversion = conversion
+	if !conversion.isWaiting {
+		h.notices.feedMember.NoteChange() // the feed may have skipped the lock in the meantime
+	}
+}

@@ -1,0 +1,153 @@
+package controldir
+
+import (
+	"strconv"
+
+	"github.com/lockfs/lockfs/fs/internal/permission"
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+const (
+	maxListedHolders   = 1000 // of the resource itself
+	maxListedRelatives = 64   // locks above it, and also locks below it
+)
+
+// ResourceStatus returns the contents of name@nl,status, or nil if the resource is gone. It tells
+// the caller nothing that held/ and waiting/ would not. The manual's reference describes the format.
+func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Visibility) []byte {
+	c.ParkOnce()
+	f.host.AskForHolders(c, ino)
+	if f.host.IsCrowded(ino) {
+		f.options.Shared.crowdMu.Lock()
+		defer f.options.Shared.crowdMu.Unlock()
+	}
+
+	s := statusText{view: f.host.View(), lister: f.host.NewLister()}
+	n := s.view.Node(ino)
+	if n == nil {
+		return nil
+	}
+	s.addResource(n)
+
+	s.room = maxListedRelatives
+	for dir := s.view.Node(n.Parent); dir != nil; dir = s.view.Node(dir.Parent) {
+		s.addRelative("above", dir)
+	}
+	if n.Dir {
+		s.room = maxListedRelatives
+		locked, _ := f.findLockedNodes(false)
+		s.addLocksBelow(n, locked, visibility.User)
+	}
+	return s.text
+}
+
+// statusText builds the result of ResourceStatus.
+type statusText struct {
+	view   *state.View
+	lister *lockd.Lister
+	text   []byte
+	room   int // how many more locks addRelative may list
+}
+
+func (s *statusText) addResource(n *state.Node) {
+	holders, waiterCount := s.locksOf(n)
+	valid := "1"
+	if n.Invalid {
+		valid = "0"
+	}
+	slots, _ := n.Xattr(state.XattrSlots)
+
+	line := keyValueWords("file")
+	line.add("generation", strconv.FormatUint(s.view.Generation(n), 10))
+	line.add("valid", valid)
+	line.add("holders", strconv.Itoa(len(holders)))
+	line.add("waiters", strconv.Itoa(waiterCount))
+	line.add("slots", string(slots))
+	s.addLine(line)
+
+	for _, l := range holders[:min(len(holders), maxListedHolders)] {
+		line = keyValueWords("held")
+		s.describeHolder(&line, l)
+		if s.hasWritten(l, n) {
+			line.add("wrote", "1")
+		}
+		s.addLine(line)
+	}
+}
+
+// hasWritten reports whether the value was committed since the lock's grant. If so, both times come
+// from the clock of the holder's host. The time of a local grant is computed anew for each listing,
+// and moves if the clock is set, so the lock's report counts too.
+func (s *statusText) hasWritten(l *lockd.LockInfo, n *state.Node) bool {
+	if !l.Mode.Writes() || n.Generation == 0 {
+		return false
+	}
+	grantedAt := l.Since.UnixNano()
+	for r := range s.view.Reports(n.Ino) {
+		if !r.IsWait() && r.Token == l.Token {
+			grantedAt = min(grantedAt, r.Since)
+		}
+	}
+	return n.Mtime >= grantedAt
+}
+
+// addLocksBelow lists the locks in the directories that the user may list.
+func (s *statusText) addLocksBelow(dir *state.Node, locked lockedNodes, user permission.User) {
+	if locked[dir.Ino]&lockedBelow == 0 || !user.MaySearch(dir) || !user.OnNode(dir).Includes(permission.Read) {
+		return
+	}
+	for _, child := range s.view.Entries(dir.Ino, "") {
+		if s.room == 0 {
+			return
+		}
+		if locked[child.Ino]&lockedItself != 0 {
+			s.addRelative("below", child)
+		}
+		s.addLocksBelow(child, locked, user)
+	}
+}
+
+func (s *statusText) addRelative(relation string, n *state.Node) {
+	holders, _ := s.locksOf(n)
+	for _, l := range holders[:min(len(holders), s.room)] {
+		line := keyValueWords(relation)
+		line.add("path", s.view.Path(n.Ino))
+		s.describeHolder(&line, l)
+		s.addLine(line)
+		s.room--
+	}
+}
+
+// locksOf ignores byte ranges and NL locks, which block no request for the whole resource.
+func (s *statusText) locksOf(n *state.Node) (holders []*lockd.LockInfo, waiterCount int) {
+	locks := s.lister.Locks(n.Ino)
+	for i := range locks {
+		l := &locks[i]
+		if l.Range != nil {
+			continue
+		}
+		if l.Mode != queue.None && l.Mode != queue.NL {
+			holders = append(holders, l)
+		}
+		if l.Wanted != queue.None {
+			waiterCount++
+		}
+	}
+	return holders, waiterCount
+}
+
+func (s *statusText) describeHolder(line *keyValueWords, l *lockd.LockInfo) {
+	line.add("mode", modeName(l.Mode))
+	line.add("host", l.Host)
+	line.add("pid", strconv.FormatUint(uint64(processID(l)), 10))
+	line.add("uid", strconv.FormatUint(uint64(l.UID), 10))
+	addProcessName(line.add, "", s.lister.Comm(l))
+	line.add("token", strconv.FormatUint(l.Token, 10))
+	line.add("since", formatTime(l.Since))
+}
+
+func (s *statusText) addLine(line keyValueWords) {
+	s.text = append(append(s.text, line...), '\n')
+}
