@@ -8,7 +8,9 @@
 //   directory       requests a key's lock, and decides which errors are worth another attempt
 //   admission       sends one key's requests in order, and limits how many wait in the daemon
 //   lock-file       the descriptor of one request, and then of its lock
+//   aliases         spells a request for each version of the daemon
 //   feed            hears of grants, losses and the lease from the daemon
+//   mount           decides which calls may wait for each other
 //   threads         makes the file calls, which are in thread-source
 "use strict";
 

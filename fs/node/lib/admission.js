@@ -53,7 +53,8 @@ class Admission {
 	 * @param {Cancellation} stop
 	 */
 	async run(request, shared, stop) {
-		await this.#awaitTurn(stop);
+		if (this.#isIdle) this.#isOpening = true;
+		else await this.#awaitTurn(stop);
 		const sent = { shared, stop };
 		this.#sent.add(sent);
 		let isQueued = false;
@@ -93,8 +94,12 @@ class Admission {
 				this.#isOpening = false;
 			}
 			this.#startNext();
-			if (!this.#isOpening && this.#waiterCount === 0) this.#onIdle();
+			if (this.#isIdle) this.#onIdle();
 		}
+	}
+
+	get #isIdle() {
+		return !this.#isOpening && this.#waiterCount === 0;
 	}
 
 	/** @param {Sent} granted */

@@ -6,9 +6,11 @@ const { randomInt } = require("node:crypto");
 const { setTimeout } = require("node:timers");
 
 const { codeOf } = require("./errors.js");
-const { pools, sharedNumber, ThreadError } = require("./threads.js");
+const { parseLines } = require("./lines.js");
+const { Lane, pools, sharedNumber, ThreadError } = require("./threads.js");
 const { Deadline } = require("./waiting.js");
 
+/** @import { Mount } from "./mount.js" */
 /** @import { FeedMember, FeedReport, ReportedGrant } from "./types.js" */
 
 // An unused feed is closed, because it keeps the mount busy. A daemon that has no feeds is asked
@@ -23,14 +25,13 @@ const maxGrace = 1 / 5;
 const leaderGrace = 2000; // ms that a leader has to stop
 const leaseIsEnding = "this host's lease is about to expire";
 
-/** @type {Map<number, Feed>} the feed for new requests, by the device number of its mount */
+/** @type {Map<Mount, Feed>} the feed for new requests */
 const currentFeeds = new Map();
 let lastIdleFeedEnded = Promise.resolve();
 
 class Feed {
 	id = randomInt(1, 2 ** 48);
 	isOpen = false;
-	#device;
 	#directory;
 	#opened;
 	#onEnd = () => {};
@@ -47,15 +48,24 @@ class Feed {
 	#idleTimer;
 
 	/**
+	 * Returns a mount's feed if it is open already.
+	 * @param {Mount | undefined} mount
+	 */
+	static ifOpen(mount) {
+		const feed = mount && currentFeeds.get(mount);
+		return feed?.isOpen ? feed : undefined;
+	}
+
+	/**
 	 * Returns the feed of a directory's mount. It is not open if the daemon has no feeds, or if
 	 * there is no thread to read it.
 	 * @param {string} directory
-	 * @param {number} device
+	 * @param {Mount} mount
 	 */
-	static async of(directory, device) {
+	static async of(directory, mount) {
 		for (;;) {
-			const feed = currentFeeds.get(device) ?? new Feed(directory, device);
-			currentFeeds.set(device, feed);
+			const feed = currentFeeds.get(mount) ?? new Feed(directory, mount);
+			currentFeeds.set(mount, feed);
 			try {
 				await feed.#opened;
 				return feed;
@@ -69,11 +79,11 @@ class Feed {
 
 	/**
 	 * @param {string} directory
-	 * @param {number} device
+	 * @param {Mount} mount
 	 */
-	constructor(directory, device) {
+	constructor(directory, mount) {
 		this.#directory = directory;
-		this.#device = device;
+		this.mount = mount;
 		this.#opened = this.#open();
 	}
 
@@ -86,7 +96,7 @@ class Feed {
 	async hasSuccessor() {
 		this.retire();
 		try {
-			return (await Feed.of(this.#directory, this.#device)).isOpen;
+			return (await Feed.of(this.#directory, this.mount)).isOpen;
 		} catch {
 			return false; // The daemon is gone, which each lock finds out by itself.
 		}
@@ -110,7 +120,7 @@ class Feed {
 
 	/** Makes later requests open a new feed. This one keeps serving its members. */
 	retire() {
-		if (currentFeeds.get(this.#device) === this) currentFeeds.delete(this.#device);
+		if (currentFeeds.get(this.mount) === this) currentFeeds.delete(this.mount);
 	}
 
 	async #open() {
@@ -131,7 +141,7 @@ class Feed {
 	/** @param {string} path */
 	#startReading(path) {
 		return new Promise((resolve, reject) => {
-			pools.feeds.submit({
+			new Lane(pools.feeds).submit({
 				call: ["readFeed", path, this.#shouldStop],
 				onReport: (report) => {
 					if (!this.isOpen) resolve(undefined);
@@ -165,15 +175,13 @@ class Feed {
 
 	/** @param {FeedReport} report */
 	#receive({ text, askedAt }) {
-		for (const line of text.split("\n")) {
-			const [kind, ...words] = line.split(" ");
-			const fields = Object.fromEntries(words.map((word) => word.split("=")));
+		for (const { kind, fields } of parseLines(text)) {
 			const member = this.#members.get(Number(fields.tag));
 			if (kind === "lease") {
 				this.#noteLease(fields, askedAt);
 			} else if (kind === "granted" && member) {
 				this.#undeliveredGrants.set(member, {
-					token: BigInt(fields.token),
+					token: BigInt(fields.token ?? 0),
 					valueSize: Number(fields.size),
 					isValid: "valid" in fields ? fields.valid === "1" : undefined,
 				});

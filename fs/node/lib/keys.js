@@ -7,12 +7,14 @@ const { createHash } = require("node:crypto");
 
 const maxNameLength = 200;
 const hashedPrefixLength = 128;
+const plainKey = /^[\w-][\w.-]{0,127}$/; // is its own name
 
 /** @param {Key} key */
 function keyName(key) {
 	if (typeof key !== "string" && typeof key !== "bigint" && !Number.isSafeInteger(key)) {
 		throw new TypeError("a key must be a string or an integer");
 	}
+	if (plainKey.test(String(key))) return String(key);
 	if (key === "" || /\p{Surrogate}/u.test(String(key))) {
 		throw new RangeError("a key must be non-empty, well-formed Unicode");
 	}

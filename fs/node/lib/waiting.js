@@ -36,6 +36,18 @@ class Cancellation {
 	#reason;
 	/** @type {Set<(reason: unknown) => void>} */
 	#listeners = new Set();
+	/** @type {AbortSignal | undefined} */
+	#signal;
+
+	/** The same as an AbortSignal, which is made only if somebody asks for it. */
+	get signal() {
+		if (!this.#signal) {
+			const controller = new AbortController();
+			this.#signal = controller.signal;
+			this.onCancel((reason) => controller.abort(reason));
+		}
+		return this.#signal;
+	}
 
 	/** @param {unknown} reason */
 	cancel(reason) {
@@ -83,10 +95,21 @@ function pause(ms, signal) {
 	return sleep(ms, undefined, { signal }).catch(() => signal?.throwIfAborted());
 }
 
-/** Keeps the process alive until the returned function is called. */
+/** @type {NodeJS.Timeout | undefined} */
+let keepAliveTimer;
+let keepAliveCount = 0;
+
+/** Keeps the process alive until the returned function is called, which must happen only once. */
 function keepAlive() {
-	const timer = timers.setInterval(() => {}, maxDelay);
-	return () => timers.clearInterval(timer);
+	keepAliveTimer ??= timers.setInterval(() => {}, maxDelay);
+	keepAliveCount++;
+	if (keepAliveCount === 1) keepAliveTimer.ref();
+	return allowExit;
+}
+
+function allowExit() {
+	keepAliveCount--;
+	if (keepAliveCount === 0) keepAliveTimer?.unref();
 }
 
 /**
@@ -145,14 +168,17 @@ class Deadline {
 	 */
 	extend(time, tick) {
 		if (time <= this.#time) return;
+		// Far from the deadline, the timer that is ticking will do.
+		const canKeepTimer = this.#timer && tick === this.#tick && this.#time - now() > 2 * tick;
 		this.#time = time;
 		this.#tick = tick;
 		this.#mayGrantExtraTick = true;
-		if (!this.hasPassed) this.#checkAfter(Math.min(tick, time - now()));
+		if (!canKeepTimer && !this.hasPassed) this.#checkAfter(Math.min(tick, time - now()));
 	}
 
 	stop() {
 		timers.clearTimeout(this.#timer);
+		this.#timer = undefined;
 	}
 
 	/** @param {number} ms */

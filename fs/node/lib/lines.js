@@ -1,0 +1,21 @@
+// Parses the daemon's texts, whose lines have the form `kind name=value name=value`.
+"use strict";
+
+/** @param {string} text */
+function parseLines(text) {
+	const lines = [];
+	for (const line of text.split("\n")) {
+		if (line === "") continue;
+		const words = line.split(" ");
+		/** @type {Record<string, string>} */
+		const fields = {};
+		for (const word of words) {
+			const end = word.indexOf("=");
+			if (end > 0) fields[word.slice(0, end)] = word.slice(end + 1);
+		}
+		lines.push({ kind: words[0] ?? "", fields });
+	}
+	return lines;
+}
+
+module.exports = { parseLines };

@@ -1,0 +1,39 @@
+// The lanes of one mount. Calls that can block for different reasons get different lanes, and no lane
+// serves two mounts, so that a frozen daemon delays only its own locks.
+"use strict";
+
+const { areDescriptorsPerThread, Lane, pools } = require("./threads.js");
+
+/** @type {Map<number, Mount>} by device number; the kernel reuses those, so there are few */
+const mounts = new Map();
+
+class Mount {
+	/** Whether the daemon had version 0.10 or later at its last answer. A reload can change that. */
+	isCurrent = false;
+
+	/** Checks and closes need only the local daemon. */
+	local = new Lane(pools.local, { maxThreads: 1, jobsPerThread: Infinity, batchSize: 32 });
+	/** These calls can wait for the cluster, but never for a holder. */
+	cluster = new Lane(pools.requests, { maxThreads: 8, jobsPerThread: 16 });
+	commits = new Lane(pools.requests, { maxThreads: 4, jobsPerThread: 4 });
+	/** These calls can wait for a holder's host, which may be silent. */
+	remote = new Lane(pools.requests, { maxThreads: 8, jobsPerThread: 1 });
+	#background = new Lane(pools.requests, { maxThreads: 1, jobsPerThread: 256, batchSize: 32 });
+
+	/** @param {number} device */
+	static of(device) {
+		const mount = mounts.get(device) ?? new Mount();
+		mounts.set(device, mount);
+		return mount;
+	}
+
+	/**
+	 * The lane for requests with a feed. One thread is enough, unless the daemon makes each open wait
+	 * until its file is created, or that thread would also have to commit all values.
+	 */
+	get requests() {
+		return this.isCurrent && !areDescriptorsPerThread ? this.#background : this.cluster;
+	}
+}
+
+module.exports = { Mount };

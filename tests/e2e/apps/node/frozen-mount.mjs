@@ -1,0 +1,28 @@
+// Uses a healthy mount while calls of every kind hang on a frozen one.
+// The arguments are the two mount points, and the PID of the daemon to freeze.
+import assert from "node:assert/strict";
+import { readdirSync, readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+
+import { Locks, LockTimeoutError } from "../../../../fs/node/lockfs.js";
+
+const [healthyMount, frozenMount, pid] = process.argv.slice(2);
+const healthy = new Locks(`${healthyMount}/orders`);
+const frozen = new Locks(`${frozenMount}/orders`);
+const keys = Array.from({ length: 40 }, (_, key) => key);
+const isStopped = (thread) => /\) T /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`));
+
+const held = await Promise.all(keys.map((key) => frozen.acquire(key)));
+process.kill(Number(pid), "SIGSTOP");
+try {
+	while (!readdirSync(`/proc/${pid}/task`).every(isStopped)) await sleep(5);
+	for (const lock of held.slice(0, 10)) lock.setValue("x").catch(() => {});
+	for (const lock of held) lock.release().catch(() => {}); // The lease may run out.
+	const timeOut = (key) => assert.rejects(frozen.acquire(key, { timeout: 50 }), LockTimeoutError);
+	await Promise.all(keys.map(timeOut));
+
+	await Promise.all(keys.map((key) => healthy.using(key, ({ setValue }) => setValue("x"))));
+	assert.equal(await healthy.locked("free"), false);
+} finally {
+	process.kill(Number(pid), "SIGCONT");
+}
