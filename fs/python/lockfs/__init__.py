@@ -9,20 +9,33 @@
 
 from ._errors import (
     BusyError,
+    DeadlockError,
     DisconnectedError,
     LockError,
     LockTimeoutError,
     LostError,
     NotMountedError,
+    SlotCountError,
+    UnsupportedError,
 )
+from ._event import Event
+from ._held import Lock, LockSet
 from ._keys import key_name
+from ._leader import Leader
 from ._locks import FakeLocks, Locks
-from ._requests import Lock, LockRequest, LockSet, LockSetRequest
+from ._requests import LockRequest, LockSetRequest
+from ._slots import FakeSlots, SlotLock, SlotRequest, Slots
+from ._status import Holder, Status
 
 __all__ = [
     "BusyError",
+    "DeadlockError",
     "DisconnectedError",
+    "Event",
     "FakeLocks",
+    "FakeSlots",
+    "Holder",
+    "Leader",
     "Lock",
     "LockError",
     "LockRequest",
@@ -32,5 +45,11 @@ __all__ = [
     "Locks",
     "LostError",
     "NotMountedError",
+    "SlotCountError",
+    "SlotLock",
+    "SlotRequest",
+    "Slots",
+    "Status",
+    "UnsupportedError",
     "key_name",
 ]

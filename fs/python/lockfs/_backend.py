@@ -6,24 +6,18 @@ does, with an OSError.
 
 from __future__ import annotations
 
-import threading
-from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
+from ._options import Options
+from ._status import Report
+from ._threads import Job
+
 LOST = "the lock was lost"
-
-
-@dataclass
-class Options:
-    shared: bool = False
-    timeout: float | None = None
-    ttl: float | None = None
-    is_leader: bool = False
-    stop: threading.Event | None = None  # see Locks.lead
-    task: int = 0  # set when the request starts; see _tasks.py
+DIRECTORY_LOCK = ".lock"  # the name that stands for the directory itself; no key has it
 
 
 class Grant(NamedTuple):
+    mode: str
     token: int
     value: bytes
     is_valid: bool
@@ -33,40 +27,76 @@ class Listener(Protocol):
     """Receives a file's events, from any thread. It must not block."""
 
     def on_answer(self) -> None:
-        """The waiting request may have been granted, or may have failed."""
+        """A request or a conversion may have ended, or the lock may be wanted."""
 
     def on_loss(self, path: str, reason: str) -> None:
         """The holder must stop working."""
 
 
-class File(Protocol):
-    """The request for one key, and then its lock."""
+class Request(Protocol):
+    """The request for one key, or for any slot."""
 
-    def read_grant(self) -> Grant | None:
-        """Return the grant, or return None and call on_answer later."""
+    def read_grant(self) -> tuple[File, Grant] | None:
+        """Return the lock, which ends the request, or return None and call on_answer later."""
+
+    def withdraw(self) -> None: ...
+
+
+class File(Protocol):
+    """A lock that was granted."""
+
+    path: str
 
     def commit(self, value: bytes) -> None:
         """Replace the value atomically."""
 
     def invalidate(self) -> None:
-        """Mark the value invalid, which needs an exclusive lock."""
+        """Mark the value invalid, which needs PW or EX."""
 
     def is_held(self) -> bool: ...
 
+    def is_wanted(self) -> bool:
+        """Report whether the lock has blocked a request in its mode, or call on_answer later."""
+
+    def start_conversion(self, mode: str, wait: float | None) -> None: ...
+
+    def read_conversion(self) -> Grant | None:
+        """Return the converted lock, or return None and call on_answer later."""
+
+    def cancel_conversion(self) -> str:
+        """Withdraw the conversion if it still waits, and return the mode that the lock has."""
+
     def release(self) -> bool:
-        """Release the lock or withdraw the request. Return False if the lock was lost."""
+        """Return False if the lock was lost."""
 
     def close(self) -> None:
         """Free what remains after the release."""
 
 
-class Directory(Protocol):
-    prefix: str  # what precedes the name of a key's file in its path
+class Subscription(Protocol):
+    """Reports changes to a key's value and locks, and perhaps others."""
 
-    def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> File:
+    def renew(self) -> None:
+        """Ask to be told of the next change. Call it before each look at the key."""
+
+    def close(self) -> None: ...
+
+
+class LockSource(Protocol):
+    """A directory of keys, or a semaphore."""
+
+    prefix: str  # what precedes the name of a file in its path
+
+    def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> Request:
         """Request a lock, without waiting for the grant. wait is what is left of the timeout."""
 
+    def read_report(self, path: str) -> Report: ...
+
+
+class Directory(LockSource, Protocol):
     def is_locked(self, path: str) -> bool: ...
 
     def read_value(self, path: str) -> bytes:
         """Read a value without its lock. A key without a file has an empty value."""
+
+    def subscribe(self, path: str, on_change: Job) -> Subscription: ...

@@ -12,23 +12,23 @@ import os
 import sys
 import threading
 import time
-from collections import deque
-from contextlib import suppress
 from functools import partial
-from typing import NoReturn
+from typing import NoReturn, Protocol
 
-from ._backend import LOST, Directory, File, Grant, Options
+from ._backend import LOST, File, Grant, LockSource, Request
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
 from ._event import Event
+from ._modes import WRITE_MODES
+from ._options import Options
 from ._tasks import TaskMember
-from ._threads import Job, PerProcess, Pool, new_mutex, sleep, start_thread
+from ._threads import Job, PerProcess, Pool, Turns, sleep, start_thread
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
 _TIMEOUT_SLACK = 0.25  # how long the daemon may take to report that the timeout has expired
 TRY_LOCK_LIMIT = 15  # A daemon that is running answers a try-lock sooner, even in a partition.
 _MAX_TRY_LOCK_OPENS = 3
-_SHORTEST_WAIT = 0.001
-_STOP_POLL = 0.05  # seconds; there is no way to wait for a threading.Event and something else
+SHORTEST_WAIT = 0.001
+STOP_POLL = 0.05  # seconds; there is no way to wait for a threading.Event and something else
 
 
 class _Pools:
@@ -49,43 +49,59 @@ class _Pools:
 pools = PerProcess(_Pools)
 
 
-class Commit:
-    """One call of set_value."""
+class Operation(Protocol):
+    """Something that a holder asks of one of its locks, such as a commit."""
 
-    def __init__(self, path: str, value: bytes) -> None:
-        self.path = path
-        self.value = value
-        self.done = Event()
-        self.error: Exception | None = None
+    path: str
+
+    def advance(self, file: File | None) -> bool:
+        """Report whether it is finished. The file is None if the lock was released."""
+
+
+def patience(timeout: float | None) -> float | None:
+    """Return how long to wait for an answer. Normally the daemon enforces the timeout."""
+    if timeout is None:
+        return None
+    if timeout == 0:
+        return TRY_LOCK_LIMIT
+    return timeout + _TIMEOUT_SLACK
+
+
+def silence_error(path: str, timeout: float | None) -> LockError:
+    """Return the error for a request whose caller has run out of patience."""
+    if timeout == 0:
+        return DisconnectedError(f"{path}: the daemon does not answer")
+    return from_errno(errno.ETIMEDOUT, path)
 
 
 class Claim:
     """The locks on a list of paths, which are taken in order, all or none."""
 
-    def __init__(self, directory: Directory, paths: list[str], options: Options) -> None:
+    def __init__(self, source: LockSource, paths: list[str], options: Options) -> None:
         self.answered = Event()  # All locks are granted, or the request has failed.
         self.lost = Event()
         self.closed = Event()
         self.is_released = False
-        self.is_holder_dying = False  # The release then marks the values invalid.
+        self.is_work_unfinished = False  # The release then marks the values invalid.
         self.grants: dict[str, Grant] = {}
+        self.source = source
+        self.options = options
+        self.current_path = paths[0]  # the last one that was requested
+        self.granted_path = ""  # the same once it is granted, but for a semaphore, the slot's
 
-        self._directory = directory
         self._paths = paths
-        self._options = options
         self._task = TaskMember()
         self._pid = 0
         self._started_at = 0.0
         self._error: Exception | None = None
         self._loss_message = f"{paths[0]}: {LOST}"
-        self._commits: deque[Commit] = deque()
+        self._operations: list[Operation] = []
         self._should_end = False
         self._is_stopped = False  # lost is set only because the application has asked to stop
-        self._has_news = False
 
-        self._mutex = new_mutex()
+        self._turns = Turns()
+        self._request: Request | None = None
         self._files: dict[str, File] = {}
-        self._current_path = paths[0]
         self._opens = 0  # of the current path
 
     def __reduce__(self) -> NoReturn:
@@ -98,36 +114,25 @@ class Claim:
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
         self._pid = os.getpid()
         self._started_at = time.monotonic()
-        self._options.task = self._task.join()
+        self.options.task = self._task.join()
         pools.get().requests.submit(self._run)
-        if self._options.stop:
-            start_thread(partial(self._watch_for_stop, self._options.stop))
-
-    def patience(self) -> float | None:
-        """Return how long to wait for the answer. Normally the daemon enforces the timeout."""
-        if self._options.timeout is None:
-            return None
-        if self._options.timeout == 0:
-            return TRY_LOCK_LIMIT
-        return self._options.timeout + _TIMEOUT_SLACK
+        if self.options.stop:
+            start_thread(partial(self._watch_for_stop, self.options.stop))
 
     def raise_unless_granted(self) -> None:
         if not self.answered.is_set():
-            if self._options.timeout == 0:
-                raise DisconnectedError(f"{self._current_path}: the daemon does not answer")
-            raise from_errno(errno.ETIMEDOUT, self._current_path)
+            raise silence_error(self.current_path, self.options.timeout)
         if self._error:
             raise self._error
 
-    def commit(self, path: str, value: bytes) -> Commit:
-        if self._options.shared or self._should_end:
-            raise _not_writable(path)
+    def is_ended(self) -> bool:
+        return self._should_end
+
+    def submit(self, operation: Operation) -> None:
         if self._pid != os.getpid() or sys.is_finalizing():
             raise self.loss_error()
-        commit = Commit(path, value)
-        self._commits.append(commit)
+        self._operations.append(operation)
         pools.get().holders.submit(self._run)
-        return commit
 
     def end(self) -> None:
         """Start to release the locks and withdraw the request. Calling it again does no harm."""
@@ -167,26 +172,36 @@ class Claim:
         while not stop.is_set():
             if self._should_end:
                 return
-            sleep(_STOP_POLL)
+            sleep(STOP_POLL)
         self._is_stopped = not self.lost.is_set()
         self._error = self.loss_error()
         self.lost.set()
         self.answered.set()
 
+    def explain_failure(self, file: File, error: Exception) -> Exception:
+        """Return what to raise for an error of an operation, which may have met with a loss."""
+        if file.is_held():
+            return translate(error, file.path)
+        self.on_loss(file.path, LOST)
+        return self.loss_error()
+
     def _run(self) -> None:
-        """Do whatever is due. If another thread is at it, that thread goes round once more."""
-        self._has_news = True
-        while self._has_news and self._mutex.acquire(blocking=False):
-            try:
-                self._has_news = False
-                while self._commits:
-                    self._write(self._commits.popleft())
-                if self._should_end:
-                    self._release_all()
-                elif not self.answered.is_set():
-                    self._advance()
-            finally:
-                self._mutex.release()
+        self._turns.run(self._do_what_is_due)
+
+    def _do_what_is_due(self) -> None:
+        if self._operations:
+            self._advance_operations()
+        if self._should_end:
+            self._release_all()
+            if self._operations:  # Another thread may be waiting for a conversion.
+                self._advance_operations()
+        elif not self.answered.is_set():
+            self._advance()
+
+    def _advance_operations(self) -> None:
+        for operation in self._operations.copy():
+            if operation.advance(self._files.get(operation.path)):
+                self._operations.remove(operation)
 
     def _advance(self) -> None:
         try:
@@ -197,42 +212,41 @@ class Claim:
                     return
             self._check_earlier_locks()
         except Exception as error:
-            self._error = translate(error, self._current_path)
+            self._error = translate(error, self.current_path)
             self._release_all()
         self.answered.set()
 
     def _take(self, path: str) -> bool:
         """Report whether the lock is granted. If not, _run will be called again."""
-        self._current_path = path
+        self.current_path = path
         try:
-            if path not in self._files:
-                self._files[path] = self._open(path)
-            grant = self._files[path].read_grant()
+            if self._request is None:
+                self._request = self._open(path)
+            answer = self._request.read_grant()
         except OSError as error:
             self._retry_or_raise(path, error)
             return False
-        if grant is None:
+        if answer is None:
             return False
-        self.grants[path] = grant
+        self._request = None
+        self._files[path], self.grants[path] = answer
+        self.granted_path = self._files[path].path
         self._opens = 0
         return True
 
-    def _open(self, path: str) -> File:
-        wait = self._options.timeout
+    def _open(self, path: str) -> Request:
+        wait = self.options.timeout
         if wait:
             time_left = self._started_at + wait - time.monotonic()
             if time_left <= 0 and self._opens > 0:
                 raise from_errno(errno.ETIMEDOUT, path)
-            wait = max(time_left, _SHORTEST_WAIT)
+            wait = max(time_left, SHORTEST_WAIT)
         self._opens += 1
-        return self._directory.open(path, self._options, wait, self)
+        return self.source.open(path, self.options, wait, self)
 
     def _retry_or_raise(self, path: str, error: OSError) -> None:
-        if file := self._files.pop(path, None):
-            file.release()
-            file.close()
-
-        is_try_lock = self._options.timeout == 0
+        self._withdraw_request()
+        is_try_lock = self.options.timeout == 0
         if error.errno == errno.ESTALE:  # The last holder's release has deleted the file.
             if is_try_lock and self._opens >= _MAX_TRY_LOCK_OPENS:
                 raise from_errno(errno.EAGAIN, path) from None
@@ -247,35 +261,24 @@ class Claim:
             if not self._files[path].is_held():
                 raise LostError(f"{path}: {LOST}")
 
-    def _write(self, commit: Commit) -> None:
-        path = commit.path
-        file = self._files.get(path)
-        try:
-            if file is None:
-                raise _not_writable(path)
-            file.commit(commit.value)
-            self.grants[path] = self.grants[path]._replace(value=commit.value, is_valid=True)
-        except Exception as error:
-            if file and not file.is_held():
-                self.on_loss(path, LOST)
-                commit.error = self.loss_error()
-            else:
-                commit.error = translate(error, path)
-        commit.done.set()
+    def _withdraw_request(self) -> None:
+        if self._request:
+            self._request.withdraw()
+            self._request = None
 
     def _release_all(self) -> None:
+        self._withdraw_request()
         for path, file in reversed(self._files.items()):
-            if self.is_holder_dying and not self._options.shared:
-                with suppress(OSError):  # The release reports a loss.
+            if self.is_work_unfinished and self.grants[path].mode in WRITE_MODES:
+                try:
                     file.invalidate()
+                except OSError:
+                    if self.options.invalidate_on_error and file.is_held():
+                        continue  # A close without a release leaves the mark to the daemon.
             if not file.release():
-                self.on_loss(path, LOST)
+                self.on_loss(file.path, LOST)
         self.is_released = True
         while self._files:
             _, file = self._files.popitem()
             file.close()
         self.closed.set()
-
-
-def _not_writable(path: str) -> LockError:
-    return LockError(f"{path}: the lock is shared or was released")

@@ -29,6 +29,18 @@ class DisconnectedError(LockError):
     """This host cannot grant locks right now, because its daemon or its cluster is down."""
 
 
+class DeadlockError(LockError):
+    """The request was refused to break a deadlock. Release your locks, and start again."""
+
+
+class SlotCountError(LockError):
+    """The semaphore has another number of slots than was asked for."""
+
+
+class UnsupportedError(LockError):
+    """The call needs a newer version of the daemon."""
+
+
 # Tracebacks and serialized errors, such as Celery's results, must have the public names.
 for _error_class in (LockError, *LockError.__subclasses__()):
     _error_class.__module__ = __package__
@@ -41,6 +53,7 @@ _NO_MOUNT = (NotMountedError, "not on a lockfs mount with the lock view; is the 
 REQUEST_ERRORS: _Meanings = {
     errno.EAGAIN: (BusyError, "the lock is busy"),
     errno.ETIMEDOUT: (LockTimeoutError, "timed out waiting for the lock"),
+    errno.EDEADLK: (DeadlockError, "refused to break a deadlock; release your locks and try again"),
     errno.EIO: (DisconnectedError, "this host cannot reach its cluster"),
     errno.ENOLCK: (DisconnectedError, "the daemon is shutting down, or a lock limit was reached"),
     errno.ENOTCONN: _NO_DAEMON,
@@ -70,3 +83,7 @@ def translate(error: Exception, path: str, meanings: _Meanings = REQUEST_ERRORS)
     if isinstance(error, OSError) and error.errno in meanings:
         return from_errno(error.errno, path, meanings)
     return error
+
+
+def unsupported(path: str, feature: str) -> UnsupportedError:
+    return UnsupportedError(f"{path}: {feature} needs lockfs 0.10 or later; upgrade the daemon")

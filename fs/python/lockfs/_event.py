@@ -41,6 +41,9 @@ class Event(threading.Event):
         if self._flag:
             subscriber()
 
+    def unsubscribe(self, subscriber: Job) -> None:
+        self._subscribers.remove(subscriber)
+
     def wait(self, timeout: float | None = None) -> bool:
         if self._flag:
             return True
@@ -58,6 +61,7 @@ class Event(threading.Event):
         return self._flag
 
     async def wait_async(self, timeout: float | None = None) -> bool:
+        """Like wait, without blocking the event loop."""
         if self._flag:
             return True
 

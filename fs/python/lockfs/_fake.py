@@ -1,151 +1,244 @@
-"""The in-memory locks behind FakeLocks. They answer as the daemon would."""
+"""The in-memory locks behind FakeLocks and FakeSlots. They answer as the daemon would."""
 
 from __future__ import annotations
 
-import errno
+import itertools
+from collections.abc import Iterator
 
-from ._backend import LOST, Grant, Listener, Options
-from ._threads import Doorbell, Job, new_mutex, start_thread
+from ._backend import DIRECTORY_LOCK, Listener
+from ._fake_file import FakeFile
+from ._modes import WRITE_MODES, conflicts, intent_of
+from ._options import Options
+from ._status import Holder, Report
+from ._threads import Job, new_mutex
 
 
 class FakeDirectory:
+    """See _backend.Directory."""
+
     def __init__(self, keep_values: bool) -> None:
         self.prefix = ""
         self._keep_values = keep_values
 
         self.mutex = new_mutex()  # also guards the files
-        self.queues: dict[str, list[FakeFile]] = {}  # the holders, and then the waiters
+        self.queues: dict[str, list[FakeFile]] = {}  # holders and waiters, in order of arrival
         self.values: dict[str, bytes] = {}
         self.invalid_paths: set[str] = set()
-        self._last_token = 0
+        self.subscriptions: set[_FakeSubscription] = set()
+        self.tokens = itertools.count(1)
+        self.arrivals = itertools.count()
 
     def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> FakeFile:
-        file = FakeFile(self, path, options, listener)
         with self.mutex:
+            file = FakeFile(self, path, options, listener)
             self.queues.setdefault(path, []).append(file)
-            self._grant_next(path)
-            if file.token:
-                return file
-            if wait == 0:
-                self.remove(file)
-                raise OSError(errno.EAGAIN, "busy")
-            file.start_timer(wait, file.time_out)
+            file.request(options.mode, wait)
             return file
 
     def is_locked(self, path: str) -> bool:
-        with self.mutex:
-            return path in self.queues
+        return bool(self.read_report(path).holders)
 
     def read_value(self, path: str) -> bytes:
         with self.mutex:
             return self.values.get(path, b"")
 
+    def read_report(self, path: str) -> Report:
+        with self.mutex:
+            report = Report(has_file=True, is_valid=path not in self.invalid_paths)
+            for file in self.queues.get(path, []):
+                report.waiters += bool(file.wanted_mode)
+                if file.has_written:
+                    report.writer = file.describe()
+            report.holders = self._describe_holders(path)
+            if path == DIRECTORY_LOCK:
+                for key in sorted(self.queues.keys() - {path}):
+                    report.below += [(key, holder) for holder in self._describe_holders(key)]
+            else:
+                report.above = [(".", holder) for holder in self._describe_holders(DIRECTORY_LOCK)]
+            return report
+
+    def subscribe(self, path: str, on_change: Job) -> _FakeSubscription:
+        return _FakeSubscription(self, path, on_change)
+
     def revoke(self, path: str) -> None:
         with self.mutex:
-            holders = [file for file in self.queues.get(path, []) if file.token]
-            for file in holders:
-                if not file.options.shared:
+            for file in self._holders(path):
+                if file.mode in WRITE_MODES:
                     self.invalid_paths.add(path)
                 file.lose()
 
+    # The remaining methods need the mutex.
+
     def remove(self, file: FakeFile) -> bool:
-        """Take a file out of its queue, and report whether it was there. Needs the mutex."""
+        """Take a file out of its queue, and report whether it was there."""
         queue = self.queues.get(file.path, [])
         if file not in queue:
             return False
         queue.remove(file)
-        if queue:
-            self._grant_next(file.path)
-        else:
+        file.stop_waiting()
+        if not queue:
             del self.queues[file.path]
-            if not self._keep_values:
+            if not self._keep_values and file.path != DIRECTORY_LOCK:
                 self.values.pop(file.path, None)
                 self.invalid_paths.discard(file.path)
+        self.settle(file.path)
         return True
 
-    def _grant_next(self, path: str) -> None:
-        queue = self.queues[path]
-        for file in queue:
-            can_share = file.options.shared and queue[0].options.shared
-            if file is not queue[0] and not can_share:
-                return
-            if not file.token:
-                self._last_token += 1
-                file.grant(self._last_token)
+    def settle(self, path: str) -> None:
+        """Grant what a change to a file allows, and tell the holders that are still in the way."""
+        affects_all = path == DIRECTORY_LOCK or DIRECTORY_LOCK in self.queues
+        paths = [*self.queues, path] if affects_all else [path]
+        while any(self._grant_next(path) for path in paths):
+            pass
+        for waiter in self._one_waiter_of_each_kind(paths):
+            for holder in self._holders_in_the_way(waiter):
+                holder.note_wanted()
+        for subscription in self.subscriptions:
+            if subscription.path in paths:
+                subscription.on_change()
+
+    def try_grant(self, file: FakeFile) -> bool:
+        if any(self._blockers(file)):
+            return False
+        file.grant()
+        return True
+
+    def is_deadlock_victim(self, file: FakeFile) -> bool:
+        """Report whether a request is the newest in a cycle of tasks that wait for each other."""
+        waiters = {
+            other
+            for other in itertools.chain(*self.queues.values())
+            if other.wanted_mode and other.detects_deadlocks() and other.arrival <= file.arrival
+        }
+        unvisited = [file]
+        while unvisited:
+            for blocker in self._blockers(unvisited.pop()):
+                if blocker.mode:
+                    reached = {other for other in waiters if other.task == blocker.task}
+                else:
+                    reached = waiters & {blocker}
+                if file in reached:
+                    return True
+                waiters -= reached
+                unvisited += reached
+        return False
+
+    def _grant_next(self, path: str) -> bool:
+        waiters = [file for file in self.queues.get(path, []) if file.wanted_mode]
+        if DIRECTORY_LOCK not in self.queues:  # Then nobody can pass the first new request.
+            waiters = [file for file in waiters if file.mode] or waiters[:1]
+        return any(self.try_grant(file) for file in waiters)
+
+    def _one_waiter_of_each_kind(self, paths: list[str]) -> list[FakeFile]:
+        """Leave out those that the same holders block, so that a long queue stays fast."""
+        files = [file for path in paths for file in self.queues.get(path, []) if file.wanted_mode]
+        if DIRECTORY_LOCK in self.queues:
+            return files
+        kinds = {(file.path, file.wanted_mode, file.token): file for file in files}
+        return list(kinds.values())
+
+    def _blockers(self, file: FakeFile) -> Iterator[FakeFile]:
+        yield from self._holders_in_the_way(file)
+        if not file.mode and file.wanted_mode != "nl":
+            yield from self._waiters_ahead(file)
+
+    def _holders_in_the_way(self, file: FakeFile) -> Iterator[FakeFile]:
+        for other in self._related_files(file):
+            if other.mode and _excludes(other, other.mode, file):
+                yield other
+
+    def _waiters_ahead(self, file: FakeFile) -> Iterator[FakeFile]:
+        for other in self._related_files(file):
+            is_ahead = other.wanted_mode and (other.mode or other.arrival < file.arrival)
+            if not is_ahead:
+                continue
+            if other.path == file.path:
+                if not self._waits_for_directory_of(other, file.task):
+                    yield other
+            elif _excludes(other, other.wanted_mode, file) and not self._may_pass(file, other):
+                yield other
+
+    def _waits_for_directory_of(self, waiter: FakeFile, task: int) -> bool:
+        """Report whether a waiter has not reached its key's queue, because of a task's locks."""
+        if waiter.path == DIRECTORY_LOCK or waiter.task == task:
+            return False
+        for other in self.queues.get(DIRECTORY_LOCK, []):
+            if _excludes(other, other.wanted_mode or other.mode, waiter):
+                return self._has_locks(task)
+        return False
+
+    def _may_pass(self, file: FakeFile, waiter: FakeFile) -> bool:
+        """A request for the directory keeps new keys back, unless a holder may depend on them."""
+        return waiter.lets_keys_pass or file.options.timeout == 0 or self._has_locks(file.task)
+
+    def _has_locks(self, task: int) -> bool:
+        files = itertools.chain(*self.queues.values())
+        return any(file.mode and file.task == task for file in files)
+
+    def _related_files(self, file: FakeFile) -> Iterator[FakeFile]:
+        paths = list(self.queues) if file.path == DIRECTORY_LOCK else [file.path, DIRECTORY_LOCK]
+        return (other for path in paths for other in self.queues.get(path, []) if other is not file)
+
+    def _holders(self, path: str) -> list[FakeFile]:
+        return [file for file in self.queues.get(path, []) if file.mode]
+
+    def _describe_holders(self, path: str) -> list[Holder]:
+        return [file.describe() for file in self._holders(path) if file.mode != "nl"]
 
 
-class FakeFile:
-    """See _backend.File."""
+class FakeSemaphore(FakeDirectory):
+    """Its requests wait in one queue, and move to that of a slot when they are granted."""
 
-    def __init__(
-        self, directory: FakeDirectory, path: str, options: Options, listener: Listener
-    ) -> None:
+    ANY_SLOT = "slots"
+
+    def __init__(self, count: int) -> None:
+        super().__init__(keep_values=True)
+        self._count = count
+
+    def read_report(self, path: str) -> Report:
+        return super().read_report(DIRECTORY_LOCK)
+
+    def settle(self, path: str) -> None:
+        waiters = self.queues.get(self.ANY_SLOT, [])
+        while waiters and self.try_grant(waiters[0]):
+            pass
+        if waiters:
+            for slot in self.queues:
+                for holder in self._holders(slot):
+                    holder.note_wanted()
+
+    def try_grant(self, file: FakeFile) -> bool:
+        for slot in map(str, range(1, self._count + 1)):
+            if slot not in self.queues:
+                self.queues[self.ANY_SLOT].remove(file)
+                self.queues[slot] = [file]
+                file.path = slot
+                file.grant()
+                return True
+        return False
+
+
+class _FakeSubscription:
+    def __init__(self, directory: FakeDirectory, path: str, on_change: Job) -> None:
         self.path = path
-        self.options = options
-        self.token = 0  # until the lock is granted
+        self.on_change = on_change
         self._directory = directory
-        self._listener = listener
-        self._has_timed_out = False
-        self._timers: list[Doorbell] = []
 
-    def read_grant(self) -> Grant | None:
+    def renew(self) -> None:
         with self._directory.mutex:
-            if self._has_timed_out:
-                raise OSError(errno.ETIMEDOUT, "timed out")
-            if not self.token:
-                return None
-            token = 0 if self.options.shared else self.token
-            is_valid = self.path not in self._directory.invalid_paths
-            return Grant(token, self._directory.values.get(self.path, b""), is_valid)
-
-    def commit(self, value: bytes) -> None:
-        with self._directory.mutex:
-            if not self.is_held():
-                raise OSError(errno.EIO, "lost")
-            self._directory.values[self.path] = value
-            self._directory.invalid_paths.discard(self.path)
-
-    def invalidate(self) -> None:
-        with self._directory.mutex:
-            if self.is_held():
-                self._directory.invalid_paths.add(self.path)
-
-    def is_held(self) -> bool:
-        return self in self._directory.queues.get(self.path, [])
-
-    def release(self) -> bool:
-        with self._directory.mutex:
-            return self._directory.remove(self)
+            self._directory.subscriptions.add(self)
 
     def close(self) -> None:
-        for timer in self._timers:
-            timer.ring()
+        with self._directory.mutex:
+            self._directory.subscriptions.discard(self)
 
-    # The remaining methods need the directory's mutex.
 
-    def grant(self, token: int) -> None:
-        self.token = token
-        self.start_timer(self.options.ttl, self.lose)
-        self._listener.on_answer()
-
-    def lose(self) -> None:
-        if self._directory.remove(self):
-            self._listener.on_loss(self.path, LOST)
-
-    def time_out(self) -> None:
-        if not self.token and self._directory.remove(self):
-            self._has_timed_out = True
-            self._listener.on_answer()
-
-    def start_timer(self, seconds: float | None, action: Job) -> None:
-        if seconds is None:
-            return
-        canceled = Doorbell()
-        self._timers.append(canceled)
-
-        def run() -> None:
-            if not canceled.wait(seconds):
-                with self._directory.mutex:
-                    action()
-
-        start_thread(run)
+def _excludes(other: FakeFile, mode: str, waiter: FakeFile) -> bool:
+    """Report whether other, in a mode, is in the way. Either one may be the directory."""
+    if other.path == waiter.path:
+        return conflicts(mode, waiter.wanted_mode)
+    if other.task == waiter.task:
+        return False
+    if other.path == DIRECTORY_LOCK:
+        return conflicts(mode, intent_of(waiter.wanted_mode))
+    return conflicts(intent_of(mode), waiter.wanted_mode)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import errno
+import math
 import os
 import struct
 import sys
 import time
 from typing import NamedTuple
+
+from ._modes import MODES
 
 if sys.platform != "win32":  # FakeLocks must work there too.
     import fcntl
@@ -19,14 +22,19 @@ if sys.platform != "win32":  # FakeLocks must work there too.
     except (ImportError, OSError):  # Some builds of Python lack ctypes, or are linked statically.
         _libc = None
 
+_CONVERT = 0xC0304C02
 _TOKEN = 0xC0104C03
+_NOTICE = 0xE0004C05
 _VALUE_SET = 0xFFC04C07
 _INFO = 0xE0004C08
+_CANCEL = 0xC0104C0B
 _INVALID = 0xC0104C0C
 _LEASE = 0xC0284C0F
 _RELEASE = 0xC0104C11
 
 _MAX_PIECE = 16288
+_REQUEST_STRUCT = struct.Struct("=IIQQ24x")  # mode, flags, wait, TTL
+_NOTICE_STRUCT = struct.Struct("=II24xI8xI8144x")  # see Notice
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
 _INFO_STRUCT = struct.Struct("=QQQ8xB2xB16xI8136x")  # see Info
@@ -34,7 +42,19 @@ _LEASE_STRUCT = struct.Struct("=qQQ8xII")  # grace, left, session TTL, state, fl
 
 STATE_WAITING = 1
 STATE_HELD = 2
+STATE_CONVERTING = 3
 STATE_LOST = 4
+
+NOTICE_BLOCKING = 2
+NOTICE_FAILED = 18
+
+NOQUEUE = 1 << 0
+NOBAST = 1 << 6
+ASYNC = 1 << 9
+IVCLOSE = 1 << 13
+FOREVER = float("inf")
+_FOREVER_NS = 2**63 - 1
+_NOTICE_ONLY_NS = 1000  # the grace period that means what the alias option `notice` does
 
 _CLOCK_BOOTTIME = 7  # PyPy has no name for it.
 _ASK_DRAIN = 1
@@ -79,6 +99,17 @@ class Info(NamedTuple):
     valid: int
 
 
+class Notice(NamedTuple):
+    kind: int
+    mode: int
+    dropped: int  # how many were dropped before this one
+    errno: int
+
+
+def mode_name(number: int) -> str:
+    return MODES[number - 1]
+
+
 def read_token(fd: int) -> int:
     reply = _call(fd, _TOKEN, bytes(_TOKEN_STRUCT.size))
     return int(_TOKEN_STRUCT.unpack(reply)[0])
@@ -90,6 +121,38 @@ def read_info(fd: int) -> Info:
             return Info(*_INFO_STRUCT.unpack(_call_large(fd, _INFO, bytes(_INFO_STRUCT.size))))
         except InterruptedError:
             continue
+
+
+def read_notice(fd: int) -> Notice | None:
+    while True:
+        try:
+            reply = _call_large(fd, _NOTICE, bytes(_NOTICE_STRUCT.size))
+        except InterruptedError:
+            continue
+        except BlockingIOError:
+            return None
+        return Notice(*_NOTICE_STRUCT.unpack(reply))
+
+
+def convert(fd: int, mode: str, flags: int, wait: float | None = None, ttl: float = 0) -> None:
+    """A TTL of 0 leaves the lock's TTL as it is."""
+    if wait == 0:
+        flags |= NOQUEUE
+    wait_ns = math.ceil((wait or 0) * 10**9)
+    ttl_ns = _FOREVER_NS if ttl == FOREVER else math.ceil(ttl * 10**9)
+    _call(fd, _CONVERT, _REQUEST_STRUCT.pack(MODES.index(mode) + 1, flags, wait_ns, ttl_ns))
+
+
+def cancel(fd: int) -> None:
+    try:
+        _call(fd, _CANCEL, bytes(_TOKEN_STRUCT.size))
+    except OSError as error:
+        if error.errno != errno.EINVAL:  # Nothing is waiting.
+            raise
+
+
+def ask_for_notice(fd: int) -> None:
+    read_lease(fd, _NOTICE_ONLY_NS)
 
 
 def invalidate(fd: int) -> None:

@@ -6,21 +6,26 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import Awaitable, Callable, Iterable
-from typing import SupportsFloat, TypeVar, overload
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
+from functools import partial
+from typing import TypeVar, overload
 
-from ._backend import Directory, Options
+from ._backend import DIRECTORY_LOCK, Directory
 from ._claim import OUTAGE_PAUSE, Claim
 from ._errors import DisconnectedError, LostError, NotMountedError, translate
 from ._fake import FakeDirectory
+from ._following import follow, follow_async
+from ._held import Lock
 from ._keys import Key, key_name
+from ._leader import Leader, read_leader
 from ._mount import MountedDirectory
+from ._options import Options, check_stop, checked_options
 from ._query import Query
-from ._requests import Lock, LockRequest, LockSetRequest
+from ._requests import LockRequest, LockSetRequest
+from ._status import Status
 
 _T = TypeVar("_T")
 
-_MAX_SECONDS = 10**8  # three years; a longer timeout or TTL counts as none
 _OUTAGE_ERRORS = (LostError, NotMountedError, DisconnectedError)
 
 
@@ -49,25 +54,35 @@ class Locks:
         self,
         key: Key,
         *,
-        shared: bool = False,
+        shared: bool | None = None,
+        mode: str | None = None,
         timeout: float | None = None,
         ttl: float | None = None,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
     ) -> LockRequest:
         """Return a request that holds the key's lock during a `with` or `async with` block.
 
         It waits for up to `timeout` seconds: 0 is a try-lock, and None waits indefinitely. With a
         `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
+
+        `mode` is "nl", "cr", "cw", "pr" (the same as shared=True), "pw" or "ex" (the default).
+        With `detect_deadlocks`, a wait in a deadlock between processes can fail with DeadlockError.
+        With `invalidate_on_error`, the value is marked invalid unless the block ends normally.
         """
-        options = _checked_options(shared, timeout, ttl)
+        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
         return LockRequest(Claim(self._directory, [self._path_of(key)], options))
 
     def lock_all(
         self,
         keys: Iterable[Key],
         *,
-        shared: bool = False,
+        shared: bool | None = None,
+        mode: str | None = None,
         timeout: float | None = None,
         ttl: float | None = None,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
     ) -> LockSetRequest:
         """Like lock, for several keys: the block runs with all of their locks, or not at all.
 
@@ -76,7 +91,31 @@ class Locks:
         """
         if isinstance(keys, (str, bytes, bytearray)):
             raise TypeError("lock_all takes a list of keys; use lock for a single one")
-        return LockSetRequest(self._new_claim(keys, _checked_options(shared, timeout, ttl)))
+        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        paths = sorted({self._path_of(key) for key in keys})
+        if not paths:
+            raise ValueError("lock_all needs at least one key")
+        return LockSetRequest(Claim(self._directory, paths, options))
+
+    def lock_directory(
+        self,
+        *,
+        shared: bool | None = None,
+        mode: str | None = None,
+        timeout: float | None = None,
+        ttl: float | None = None,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
+    ) -> LockRequest:
+        """Like lock, for the whole directory, with its keys and subdirectories.
+
+        An exclusive lock keeps everybody else from all keys, and a shared one keeps out writers.
+        That includes this process's other threads and tasks, but the holder can still lock keys.
+        Work on a single key needs no lock on the directory.
+        """
+        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        path = self._directory.prefix + DIRECTORY_LOCK
+        return LockRequest(Claim(self._directory, [path], options))
 
     def locked(self, key: Key) -> bool:
         """Report whether anybody holds the key's lock. Use it for display, as it can be stale."""
@@ -94,16 +133,72 @@ class Locks:
         """Like read_value, without blocking the event loop."""
         return await Query(self._directory.read_value, self._path_of(key)).wait_async()
 
-    @overload
-    def lead(self, key: Key, work: Callable[[Lock], _T]) -> _T: ...
+    def status(self, key: Key) -> Status:
+        """Return who holds the key, and how many wait. Use it for display, as it can be stale."""
+        return Query(self._directory.read_report, self._path_of(key)).wait().status()
+
+    async def astatus(self, key: Key) -> Status:
+        """Like status, without blocking the event loop."""
+        report = await Query(self._directory.read_report, self._path_of(key)).wait_async()
+        return report.status()
+
+    def watch(
+        self, key: Key, *, stop: threading.Event | None = None
+    ) -> Generator[bytes | None, None, None]:
+        """Yield the key's value, and then each new one, until `stop` is set.
+
+        It may skip values, and never repeats one. It yields None when it cannot know the value, as
+        in a partition or while the daemon is down, and the current value afterwards.
+        """
+        check_stop(stop)
+        return follow(self._directory, self._path_of(key), self._directory.read_value, stop)
+
+    def awatch(self, key: Key) -> AsyncGenerator[bytes | None, None]:
+        """Like watch, for `async for`."""
+        return follow_async(self._directory, self._path_of(key), self._directory.read_value)
+
+    def observe(
+        self, key: Key, *, stop: threading.Event | None = None
+    ) -> Generator[Leader | None, None, None]:
+        """Like watch, for the key's leader. None means that there is none, or none is known."""
+        check_stop(stop)
+        read = partial(read_leader, self._directory)
+        return follow(self._directory, self._path_of(key), read, stop)
+
+    def aobserve(self, key: Key) -> AsyncGenerator[Leader | None, None]:
+        """Like observe, for `async for`."""
+        read = partial(read_leader, self._directory)
+        return follow_async(self._directory, self._path_of(key), read)
 
     @overload
     def lead(
-        self, key: Key, work: Callable[[Lock], _T], *, stop: threading.Event | None
+        self,
+        key: Key,
+        work: Callable[[Lock], _T],
+        *,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
+    ) -> _T: ...
+
+    @overload
+    def lead(
+        self,
+        key: Key,
+        work: Callable[[Lock], _T],
+        *,
+        stop: threading.Event | None,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
     ) -> _T | None: ...
 
     def lead(
-        self, key: Key, work: Callable[[Lock], _T], *, stop: threading.Event | None = None
+        self,
+        key: Key,
+        work: Callable[[Lock], _T],
+        *,
+        stop: threading.Event | None = None,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
     ) -> _T | None:
         """Call work(lock) once this process is the leader, and return its result.
 
@@ -114,12 +209,12 @@ class Locks:
         Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
         through lock.lost. It returns work's result, or None if the lock was really lost.
         """
-        if stop is not None and not hasattr(stop, "is_set"):
-            raise TypeError(f"stop must be None or a threading.Event, not {stop!r}")
+        check_stop(stop)
         while stop is None or not stop.is_set():
             lock = None
+            request = self._campaign(key, stop, detect_deadlocks, invalidate_on_error)
             try:
-                with self._campaign(key, stop) as lock:
+                with request as lock:
                     return work(lock)
             except _OUTAGE_ERRORS:
                 if lock and not lock._claim.is_lost():
@@ -127,35 +222,50 @@ class Locks:
             time.sleep(OUTAGE_PAUSE)
         return None
 
-    async def alead(self, key: Key, work: Callable[[Lock], Awaitable[_T]]) -> _T:
+    async def alead(
+        self,
+        key: Key,
+        work: Callable[[Lock], Awaitable[_T]],
+        *,
+        detect_deadlocks: bool = False,
+        invalidate_on_error: bool = False,
+    ) -> _T:
         """Like lead, for a coroutine function, which is canceled when it must step down."""
         while True:
             lock = None
+            request = self._campaign(key, None, detect_deadlocks, invalidate_on_error)
             try:
-                async with self._campaign(key) as lock:
+                async with request as lock:
                     return await work(lock)
             except _OUTAGE_ERRORS:
                 if lock and not lock.lost.is_set():
                     raise  # The error is about another lock, which work took.
             await asyncio.sleep(OUTAGE_PAUSE)
 
-    def _campaign(self, key: Key, stop: threading.Event | None = None) -> LockRequest:
-        return LockRequest(self._new_claim([key], Options(is_leader=True, stop=stop)))
+    def _campaign(
+        self,
+        key: Key,
+        stop: threading.Event | None,
+        detect_deadlocks: bool,
+        invalidate_on_error: bool,
+    ) -> LockRequest:
+        options = Options(
+            is_leader=True,
+            stop=stop,
+            detect_deadlocks=detect_deadlocks,
+            invalidate_on_error=invalidate_on_error,
+        )
+        return LockRequest(Claim(self._directory, [self._path_of(key)], options))
 
     def _path_of(self, key: Key) -> str:
         return self._directory.prefix + key_name(key)
-
-    def _new_claim(self, keys: Iterable[Key], options: Options) -> Claim:
-        paths = sorted({self._path_of(key) for key in keys})
-        if not paths:
-            raise ValueError("lock_all needs at least one key")
-        return Claim(self._directory, paths, options)
 
 
 class FakeLocks(Locks):
     """A stand-in for Locks in unit tests, which needs no mount and works on any system.
 
-    Its locks exclude only the threads and tasks that use the same instance.
+    Its locks exclude only the threads and tasks that use the same instance. For
+    detect_deadlocks, each of them stands for a process.
     """
 
     _directory: FakeDirectory
@@ -167,21 +277,6 @@ class FakeLocks(Locks):
         """Make the holders of a key lose their locks, as they would in a partition."""
         self._directory.revoke(key_name(key))
 
-
-def _checked_options(shared: bool, timeout: float | None, ttl: float | None) -> Options:
-    for name, seconds in (("timeout", timeout), ("ttl", ttl)):
-        if seconds is not None and not isinstance(seconds, (int, float, SupportsFloat)):
-            raise TypeError(f"{name} must be None or a number of seconds, not {seconds!r}")
-
-    # The comparisons are negated so that they refuse NaN too.
-    if timeout is not None and not timeout >= 0:
-        raise ValueError(f"timeout must be None or at least 0 seconds, not {timeout}")
-    if ttl is not None and not ttl > 0:
-        raise ValueError(f"ttl must be None or more than 0 seconds, not {ttl}")
-    return Options(shared=shared, timeout=_limit_or_none(timeout), ttl=_limit_or_none(ttl))
-
-
-def _limit_or_none(seconds: float | None) -> float | None:
-    if seconds is None or seconds > _MAX_SECONDS:
-        return None
-    return seconds
+    def revoke_directory(self) -> None:
+        """Like revoke, for the holders of lock_directory."""
+        self._directory.revoke(DIRECTORY_LOCK)

@@ -18,27 +18,27 @@ class Query(Generic[_T]):
     def __init__(self, ask: Callable[[str], _T], path: str) -> None:
         self._ask = ask
         self._path = path
-        self._done = Event()
+        self.done = Event()
         self._error: Exception | None = None
         pools.get().requests.submit(self._run)
 
     def wait(self) -> _T:
-        self._done.wait(TRY_LOCK_LIMIT)
-        return self._result()
+        self.done.wait(TRY_LOCK_LIMIT)
+        return self.result()
 
     async def wait_async(self) -> _T:
-        await self._done.wait_async(TRY_LOCK_LIMIT)
-        return self._result()
+        await self.done.wait_async(TRY_LOCK_LIMIT)
+        return self.result()
 
     def _run(self) -> None:
         try:
             self._answer = self._ask(self._path)
         except Exception as error:
             self._error = translate(error, self._path)
-        self._done.set()
+        self.done.set()
 
-    def _result(self) -> _T:
-        if not self._done.is_set():
+    def result(self) -> _T:
+        if not self.done.is_set():
             raise DisconnectedError(f"{self._path}: the daemon does not answer")
         if self._error:
             raise self._error

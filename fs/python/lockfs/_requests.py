@@ -1,9 +1,8 @@
-"""The `with` and `async with` statements, and the locks that they hand to their blocks."""
+"""The `with` and `async with` statements."""
 
 from __future__ import annotations
 
 import asyncio
-import os
 import sys
 import threading
 import weakref
@@ -12,9 +11,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from ._claim import Claim
+from ._blockers import Blockers
+from ._claim import Claim, patience
+from ._errors import LockTimeoutError
 from ._event import Event, call_in_loop
-from ._keys import Key, key_name
+from ._held import Lock, LockSet
 from ._kills import TaskKills, is_kill
 from ._threads import new_mutex
 
@@ -23,71 +24,6 @@ _Held = TypeVar("_Held")
 # How many seconds to wait for a cleanup whose result does not matter. It then continues in the
 # background, because the daemon may be frozen.
 _CLEANUP_WAIT = 1
-
-
-class Lock:
-    """A lock that is held.
-
-    token: the fencing token, higher than that of every earlier holder; 0 for a shared lock.
-    lost: set when the lock, or another one in its LockSet, is lost. Stop working then.
-    """
-
-    def __init__(self, claim: Claim, path: str) -> None:
-        self.token: int = claim.grants[path].token
-        self.lost: threading.Event = claim.lost
-        self._claim = claim
-        self._path = path
-
-    @property
-    def value(self) -> bytes:
-        """The key's value, which nobody else can change while the lock is held."""
-        return self._claim.grants[self._path].value
-
-    @property
-    def valid(self) -> bool:
-        """False if an earlier holder was killed, revoked or lost its host, until a value is set."""
-        return self._claim.grants[self._path].is_valid
-
-    def set_value(self, value: bytes) -> None:
-        """Commit a new value, which needs an exclusive lock.
-
-        After an exception, the key has either its old value or the new one.
-        """
-        commit = self._claim.commit(self._path, _to_bytes(value))
-        commit.done.wait()
-        if commit.error:
-            raise commit.error
-
-    async def aset_value(self, value: bytes) -> None:
-        """Like set_value, without blocking the event loop."""
-        commit = self._claim.commit(self._path, _to_bytes(value))
-        await commit.done.wait_async()
-        if commit.error:
-            raise commit.error
-
-
-class LockSet:
-    """The locks of several keys. locks[key] is the Lock of one of them.
-
-    lost: set when any of them is lost. The others stay held until the block ends.
-    """
-
-    __iter__ = None  # Otherwise, a loop would ask for the keys 0, 1, 2 and so on.
-
-    def __init__(self, claim: Claim) -> None:
-        self.lost: threading.Event = claim.lost
-        self._locks = {os.path.basename(path): Lock(claim, path) for path in claim.grants}
-
-    def __getitem__(self, key: Key) -> Lock:
-        if key not in self:
-            raise KeyError(key)
-        return self._locks[key_name(key)]
-
-    def __contains__(self, key: Key) -> bool:
-        return key_name(key) in self._locks
-
-    def __len__(self) -> int:
-        return len(self._locks)
 
 
 class _TrackedExit:
@@ -103,7 +39,9 @@ class _TrackedExit:
     def __init__(self, method: Callable[..., None]) -> None:
         self._method = method
 
-    def __get__(self, request: _Request[Any] | None, owner: object = None) -> Callable[..., None]:
+    def __get__(
+        self, request: BaseRequest[Any] | None, owner: object = None
+    ) -> Callable[..., None]:
         if request is None:
             return self._method
         bound_exit = partial(self._method, request)
@@ -111,7 +49,7 @@ class _TrackedExit:
         return bound_exit
 
 
-class _Request(ABC, Generic[_Held]):
+class BaseRequest(ABC, Generic[_Held]):
     def __init__(self, claim: Claim) -> None:
         self._claim = claim
         self._used = new_mutex()
@@ -135,17 +73,18 @@ class _Request(ABC, Generic[_Held]):
         claim = self._claim
         try:
             claim.start()
-            await claim.answered.wait_async(claim.patience())
-            claim.raise_unless_granted()
-            self._was_acquired = True
-            return self._held()
-        except BaseException:
+            await claim.answered.wait_async(patience(claim.options.timeout))
+            return self._accept_grant()
+        except BaseException as error:
             self._end()
+            if isinstance(error, LockTimeoutError) and claim.answered.is_set():
+                await self._blockers().explain_async(error)
             raise
 
     async def arelease(self) -> None:
         """Like release, without blocking the event loop."""
         self._check_acquired()
+        self._note_end_of_work(has_failed=False)
         await self._give_up_async(None)
 
     def __enter__(self) -> _Held:
@@ -171,11 +110,12 @@ class _Request(ABC, Generic[_Held]):
         return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        has_failed = error is not None
         was_canceled_by_loss = self._canceler.stop()
         if was_canceled_by_loss and isinstance(error, asyncio.CancelledError):
             error = None
         try:
-            self._claim.is_holder_dying = await self._kills.is_kill(error)
+            self._note_end_of_work(has_failed, await self._kills.is_kill(error))
         except BaseException:  # The task was canceled again.
             self._end()
             raise
@@ -186,19 +126,37 @@ class _Request(ABC, Generic[_Held]):
         is_waiting = True
         try:
             claim.start()
-            claim.answered.wait(claim.patience())
+            claim.answered.wait(patience(claim.options.timeout))
             is_waiting = False
-            claim.raise_unless_granted()
-            self._was_acquired = True
-            return self._held()
-        except BaseException:
+            return self._accept_grant()
+        except BaseException as error:
             self._end()
             if is_waiting:
                 claim.closed.wait(_CLEANUP_WAIT)
+            elif isinstance(error, LockTimeoutError) and claim.answered.is_set():
+                self._blockers().explain(error)
             raise
 
+    def _accept_grant(self) -> _Held:
+        claim = self._claim
+        claim.raise_unless_granted()
+        # Only a normal end takes this back, so it also covers an exception on the way out.
+        claim.is_work_unfinished = claim.options.invalidate_on_error
+        self._was_acquired = True
+        return self._held()
+
+    def _blockers(self) -> Blockers:
+        return Blockers(self._claim.source, self._claim.current_path, self._claim.options.mode)
+
+    def _note_end_of_work(self, has_failed: bool, was_killed: bool = False) -> None:
+        claim = self._claim
+        if not claim.is_ended():
+            claim.is_work_unfinished = was_killed or (
+                has_failed and claim.options.invalidate_on_error
+            )
+
     def _give_up(self, error: BaseException | None) -> None:
-        self._claim.is_holder_dying = is_kill(error)
+        self._note_end_of_work(error is not None, is_kill(error))
         self._end()
         while not self._claim.closed.wait(_CLEANUP_WAIT):
             if self._is_outcome_known():
@@ -243,7 +201,7 @@ class _Request(ABC, Generic[_Held]):
             raise self._claim.loss_error() from error
 
 
-class LockRequest(_Request[Lock]):
+class LockRequest(BaseRequest[Lock]):
     """The result of Locks.lock, for one `with` or `async with` statement, or one acquire.
 
     Leaving the block raises LostError if the lock was lost. `async with` also cancels the block as
@@ -255,7 +213,7 @@ class LockRequest(_Request[Lock]):
         return Lock(self._claim, path)
 
 
-class LockSetRequest(_Request[LockSet]):
+class LockSetRequest(BaseRequest[LockSet]):
     """The result of Locks.lock_all, which is used like a LockRequest."""
 
     def _held(self) -> LockSet:
@@ -286,11 +244,3 @@ class _BlockCanceler:
     def _cancel(self) -> None:
         if self._task and not self._has_canceled:
             self._has_canceled = self._task.cancel()
-
-
-def _to_bytes(value: bytes) -> bytes:
-    try:
-        return bytes(memoryview(value))
-    except TypeError:
-        kind = type(value).__name__
-        raise TypeError(f"a value must be bytes, not {kind}; use str(value).encode()") from None

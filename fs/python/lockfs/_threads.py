@@ -39,6 +39,7 @@ def unpatched(module: str, name: str) -> Any:
 new_mutex: Callable[[], threading.Lock] = unpatched("_thread", "allocate_lock")
 sleep: Callable[[float], None] = unpatched("time", "sleep")
 close_descriptor: Callable[[int], None] = unpatched("os", "close")
+read_descriptor: Callable[[int, int], bytes] = unpatched("os", "read")
 _start_new_thread = unpatched("_thread", "start_new_thread")
 
 
@@ -96,6 +97,9 @@ class Pool:
             self._wake_thread()
             raise
 
+    def loops(self) -> list[Job]:
+        return [self.serve]
+
     def serve(self) -> None:
         doorbell = Doorbell()
         self._is_growing = False
@@ -135,6 +139,24 @@ class Pool:
                 self._threads += 1
             except RuntimeError:  # If the system allows no more, jobs wait longer.
                 self._is_growing = False
+
+
+class Turns:
+    """Lets one thread at a time do an object's work, without making the others wait."""
+
+    def __init__(self) -> None:
+        self._mutex = new_mutex()
+        self._has_news = False
+
+    def run(self, job: Job) -> None:
+        """Run the job. If another thread is at it, that thread goes round once more instead."""
+        self._has_news = True
+        while self._has_news and self._mutex.acquire(False):
+            try:
+                self._has_news = False
+                job()
+            finally:
+                self._mutex.release()
 
 
 class Service(Protocol):

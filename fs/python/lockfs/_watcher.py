@@ -15,10 +15,12 @@ TICK = 0.2
 _MIN_SILENT_TICKS = 2  # One tick can fall between two rounds.
 
 
-class Watched(Protocol):
+class Polled(Protocol):
     def check_events(self) -> None:
         """Handle an epoll event, which may be for an earlier descriptor with the same number."""
 
+
+class Watched(Polled, Protocol):
     def poll_for_loss(self) -> None:
         """Start to poll a held lock, if it is new. This blocks if the daemon is frozen."""
 
@@ -34,7 +36,7 @@ class Watcher:
 
     def __init__(self) -> None:
         self._epoll: select.epoll = unpatched("select", "epoll")()
-        self._polled: dict[int, Watched] = {}
+        self._polled: dict[int, Polled] = {}
         self._held: set[Watched] = set()
         self._new_lock = Doorbell()
         self._new_round = Doorbell()
@@ -43,7 +45,7 @@ class Watcher:
     def loops(self) -> list[Job]:
         return [self._dispatch_events, self._check_leases, self._check_deadlines]
 
-    def poll_once(self, file: Watched, fd: int, events: int) -> None:
+    def poll_once(self, file: Polled, fd: int, events: int) -> None:
         """Call file.check_events after one of the events, or after an error."""
         if fd in self._polled:
             self._epoll.modify(fd, events | select.EPOLLONESHOT)
@@ -59,7 +61,7 @@ class Watcher:
         self._held.add(file)
         self._new_lock.ring()
 
-    def forget(self, file: Watched, fd: int) -> None:
+    def forget(self, file: Polled, fd: int) -> None:
         self._held.discard(file)
         if self._polled.pop(fd, None):
             self._epoll.unregister(fd)

@@ -3,10 +3,12 @@ package apps
 import (
 	"fmt"
 	"os/exec"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
 )
 
 // runPythonScenario runs one scenario of python/runtimes.py.
@@ -46,6 +48,34 @@ func TestPythonTimeoutExpiresWhileDaemonIsFrozen(t *testing.T) {
 	needPrograms(t, "python3")
 	d := harness.Start(t, "lock")
 	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_daemon $M/orders %d", d.PID()))
+}
+
+func TestPythonConversionExpiresWhileDaemonIsFrozen(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Minute}).Hosts[0]
+	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_conversion $M/orders %d", d.PID()))
+}
+
+func TestPythonNamesTheVersionThatACallNeeds(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V09.BuildProgram(t)})
+	d.Start()
+	runPythonScenario(t, d, "python3", "older_daemon $M/orders")
+}
+
+func TestPythonCoordination(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3")
+	d := harness.Start(t, "lock")
+	for _, class := range []string{"Fake", "Mounted"} {
+		out := d.MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/test_coordination.py -v "+class)
+		if !strings.Contains(out, "\n\nOK") || strings.Contains(out, "Traceback") { // errors in threads are only logged
+			t.Errorf("%s failed or logged a traceback:\n%s", class, out)
+		}
+	}
 }
 
 func TestPythonKeepsItsLockAfterASurvivedOutage(t *testing.T) {

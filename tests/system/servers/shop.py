@@ -13,6 +13,7 @@ import lockfs
 
 orders = lockfs.Locks(os.environ["MOUNT"] + "/orders", lazy=True)
 counters = lockfs.Locks(os.environ["MOUNT"] + "/counters", keep_values=True, lazy=True)
+partner = lockfs.Slots(os.environ["MOUNT"] + "/partner", 1, lazy=True)
 
 
 def sell() -> str:
@@ -53,7 +54,19 @@ def churn() -> str:
             pass
 
 
-ACTIONS = {action.__name__: action for action in (sell, hold, hurry, churn)}
+def coordinate() -> str:
+    """Use what the package offers beyond plain locks."""
+    mark = uuid.uuid4().bytes
+    with partner.lock(timeout=60), counters.lock_directory(timeout=60):
+        with counters.lock("mark", mode="pr", timeout=60, invalidate_on_error=True) as lock:
+            lock.convert("ex", timeout=60)
+            lock.set_value(mark)
+            leader = next(counters.observe("mark"))
+            is_seen = leader and leader.value == mark and next(counters.watch("mark")) == mark
+            return "alone" if is_seen and lock.valid and not lock.wanted.is_set() else "disturbed"
+
+
+ACTIONS = {action.__name__: action for action in (sell, hold, hurry, churn, coordinate)}
 
 
 def perform(action: str) -> str:

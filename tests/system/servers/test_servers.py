@@ -93,6 +93,12 @@ class Faults:
             self.invoices.extend(load.invoices)
             self.assertEqual(load.errors - allowed, set())
 
+    def test_coordination(self) -> None:
+        servers = [self.healthy, self.faulty] * 10
+        with ThreadPoolExecutor(4) as pool:
+            answers = set(pool.map(lambda server: server.request("coordinate"), servers))
+        self.assertEqual(answers, {"alone"})
+
     def test_reload(self) -> None:
         with self.selling(self.healthy), self.selling(self.faulty) as load:
             self.faulty.host.reload()

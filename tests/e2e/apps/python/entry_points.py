@@ -108,6 +108,40 @@ async def asyncio_leader(key: str) -> None:
     await asyncio.wait_for(campaign, timeout)
 
 
+def python_directory(key: str) -> None:
+    tenant = lockfs.Locks(Path(sys.argv[1], key), keep_values=True)
+    with tenant.lock_directory(timeout=timeout) as lock:
+        work(key, lock.lost)
+
+
+def python_slots(key: str) -> None:
+    with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout) as lock:
+        work(key, lock.lost)
+
+
+def python_converted(key: str) -> None:
+    with locks.lock(key, mode="pr", timeout=timeout) as lock:
+        lock.convert("ex", timeout=timeout)
+        work(key, lock.lost)
+
+
+async def asyncio_directory(key: str) -> None:
+    tenant = lockfs.Locks(Path(sys.argv[1], key), keep_values=True)
+    async with tenant.lock_directory(timeout=timeout):
+        await async_work(key)
+
+
+async def asyncio_slots(key: str) -> None:
+    async with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout):
+        await async_work(key)
+
+
+async def asyncio_converted(key: str) -> None:
+    async with locks.lock(key, mode="pr", timeout=timeout) as lock:
+        await lock.aconvert("ex", timeout=timeout)
+        await async_work(key)
+
+
 def run(key: str, entry_point: Callable[[str], object]) -> None:
     try:
         result = entry_point(key)

@@ -12,8 +12,10 @@ import sys
 import threading
 import time
 import unittest
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 check = unittest.TestCase()
 
@@ -55,7 +57,46 @@ def greenlets(directory: str, library: str, order: str) -> None:
         check.assertEqual(lock.value, b"+++++")
     with check.assertRaises(lockfs.LostError), locks.lock("b", ttl=0.2) as lock:
         lock.lost.wait()
+    coordinate_greenlets(directory, green.spawn)
     print("ok")
+
+
+def coordinate_greenlets(directory: str, spawn: Callable[..., object]) -> None:
+    """Each wait in here ends only if another greenlet can run."""
+    import lockfs
+
+    locks = lockfs.Locks(directory, keep_values=True)
+    slots = lockfs.Slots(f"{directory}-slots", 1)
+
+    def hold_until_wanted(create_request: Callable[[], Any]) -> None:
+        is_held = threading.Event()
+
+        def hold() -> None:
+            with create_request() as lock:
+                is_held.set()
+                lock.wanted.wait()
+
+        spawn(hold)
+        is_held.wait()
+
+    def publish(lock: lockfs.Lock) -> None:
+        lock.set_value(b"new")
+        lock.wanted.wait()
+
+    hold_until_wanted(slots.lock)
+    with slots.lock():
+        pass
+    hold_until_wanted(locks.lock_directory)
+    check.assertRaises(lockfs.BusyError, locks.lock("c", timeout=0).acquire)
+    hold_until_wanted(lambda: locks.lock("c", shared=True))
+    with locks.lock("c", shared=True) as lock:
+        lock.convert("ex")
+    spawn(locks.lead, "c", publish)
+    check.assertIn(b"new", locks.watch("c"))
+    leader = next(filter(None, locks.observe("c")))
+    check.assertEqual(leader.token, locks.status("c").holders[0].token)
+    with locks.lock("c"):
+        pass
 
 
 def await_sleeping_threads() -> None:
@@ -124,22 +165,62 @@ def exit_inside_block(directory: str) -> Iterator[str]:
     return generator
 
 
-def frozen_daemon(directory: str, pid: str) -> None:
-    """A timeout expires while the daemon is frozen, and the request leaves no lock behind."""
-    import lockfs
-
-    locks = lockfs.Locks(directory)
+@contextmanager
+def frozen(pid: str) -> Iterator[None]:
     os.kill(int(pid), signal.SIGSTOP)
     try:
         threads = Path(f"/proc/{pid}/task")
         while not all("stopped" in path.read_text() for path in threads.glob("*/status")):
             time.sleep(0.01)
-        with check.assertRaises(lockfs.LockTimeoutError), locks.lock("a", timeout=0.1):
-            pass
+        yield
     finally:
         os.kill(int(pid), signal.SIGCONT)
+
+
+def frozen_daemon(directory: str, pid: str) -> None:
+    """A timeout expires while the daemon is frozen, and the request leaves no lock behind."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    with frozen(pid), check.assertRaises(lockfs.LockTimeoutError), locks.lock("a", timeout=0.1):
+        pass
     with locks.lock("a"):
         print("ok")
+
+
+def frozen_conversion(directory: str, pid: str) -> None:
+    """A conversion that has timed out is undone, although the daemon grants it when it thaws."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    with locks.lock("a", shared=True) as lock:
+        with frozen(pid):
+            check.assertRaises(lockfs.LockTimeoutError, lock.convert, "ex", timeout=0.1)
+        with locks.lock("a", shared=True):
+            check.assertEqual(lock.mode, "pr")
+    print("ok")
+
+
+def older_daemon(directory: str) -> None:
+    """With lockfs 0.9, each call either works or names the version that it needs."""
+    import lockfs
+
+    locks = lockfs.Locks(directory)
+    with locks.lock("a", mode="cw") as lock:
+        for name, call in (
+            ("lock_directory", locks.lock_directory().acquire),
+            ("invalidate_on_error", locks.lock("b", invalidate_on_error=True).acquire),
+            ("Slots", lambda: lockfs.Slots(f"{directory}-slots", 1)),
+            ("status", lambda: locks.status("a")),
+            ("observe", lambda: next(locks.observe("missing"))),
+        ):
+            check.assertRaisesRegex(lockfs.UnsupportedError, f"{name}.* needs lockfs 0.10", call)
+        lock.convert("ex")
+        lock.set_value(b"new")
+        check.assertIn(b"new", locks.watch("a"))
+        while not lock.wanted.is_set():
+            check.assertRaises(lockfs.LockTimeoutError, locks.lock("a", timeout=0.1).acquire)
+    print("ok")
 
 
 def survived_outage(directory: str, voter_pid: str) -> None:

@@ -38,3 +38,21 @@ def inspect(locks: lockfs.Locks, stop: threading.Event) -> bool:
     request.release()
     token = locks.lead("a", lambda x: x.token, stop=stop)
     return is_valid and locks.locked("a") and token is None
+
+
+def migrate(orders: lockfs.Locks, partner: lockfs.Slots) -> int:
+    with orders.lock_directory(mode="pr", invalidate_on_error=True) as lock:
+        lock.convert("ex", timeout=5)
+        with partner.lock(timeout=5) as call:
+            return 0 if lock.wanted.is_set() else call.slot
+
+
+async def follow(locks: lockfs.Locks) -> str:
+    for value in locks.watch("a"):
+        value.decode()  # type: ignore[union-attr]
+    async for leader in locks.aobserve("a"):
+        if leader:
+            return leader.host
+    async with lockfs.FakeSlots(2).lock() as call:
+        await call.wanted.wait_async()
+    return (await locks.astatus("a")).holders[0].since.isoformat()

@@ -1,0 +1,223 @@
+"""One request of the stand-in, and then its lock."""
+
+from __future__ import annotations
+
+import errno
+import os
+import socket
+import sys
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING
+
+from ._backend import DIRECTORY_LOCK, LOST, Grant, Listener
+from ._modes import WRITE_MODES
+from ._options import Options
+from ._status import Holder
+from ._threads import Doorbell, Job, start_thread
+
+if TYPE_CHECKING:
+    from ._fake import FakeDirectory
+
+# Times are in seconds.
+_DEADLOCK_WAIT = 1  # A task may have other workers that will release its locks.
+_FIRST_KEY_PAUSE = 0.25
+
+
+class FakeFile:
+    """See _backend.Request and _backend.File."""
+
+    def __init__(
+        self, directory: FakeDirectory, path: str, options: Options, listener: Listener
+    ) -> None:
+        self.path = path
+        self.options = options
+        self.task = options.task
+        self.mode = ""  # until the lock is granted
+        self.token = 0  # likewise
+        self.wanted_mode = ""  # while a request or a conversion waits
+        self.arrival = 0
+        self.has_written = False
+        self.lets_keys_pass = False
+        self._directory = directory
+        self._listener = listener
+        self._since = datetime.now(timezone.utc)
+        self._errno = 0
+        self._is_wanted = False
+        self._wait_timers: list[_Timer] = []
+        self._ttl_timer: _Timer | None = None
+
+    def read_grant(self) -> tuple[FakeFile, Grant] | None:
+        with self._directory.mutex:
+            grant = self._read_outcome()
+        return (self, grant) if grant else None
+
+    def withdraw(self) -> None:
+        self.release()
+        self.close()
+
+    def commit(self, value: bytes) -> None:
+        with self._directory.mutex:
+            self._check_held()
+            self._directory.values[self.path] = value
+            self._directory.invalid_paths.discard(self.path)
+            self.has_written = True
+            self._directory.settle(self.path)
+
+    def invalidate(self) -> None:
+        with self._directory.mutex:
+            if self.is_held():
+                self._directory.invalid_paths.add(self.path)
+
+    def is_held(self) -> bool:
+        return self in self._directory.queues.get(self.path, [])
+
+    def is_wanted(self) -> bool:
+        return self._is_wanted
+
+    def start_conversion(self, mode: str, wait: float | None) -> None:
+        with self._directory.mutex:
+            self._check_held()
+            self.request(mode, wait)
+
+    def read_conversion(self) -> Grant | None:
+        with self._directory.mutex:
+            self._check_held()
+            return self._read_outcome()
+
+    def cancel_conversion(self) -> str:
+        with self._directory.mutex:
+            self.stop_waiting()
+            self._directory.settle(self.path)
+            return self.mode
+
+    def release(self) -> bool:
+        with self._directory.mutex:
+            return self._directory.remove(self)
+
+    def close(self) -> None:
+        if self._ttl_timer:
+            self._ttl_timer.cancel()
+
+    # The remaining methods need the directory's mutex.
+
+    def request(self, mode: str, wait: float | None) -> None:
+        self.wanted_mode = mode
+        self.arrival = next(self._directory.arrivals)
+        self._errno = 0
+        if not self._directory.try_grant(self):
+            self._start_waiting(wait)
+        self._directory.settle(self.path)
+
+    def grant(self) -> None:
+        if not self.mode and self.options.ttl is not None:
+            self._ttl_timer = _Timer(self._directory, self.options.ttl, self.lose)
+        if self.mode != self.wanted_mode:
+            self.mode = self.wanted_mode
+            self.token = next(self._directory.tokens)
+            self.has_written = self.has_written and self.mode in WRITE_MODES
+            self._since = datetime.now(timezone.utc)
+            self._is_wanted = False
+        self.stop_waiting()
+        self._listener.on_answer()
+
+    def stop_waiting(self) -> None:
+        self.wanted_mode = ""
+        while self._wait_timers:
+            self._wait_timers.pop().cancel()
+
+    def note_wanted(self) -> None:
+        if not self._is_wanted:
+            self._is_wanted = True
+            self._listener.on_answer()
+
+    def lose(self) -> None:
+        if not self.is_held():
+            return
+        if self.options.invalidate_on_error and self.mode in WRITE_MODES:
+            self._directory.invalid_paths.add(self.path)
+        self._directory.remove(self)
+        self._listener.on_loss(self.path, LOST)
+
+    def detects_deadlocks(self) -> bool:
+        is_conversion = bool(self.mode)
+        return is_conversion or self.options.detect_deadlocks
+
+    def describe(self) -> Holder:
+        command = os.path.basename(sys.executable)
+        token = self._fencing_token()
+        return Holder(self.mode, socket.gethostname(), os.getpid(), command, token, self._since)
+
+    def _fencing_token(self) -> int:
+        return self.token if self.mode in WRITE_MODES else 0
+
+    def _check_held(self) -> None:
+        if not self.is_held():
+            raise OSError(errno.EIO, "lost")
+
+    def _read_outcome(self) -> Grant | None:
+        if self._errno:
+            raise OSError(self._errno, os.strerror(self._errno))
+        if self.wanted_mode:
+            return None
+        value = b"" if self.mode == "nl" else self._directory.values.get(self.path, b"")
+        is_valid = self.path not in self._directory.invalid_paths
+        return Grant(self.mode, self._fencing_token(), value, is_valid)
+
+    def _start_waiting(self, wait: float | None) -> None:
+        if wait == 0:
+            self._fail(errno.EAGAIN)
+            return
+        if wait is not None:
+            self._if_still_waiting(wait, lambda: self._fail(errno.ETIMEDOUT))
+        if self.detects_deadlocks():
+            self._if_still_waiting(_DEADLOCK_WAIT, self._check_for_deadlock)
+        if self.path == DIRECTORY_LOCK:
+            self._pause_keys(_FIRST_KEY_PAUSE)
+
+    def _fail(self, code: int) -> None:
+        self._errno = code
+        if self.mode:
+            self.stop_waiting()
+            self._directory.settle(self.path)
+        else:
+            self._directory.remove(self)
+        self._listener.on_answer()
+
+    def _check_for_deadlock(self) -> None:
+        if self._directory.is_deadlock_victim(self):
+            self._fail(errno.EDEADLK)
+        else:
+            self._if_still_waiting(_DEADLOCK_WAIT, self._check_for_deadlock)
+
+    def _pause_keys(self, seconds: float) -> None:
+        """Keep new keys back, but not for good, because a holder may be waiting for one of them."""
+        self.lets_keys_pass = False
+        self._if_still_waiting(seconds, lambda: self._resume_keys(seconds))
+
+    def _resume_keys(self, seconds: float) -> None:
+        self.lets_keys_pass = True
+        self._if_still_waiting(seconds, lambda: self._pause_keys(2 * seconds))
+        self._directory.settle(self.path)
+
+    def _if_still_waiting(self, seconds: float, action: Job) -> None:
+        self._wait_timers.append(_Timer(self._directory, seconds, action))
+
+
+class _Timer:
+    """Runs an action under the directory's mutex."""
+
+    def __init__(self, directory: FakeDirectory, seconds: float, action: Job) -> None:
+        self._is_canceled = False
+        self._doorbell = Doorbell()
+
+        def run() -> None:
+            self._doorbell.wait(seconds)
+            with directory.mutex:
+                if not self._is_canceled:
+                    action()
+
+        start_thread(run)
+
+    def cancel(self) -> None:
+        self._is_canceled = True
+        self._doorbell.ring()
