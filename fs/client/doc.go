@@ -1,27 +1,60 @@
 // Package client provides distributed locks for Go programs, through a lockfs mount. A lock
 // excludes other processes on every host of the cluster.
 //
-//	l, err := client.Lock(ctx, "/locks/db/orders", client.EX) // blocks until granted or ctx is done
+//	orders, err := client.OpenLocks("/locks/orders", client.LocksOptions{})
 //	if err != nil {
 //		return err
 //	}
-//	defer l.Unlock()
+//	return orders.Do(ctx, orderID, client.LockOptions{Timeout: 5 * time.Second},
+//		func(ctx context.Context, lock *client.KeyLock) error {
+//			return charge(ctx, orderID, lock.Token())
+//		})
 //
 // Install the package with `go get github.com/lockfs/lockfs/fs/client`. It talks only to the mount,
 // through files, ioctl(2) and epoll(7), so there is no connection to open or close, and a process
 // that exits releases its locks automatically.
 //
-//   - [Locks] gives an application one lock per key, such as an order ID, with a timeout and a TTL.
-//     It can also lock several keys together.
-//   - [Lock] waits for a lock, and [TryLock] fails if the lock is busy.
-//   - [LockSlot] is a counting semaphore: it lets at most N processes work at a time.
+// # Which API to use
+//
+// In an application, use [Locks] and [Slots]. They accept any string as a key, clean up their
+// files, have fakes for tests, and work like the Python and Node.js packages:
+//
+//   - [Locks.Do] locks one key, such as an order ID, [Locks.DoAll] several, and [Locks.DoDirectory]
+//     all of them.
+//   - [LockOptions] choose one of the six modes, a timeout, a TTL, deadlock detection, and whether
+//     unfinished work marks the value.
+//   - [KeyLock.Value] and [KeyLock.SetValue] read and replace the value, which is the contents of
+//     the key's file and is visible on all hosts. [Locks.Watch] follows it.
+//   - [KeyLock.Blocked] tells a holder that somebody wants its lock, and [KeyLock.Convert] changes
+//     the mode without releasing it.
+//   - [Locks.Lead] elects a leader, and [Locks.Observe] tells other processes who that is.
+//   - [Locks.Status] says who holds a key, and how many wait.
+//   - [Slots.Do] lets at most N holders work at a time.
+//
+// Use the functions that take a path in a tool that is given a file's name, on a mount with the
+// posix view, or for what only they can do:
+//
+//   - [Lock], [TryLock] and [LockSlot] accept every flag of package ioc, as for a persistent lock.
+//     [HeldLock.FD] and [Inherited] pass a lock to a child process.
 //   - [LockReentrant] lets nested function calls take the same lock.
-//   - [HeldLock.Value] and [HeldLock.SetValue] read and replace the value, which is the contents of
-//     the locked file and is visible on all hosts.
-//   - [HeldLock.Convert] changes the mode, for example from EX to PR, without releasing the lock.
 //   - [Update] changes several values in a directory atomically.
-//   - [Campaign] elects a leader, and [Observe] tells other processes who the leader is.
-//   - [Watch] reports changes to locks, values and names on any host.
+//   - [Watch] reports each event on locks, values and names.
+//   - [Campaign] and [Observe] hold an election by path. Like Watch, they end if the daemon restarts.
+//
+// Both kinds of call take the same locks. [KeyName] returns the file name for a key.
+//
+// # In a server
+//
+// Share one Locks among all handlers, and pass each request's context to Do, so that a client that
+// disconnects stops waiting. A waiting request needs a descriptor, but no thread; a waiting
+// conversion needs both. Set LocksOptions.Lazy if the server may start while the daemon is down.
+//
+// For a directory per tenant, call OpenLocks in the handler, with Lazy and the tenant's KeyName as
+// the last part of the path. All Locks for one path take the same locks. Each checks the directory
+// once, which costs about half as much as a lock, so keep those of busy tenants.
+//
+// In a controller, give Lead the context from signal.NotifyContext: on SIGTERM, it keeps the lock
+// until your function has returned.
 //
 // # When a lock is lost
 //
@@ -29,7 +62,8 @@
 // is partitioned from the cluster for longer than its lease. The lease is how long a host may keep
 // using its locks without hearing from the cluster.
 //
-// [HeldLock.Lost] reports the loss immediately, and the process must then stop its work:
+// [Locks.Do] then cancels its function's context, and returns an error that matches [ErrLost]. For
+// a lock by path, [HeldLock.Lost] reports the loss, and the process must then stop its work:
 //
 //	select {
 //	case <-l.Lost():
@@ -55,8 +89,8 @@
 // lower than the highest it has seen.
 //
 // If the daemon is frozen, a request returns 0.25 seconds after its context is done, and [TryLock]
-// fails with [ErrDisconnected] after 15 seconds. Persistent requests, conversions and the calls that
-// read or write a held lock's value wait for the daemon.
+// fails with [ErrDisconnected] after 15 seconds. Persistent requests, [HeldLock.Convert] and the
+// calls that read or write a held lock's value wait for the daemon.
 //
 // # Locks that outlive their process
 //
@@ -86,20 +120,20 @@
 // Deadlock detection sees only processes, not goroutines. If two processes wait for each other's
 // locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's --deadlock-wait), even
 // if other goroutines would eventually release the locks. To prevent that, pass the ioc.NoDlckWt
-// flag with such requests.
+// flag with such requests. Requests of [Locks] are exempt unless you set DetectDeadlocks.
 //
 // The package starts one goroutine that serves all waits and channels in the process, and a few per
 // mount that monitor the lease. They exit when the last lock is released.
 //
 // # Tests and other systems
 //
-// [NewFakeLocks] returns an in-memory fake of [Locks] that needs no mount. The package also
-// compiles on macOS and Windows, where the fake works and everything else fails with
+// [NewFakeLocks] and [NewFakeSlots] return in-memory fakes that need no mount. The package also
+// compiles on macOS and Windows, where the fakes work and everything else fails with
 // [ErrUnsupported].
 //
 // # Mounts
 //
-// The mount may use the lock view or the posix view, but [Locks] requires the lock view. It may
-// also be a bind mount of part of the tree, as in a container. cmd/manual/locks.md and
+// The mount may use the lock view or the posix view, but [Locks] and [Slots] require the lock view.
+// It may also be a bind mount of part of the tree, as in a container. cmd/manual/locks.md and
 // cmd/manual/values.md describe locks, tokens and values in general.
 package client

@@ -33,9 +33,24 @@ var (
 	ErrTimeout = errors.New("the lock was not granted in time")
 	// ErrOldDaemon means that the daemon is too old to support [Locks].
 	ErrOldDaemon = errors.New("the lockfs daemon is too old: locks by key need version 0.7 or later")
-	// ErrUnsupported is returned on systems other than Linux by every call that needs a mount.
+	// ErrUnsupported is returned on systems other than Linux by every call that needs a mount. It
+	// also matches the error of a call that needs a newer daemon.
 	ErrUnsupported = fmt.Errorf("%w: lockfs runs only on Linux; use client.NewFakeLocks in tests", errors.ErrUnsupported)
 )
+
+// An oldDaemonError names a call or an option that needs a daemon of version 0.10.
+type oldDaemonError string
+
+func (e oldDaemonError) Error() string {
+	return string(e) + " needs lockfs 0.10 or later; upgrade the daemon"
+}
+
+func (oldDaemonError) Unwrap() error { return ErrUnsupported }
+
+// isOutage reports whether an error can end with a restart of the daemon or the end of a partition.
+func isOutage(err error) bool {
+	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotMounted)
+}
 
 // MaxSlots is the maximum number of slots in a directory.
 const MaxSlots = 1 << 20

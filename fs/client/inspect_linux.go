@@ -24,16 +24,29 @@ func (d *keyDirectory) isLocked(ctx context.Context, name string) (bool, error) 
 
 // readValue implements keySource.
 func (d *keyDirectory) readValue(ctx context.Context, name string) ([]byte, error) {
-	return d.inspect(ctx, func() ([]byte, error) {
-		fd, err := lockfile.OpenExisting(filepath.Join(d.path, name), unix.O_NONBLOCK)
-		if err != nil {
-			return nil, err
-		}
-		defer unix.Close(fd)
-		value, err := ioc.GetValue(fd)
-		return value.Data, err
-	})
+	return d.inspect(ctx, func() ([]byte, error) { return readUnlockedValue(filepath.Join(d.path, name)) })
 }
+
+func readUnlockedValue(file string) ([]byte, error) {
+	fd, err := lockfile.OpenExisting(file, unix.O_NONBLOCK)
+	if err != nil {
+		return nil, err
+	}
+	defer unix.Close(fd)
+	value, err := ioc.GetValue(fd)
+	return value.Data, err
+}
+
+// readStatus implements keySource.
+func (d *keyDirectory) readStatus(ctx context.Context, name string) (fileStatus, error) {
+	text, err := d.inspect(ctx, func() ([]byte, error) { return readFile(filepath.Join(d.path, name) + statusSuffix) })
+	if errors.Is(err, unix.EINVAL) {
+		err = oldDaemonError("Status")
+	}
+	return parseStatus(string(text)), err
+}
+
+func isMissing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) }
 
 // inspect reads something from a key's file. It returns nil if the key has no file.
 func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
@@ -52,7 +65,7 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 			}
 		}
 		data, err := retryInterrupted(read)
-		if !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ESTALE) {
+		if !isMissing(err) {
 			return data, explainErrno(err, connectionErrors)
 		}
 		if lockfile.CheckMounted(d.path) != nil { // the file is also missing if the whole mount is

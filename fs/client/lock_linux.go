@@ -29,6 +29,7 @@ type HeldLock struct {
 
 	isPersistent atomic.Bool // this process made it persistent, and Unlock must undo that
 	isShared     atomic.Bool // fd may have been passed to other processes deliberately
+	isUnfinished atomic.Bool // Unlock must mark the value invalid
 
 	unlockedCtx context.Context // canceled by Unlock
 	unlock      context.CancelFunc
@@ -44,7 +45,7 @@ type HeldLock struct {
 	grant grant
 
 	watchLoss, watchBlocking sync.Once
-	blocked                  chan struct{}
+	blocked                  blockedSignal
 
 	watchMu sync.Mutex // guards watch and events
 	watch   *watch     // nil until Lost or Blocked is called
@@ -154,7 +155,7 @@ func newHeldLockWithGrace(fd int, path string, g grant, grace time.Duration) *He
 }
 
 func newHeldLockWithLease(fd int, path string, g grant, reading lease.Reading) *HeldLock {
-	l := &HeldLock{path: path, fd: fd, grant: g, lease: reading, blocked: make(chan struct{}, 1)}
+	l := &HeldLock{path: path, fd: fd, grant: g, lease: reading, blocked: blockedSignal{channel: make(chan struct{}, 1)}}
 	l.unlockedCtx, l.unlock = context.WithCancel(context.Background())
 	l.lostCtx, l.markLost = context.WithCancelCause(context.Background())
 	return l
@@ -228,10 +229,13 @@ func (l *HeldLock) close() {
 	}
 	l.watchMu.Unlock()
 
+	// If this fails, we leave the release to close(2), which marks the value because of ioc.IvClose.
+	isMarkPending := l.isUnfinished.Load() && l.invalidate() != nil
+
 	// If other processes share the descriptor, only drop our copy, so that they keep the lock. A
 	// successful release proves that the lock was held until now. Otherwise, check for a loss while
 	// the descriptor is still open, so that Err can report it later.
-	if l.isShared.Load() || releaseLock(l.fd) != nil {
+	if l.isShared.Load() || isMarkPending || releaseLock(l.fd) != nil {
 		l.checkLoss()
 	}
 	unix.Close(l.fd)

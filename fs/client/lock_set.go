@@ -29,11 +29,8 @@ func (s *Locks) LockAll(ctx context.Context, keys []string, o LockOptions) (*Loc
 	if err != nil {
 		return nil, &fs.PathError{Op: "lock", Path: s.dir, Err: err}
 	}
-	if o.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, o.Timeout)
-		defer cancel()
-	}
+	ctx, cancel := withTimeout(ctx, o.Timeout)
+	defer cancel()
 
 	set := &LockSet{locks: make(map[string]*KeyLock, len(keys))}
 	for _, key := range keys {
@@ -103,6 +100,12 @@ func (s *LockSet) Err() error {
 func (s *LockSet) Unlock() error {
 	s.unlockOnce.Do(func() { s.unlockErr = s.unlockAll() })
 	return s.unlockErr
+}
+
+func (s *LockSet) markUnfinished() {
+	for _, l := range s.locks {
+		l.markUnfinished()
+	}
 }
 
 // unlockAll waits for a frozen daemon only once, and leaves the other locks to the background.

@@ -1,30 +1,41 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
+	"iter"
 	"path"
+	"sync/atomic"
 	"time"
 )
 
 // Locks provides one lock per key, such as an order ID, backed by a directory. It is safe for
 // concurrent use, and goroutines exclude each other just as processes do.
 //
-// Its requests are exempt from deadlock detection, because the goroutines of a server are
-// independent. Set a timeout if you hold several keys at a time.
+// By default, its requests are exempt from deadlock detection, because the goroutines of a server
+// are independent. Set a timeout if you hold several keys at a time.
 type Locks struct {
-	dir    string
-	source keySource
+	dir         string
+	source      keySource
+	statusReads *atomic.Int32 // in progress for explainTimeout
+}
+
+func newLocks(dir string, source keySource) *Locks {
+	return &Locks{dir: dir, source: source, statusReads: new(atomic.Int32)}
 }
 
 // keySource is the implementation behind Locks: a *keyDirectory, or a *FakeLocks in tests. Its
-// methods take the name of a key's file.
+// methods take the name of a key's file, or directoryName.
 type keySource interface {
 	lock(ctx context.Context, name string, r keyRequest) (heldKey, error)
 	isLocked(ctx context.Context, name string) (bool, error)
 	readValue(ctx context.Context, name string) ([]byte, error)
+	readStatus(ctx context.Context, name string) (fileStatus, error)
+	// follow yields a key's state, and again whenever it may have changed. It ends with an error.
+	follow(ctx context.Context, name string, s subject) iter.Seq2[keyState, error]
 }
 
 type keyRequest struct {
@@ -49,6 +60,57 @@ type LockOptions struct {
 	Try     bool          // fail with ErrBusy instead of waiting
 	Timeout time.Duration // fail with ErrTimeout after this time; 0 means no limit
 	TTL     time.Duration // lose the lock this long after the grant; 0 means never
+
+	// Mode is one of the six modes. If it is 0, Shared chooses between PR and EX.
+	Mode Mode
+
+	// DetectDeadlocks lets the request fail with ErrDeadlock if processes wait for each other, and
+	// all of their requests take part in deadlock detection. That takes 10 seconds (the daemon's
+	// --deadlock-wait). The daemon sees processes, not goroutines, so it misses a cycle within one
+	// process, and may break one that another goroutine would have resolved.
+	DetectDeadlocks bool
+
+	// InvalidateOnError marks the value invalid unless the work under a PW or EX lock ends normally,
+	// so that the next holder can tell from [KeyLock.Valid]. Work ends normally if the function
+	// passed to Do returns nil, or if you call Unlock, even from a deferred call during a panic. An
+	// error, a panic, os.Exit and the loss of the lock all leave the mark. Use it together with
+	// LocksOptions.KeepValues. It needs a daemon of version 0.10 or later.
+	InvalidateOnError bool
+}
+
+func (o LockOptions) mode() Mode {
+	switch {
+	case o.Mode != 0:
+		return o.Mode
+	case o.Shared:
+		return PR
+	default:
+		return EX
+	}
+}
+
+func (o LockOptions) validate() error {
+	switch {
+	case o.Timeout < 0 || o.TTL < 0:
+		return fmt.Errorf("%w: Timeout and TTL must not be negative", fs.ErrInvalid)
+	case !o.mode().isValid():
+		return modeError(o.Mode)
+	case o.Shared && o.mode() != PR:
+		return fmt.Errorf("%w: Shared means PR, but Mode is %v; set only one of them", fs.ErrInvalid, o.Mode)
+	}
+	return nil
+}
+
+func modeError(m Mode) error {
+	return fmt.Errorf("%w: %d is not a mode; use NL, CR, CW, PR, PW or EX", fs.ErrInvalid, m)
+}
+
+// withTimeout is like context.WithTimeout, but a timeout of 0 means no limit.
+func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout <= 0 {
+		return ctx, func() {}
+	}
+	return context.WithTimeout(ctx, timeout)
 }
 
 // Lock waits for the lock on a key, and keeps waiting while the cluster has no quorum. If ctx is
@@ -58,29 +120,26 @@ func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, 
 	return s.lockKey(ctx, key, keyRequest{LockOptions: o})
 }
 
-func (s *Locks) lockKey(ctx context.Context, key string, o keyRequest) (*KeyLock, error) {
-	if o.Timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, o.Timeout)
-		defer cancel()
-	}
-
-	var held heldKey
+func (s *Locks) lockKey(ctx context.Context, key string, r keyRequest) (*KeyLock, error) {
 	name, err := KeyName(key)
-	switch {
-	case err != nil:
-	case o.Timeout < 0 || o.TTL < 0:
-		err = fmt.Errorf("%w: Timeout and TTL must not be negative", fs.ErrInvalid)
-	case ctx.Err() != nil:
-		err = ctx.Err()
-	default:
-		held, err = s.source.lock(ctx, name, o)
-	}
-
 	if err != nil {
 		return nil, s.keyError("lock", name, err)
 	}
-	return &KeyLock{held: held, isShared: o.Shared}, nil
+	return s.lockFile(ctx, name, r)
+}
+
+func (s *Locks) lockFile(ctx context.Context, name string, r keyRequest) (*KeyLock, error) {
+	ctx, cancel := withTimeout(ctx, r.Timeout)
+	defer cancel()
+	if err := cmp.Or(r.validate(), ctx.Err()); err != nil {
+		return nil, s.keyError("lock", name, err)
+	}
+
+	held, err := s.source.lock(ctx, name, r)
+	if err != nil {
+		return nil, s.waitError(ctx, failedWait{op: "lock", name: name, mode: r.mode()}, err)
+	}
+	return newKeyLock(s, name, r.LockOptions, held), nil
 }
 
 // Locked reports whether anybody holds the lock on a key. Use it for display, because the answer
@@ -153,7 +212,7 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 			if err, loss := runAndUnlock(ctx, l, work); loss == nil {
 				return err
 			}
-		} else if !errors.Is(err, ErrDisconnected) && !errors.Is(err, ErrNotMounted) && !errors.Is(err, ErrLost) {
+		} else if !isOutage(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
 		select {
@@ -161,80 +220,4 @@ func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context,
 		case <-ctx.Done():
 		}
 	}
-}
-
-// A KeyLock is a lock held on a key of [Locks]. It is safe for concurrent use.
-type KeyLock struct {
-	held     heldKey
-	isShared bool
-}
-
-// heldKey is the implementation behind a KeyLock: a *HeldLock, or a *fakeLock in tests.
-type heldKey interface {
-	Token() uint64
-	Value() ([]byte, error)
-	SetValue([]byte) error
-	Context(context.Context) (context.Context, context.CancelFunc)
-	Err() error
-	Unlock()
-	// unlockUnlessFrozen is like Unlock, and returns false if it gave up waiting for the daemon.
-	unlockUnlessFrozen() bool
-	readValidity() bool
-}
-
-// Token returns the fencing token, which is higher than that of every earlier holder. It is 0 for a
-// shared lock.
-func (l *KeyLock) Token() uint64 {
-	if l.isShared {
-		return 0
-	}
-	return l.held.Token()
-}
-
-// Value returns the key's value. Unless LocksOptions.KeepValues is set, the value is deleted when
-// the key's last lock is released.
-func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
-
-// Valid returns false if an earlier holder was killed, was revoked or lost its host, and
-// nobody has set the value since. Like the value, that mark outlasts the key's last lock only with
-// LocksOptions.KeepValues. Valid also returns false once this lock is lost or released.
-func (l *KeyLock) Valid() bool { return l.held.readValidity() }
-
-// SetValue replaces the key's value. It needs an exclusive lock.
-func (l *KeyLock) SetValue(value []byte) error { return l.held.SetValue(value) }
-
-// Context returns a context that is canceled when the lock is released, lost or about to be lost.
-// See [HeldLock.Context].
-func (l *KeyLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
-	return l.held.Context(parent)
-}
-
-// Err returns an error that matches ErrLost if the lock was lost, and otherwise nil.
-func (l *KeyLock) Err() error { return l.held.Err() }
-
-// Unlock releases the lock and returns the result of Err. It may be called more than once.
-func (l *KeyLock) Unlock() error {
-	l.held.Unlock()
-	return l.held.Err()
-}
-
-// lockOrSet is a *KeyLock or a *LockSet.
-type lockOrSet interface {
-	Context(context.Context) (context.Context, context.CancelFunc)
-	Unlock() error
-}
-
-// runAndUnlock calls the given function and then releases the lock. It returns the function's error
-// and, if the lock was lost, the reason for the loss. If the context was canceled because the lease
-// was about to expire, that counts as a loss too, because the function may have stopped early.
-func runAndUnlock[L lockOrSet](ctx context.Context, l L, work func(context.Context, L) error) (err, loss error) {
-	defer func() { _ = l.Unlock() }() // also if work panics
-	ctx, cancel := l.Context(ctx)
-	defer cancel()
-	err = work(ctx, l)
-	cause := context.Cause(ctx)
-	if loss = l.Unlock(); loss == nil && errors.Is(cause, ErrLost) {
-		loss = cause
-	}
-	return err, loss
 }

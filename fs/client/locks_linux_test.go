@@ -113,3 +113,53 @@ func TestLockAllReportsALossDuringItsWait(t *testing.T) {
 	must(t, <-result, client.ErrLost)
 	mustLockKey(t, locks, "a", client.LockOptions{Try: true})
 }
+
+// Once enough opens are waiting, the other requests create their files in the background.
+func TestCrowdOfNewKeysRestoresTheDirectoryAndLeavesItEmpty(t *testing.T) {
+	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	fixture.Must(t, os.Remove(dir))
+	var results []<-chan error
+	for i := range 200 {
+		o := client.LockOptions{Mode: allModes[i%len(allModes)]}
+		results = append(results, inBackground(func() error {
+			return locks.Do(t.Context(), fmt.Sprint(i), o, func(_ context.Context, l *client.KeyLock) error {
+				mustHaveMode(t, l, o.Mode)
+				return nil
+			})
+		}))
+	}
+	for _, result := range results {
+		must(t, <-result, nil)
+	}
+	fixture.Eventually(t, "the files are deleted", func() bool {
+		entries, err := os.ReadDir(dir)
+		return err == nil && len(entries) == 0
+	})
+}
+
+func TestWatchFollowsTheNameOfAKey(t *testing.T) {
+	dir, locks := openNewLocks(t, boundPart, client.LocksOptions{KeepValues: true})
+	next := pullValues(t, locks.Watch(t.Context(), "k"))
+	mustBeValue(t, next(), "")
+	for _, step := range []struct{ script, want string }{
+		{"printf 1 >k@ex,create", "1"},
+		{"printf 2 >new && mv new k", "2"},
+		{"rm k", ""},
+		{"printf 3 >k", "3"},
+		{"mv ../orders ../old", ""},
+	} {
+		fixture.Must(t, exec.Command("sh", "-c", "cd "+dir+" && "+step.script).Run())
+		mustBeValue(t, next(), step.want)
+	}
+}
+
+func TestDeadlockOfKeysBetweenProcessesIsBroken(t *testing.T) {
+	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
+	mustBreakDeadlock(t, locks, func() error {
+		out, err := exec.Command("env", "LC_ALL=C", "bash", "-c", `exec 8<"$0/b@ex,create" 9<"$0/a@ex"`, dir).CombinedOutput()
+		if strings.Contains(string(out), "deadlock") { // either request can be the victim
+			return client.ErrDeadlock
+		}
+		return err
+	})
+}

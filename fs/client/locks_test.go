@@ -58,6 +58,42 @@ func mustRefuseKey(t *testing.T, locks *client.Locks, key string, o client.LockO
 	must(t, err, want)
 }
 
+func tryKey(ctx context.Context, locks *client.Locks, key string) error {
+	return locks.Do(ctx, key, client.LockOptions{Try: true}, doNothing)
+}
+
+func onNewGoroutine(work func() error) error { return <-inBackground(work) }
+
+// inBackground runs work on a new goroutine, and returns a channel for its result.
+func inBackground(work func() error) <-chan error {
+	result := make(chan error, 1)
+	go func() { result <- work() }()
+	return result
+}
+
+func doNothing(context.Context, *client.KeyLock) error { return nil }
+
+// eventually is fixture.Eventually for every operating system.
+func eventually(t *testing.T, what string, holds func() bool) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Fatalf("never: %s", what)
+		}
+	}
+}
+
+func awaitKeyWaiters(t *testing.T, locks *client.Locks, key string, want int) {
+	t.Helper()
+	eventually(t, fmt.Sprintf("%d requests wait for %s", want, key), func() bool {
+		status, err := locks.Status(t.Context(), key)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return status.Waiters == want
+	})
+}
+
 func TestKeysExcludeOnlyThemselves(t *testing.T) {
 	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
 		for _, key := range []string{".lock", "bob", "bob@pr", "..", "a/b", "ü", fmt.Sprintf("%300d", 1), fmt.Sprintf("%300d", 2)} {

@@ -31,7 +31,7 @@ func (l *HeldLock) Lost() <-chan struct{} {
 // lock. Several requests may be coalesced into one value.
 func (l *HeldLock) Blocked() <-chan struct{} {
 	l.watchBlocking.Do(func() { go l.watchFor(unix.EPOLLPRI) })
-	return l.blocked
+	return l.blocked.channel
 }
 
 // Err returns nil unless the lock has been lost, in which case the error matches ErrLost and gives
@@ -116,11 +116,9 @@ func (l *HeldLock) handleEvents(events uint32) {
 		l.handleLoss()
 		return
 	}
-	if blocking, _ := l.takeNotices(); blocking {
-		select {
-		case l.blocked <- struct{}{}:
-		default:
-		}
+	blockingModes, _ := l.takeNotices()
+	for _, mode := range blockingModes {
+		l.blocked.notify(mode)
 	}
 
 	l.watchMu.Lock()
@@ -136,20 +134,20 @@ func watchError(err error) error {
 	return fmt.Errorf("%w: cannot watch it: %w", ErrLost, err)
 }
 
-// takeNotices drains the lock's notices, and reports whether any of them said that the lock is
+// takeNotices drains the lock's notices, and returns the modes in which they say that it was
 // blocking a request. If the lock was lost, it also returns the reason, even if an earlier call
 // consumed the notice of the loss.
-func (l *HeldLock) takeNotices() (blocking bool, reason string) {
+func (l *HeldLock) takeNotices() (blockingModes []Mode, reason string) {
 	l.noticesMu.Lock()
 	defer l.noticesMu.Unlock()
 	for {
 		n, err := retryInterrupted(func() (ioc.Notice, error) { return ioc.TakeNotice(l.fd) })
 		if err != nil {
-			return blocking, l.lossReason
+			return blockingModes, l.lossReason
 		}
 		switch n.Kind {
 		case ioc.Blocking:
-			blocking = true
+			blockingModes = append(blockingModes, Mode(n.Mode))
 		case ioc.Lost:
 			l.lossReason = ioc.Field(n.Line, "reason")
 		}

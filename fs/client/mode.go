@@ -27,3 +27,33 @@ func (m Mode) String() string {
 
 // covers reports whether a lock in mode m excludes every mode that a lock in mode n excludes.
 func (m Mode) covers(n Mode) bool { return m >= n && (m != PR || n != CW) }
+
+func (m Mode) isValid() bool { return NL <= m && m <= EX }
+
+// writes reports whether a holder in mode m may set the value, and has a fencing token.
+func (m Mode) writes() bool { return m == PW || m == EX }
+
+// excludes reports whether locks in the modes m and n conflict on the same file.
+func (m Mode) excludes(n Mode) bool {
+	weaker, stronger := min(m, n), max(m, n)
+	switch weaker {
+	case CR:
+		return stronger == EX
+	case CW, PR:
+		return stronger != weaker
+	default:
+		return weaker.writes()
+	}
+}
+
+// intent returns the mode that a lock in mode m places on the directories above it.
+func (m Mode) intent() Mode {
+	switch m {
+	case CR, PR:
+		return CR
+	case CW, PW, EX:
+		return CW
+	default:
+		return NL
+	}
+}

@@ -11,38 +11,18 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
-	"github.com/lockfs/lockfs/fs/lockfile"
-)
-
-// These options come last in an alias, in this order, so that openAlias can leave them out.
-const (
-	noticeOptions = ",replace,grace=1000ns" // since version 0.9
-	taskOption    = ",task="                // since version 0.10
 )
 
 // wantsNotice reports whether the next holder should wait for this one to hear of a loss. The end
 // of a TTL is known in advance, and a persistent lock is meant to outlast a shutdown.
 func wantsNotice(flags ioc.Flags, ttl time.Duration) bool {
 	return ttl <= 0 && flags&persistenceFlags == 0
-}
-
-// openAlias opens an alias, without the options that the daemon is too old for.
-func openAlias(alias string) (int, error) {
-	fd, err := lockfile.OpenExisting(alias, 0)
-	dir, name := filepath.Split(alias)
-	for _, option := range []string{taskOption, noticeOptions} {
-		if older, _, hasOption := strings.Cut(name, option); hasOption && errors.Is(err, unix.EINVAL) {
-			fd, err = lockfile.OpenExisting(dir+older, 0)
-		}
-	}
-	return fd, err
 }
 
 // graceOf returns the grace period to declare for a lock that was taken by ioctl, or 0 for none.

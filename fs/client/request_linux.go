@@ -90,6 +90,26 @@ func lockDescriptor(ctx context.Context, fd int, r ioc.Request) (grant, error) {
 
 // awaitResult waits until an asynchronous request is granted or refused, or ctx is done.
 func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
+	return pollRequest(ctx, fd, flags, pollResult, readResult)
+}
+
+// awaitKey is like awaitResult, but does not find out whether the value is valid. That takes one
+// small call instead of two large ones.
+func awaitKey(ctx context.Context, fd int, mode Mode) (grant, error) {
+	if mode == NL { // see pollResult
+		return awaitResult(ctx, fd, 0)
+	}
+	return pollRequest(ctx, fd, 0, unix.EPOLLIN, func(fd int, events uint32) (grant, error) {
+		if t, err := ioc.TokenOf(fd); err == nil {
+			return grant{mode: Mode(t.Mode), token: t.Token}, nil
+		}
+		return readResult(fd, events)
+	})
+}
+
+// pollRequest calls read after each of the given epoll events, for as long as it returns
+// errWaiting.
+func pollRequest(ctx context.Context, fd int, flags ioc.Flags, awaited uint32, read func(fd int, events uint32) (grant, error)) (grant, error) {
 	answered := make(chan uint32, 2) // room for a second event if ctx is done
 	w, err := newWatch(fd, func(events uint32) { answered <- events })
 	if err != nil {
@@ -98,7 +118,7 @@ func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 	defer w.stop()
 
 	for ended := ctx.Done(); ; {
-		if err := w.arm(pollResult); err != nil {
+		if err := w.arm(awaited); err != nil {
 			return grant{}, err
 		}
 		select {
@@ -110,7 +130,7 @@ func awaitResult(ctx context.Context, fd int, flags ioc.Flags) (grant, error) {
 			// descriptor now would leave an orphan lock.
 			ended = nil
 		case events := <-answered:
-			if g, err := readResult(fd, events); !errors.Is(err, errWaiting) {
+			if g, err := read(fd, events); !errors.Is(err, errWaiting) {
 				return g, err
 			}
 		}

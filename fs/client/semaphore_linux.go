@@ -35,7 +35,6 @@ import (
 // does not depend on the queue; the slots' own locks enforce it.
 
 const (
-	queueName  = ".queue"            // lock file that orders a semaphore's waiters
 	slotsXattr = "user.lockfs.slots" // the directory's number of slots
 	flagsEX    = ioc.Expedite | ioc.AltPR | ioc.AltCW
 )
@@ -89,10 +88,24 @@ func LockSlot(ctx context.Context, dir string, n int, flags ...ioc.Flags) (*Held
 	return l, pathError("lock slot", dir, err, requestErrors)
 }
 
-// lockSlot waits in the directory's queue and then locks a free slot. If the number of slots
-// changes in the meantime, it requests the slots again, but keeps its place in the queue.
+// slotTerms describe a request for any slot of a directory.
+type slotTerms struct {
+	flags      ioc.Flags
+	queueFlags ioc.Flags     // for the lock on DIR/.queue
+	heldFlags  ioc.Flags     // added to flags once a slot has been chosen
+	ttl        time.Duration // 0 means none
+	task       uint32        // see ioc.Request.Task
+	inherited  []int         // see inheritedSlots
+}
+
 func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*HeldLock, error) {
-	inherited := inheritedSlots(dir)
+	return awaitSlot(ctx, dir, slotTerms{flags: flags, queueFlags: flags & ioc.HeadQue, task: task, inherited: inheritedSlots(dir)})
+}
+
+// awaitSlot waits in the directory's queue and then locks a free slot. If the number of slots
+// changes in the meantime, it requests the slots again, but keeps its place in the queue.
+func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, error) {
+	mayWait := terms.flags&ioc.NoQueue == 0
 	var place *queuePlace
 	for {
 		n, err := slotCount(dir)
@@ -101,20 +114,20 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*H
 		}
 		// Skip the slots inherited from the parent process, because a wait for one would never
 		// finish.
-		order := withoutSlots(slotOrder(dir, n), inherited)
-		if len(order) == 0 && flags&ioc.NoQueue == 0 {
+		order := withoutSlots(slotOrder(dir, n), terms.inherited)
+		if len(order) == 0 && mayWait {
 			return nil, unix.EDEADLK
 		}
 
-		if place == nil && flags&ioc.NoQueue == 0 {
-			if place, err = awaitQueueHead(ctx, filepath.Join(dir, queueName), flags); err != nil {
+		if place == nil && mayWait {
+			if place, err = awaitQueueHead(ctx, filepath.Join(dir, queueName), terms.queueFlags); err != nil {
 				return nil, err
 			}
 			defer release(place.fd)
 			continue // the number may have changed during the wait
 		}
 
-		s := slotSearch{dir: dir, size: n, flags: flags, task: task, place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
+		s := slotSearch{dir: dir, size: n, slotTerms: terms, place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
 		s.freeSlots = withoutSlots(order, heldSlots(dir))
 		s.busySlots = withoutSlots(order, s.freeSlots)
 		l, err := s.run(ctx)

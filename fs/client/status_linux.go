@@ -16,13 +16,7 @@ func readStatusField(dir, key string) (string, error) {
 		return "", err
 	}
 	name := tree.ControlPath("status")
-	fd, err := lockfile.OpenExisting(name, 0) // os.Open would involve the runtime's poller
-	if err != nil {
-		return "", err
-	}
-	file := os.NewFile(uintptr(fd), name)
-	defer file.Close()
-	status, err := io.ReadAll(file)
+	status, err := readFile(name)
 	if err != nil {
 		return "", err
 	}
@@ -33,4 +27,15 @@ func readStatusField(dir, key string) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("%s names no %s", name, key)
+}
+
+// readFile is like os.ReadFile, which would involve the runtime's poller.
+func readFile(name string) ([]byte, error) {
+	fd, err := lockfile.OpenExisting(name, 0)
+	if err != nil {
+		return nil, err
+	}
+	file := os.NewFile(uintptr(fd), name)
+	defer file.Close()
+	return io.ReadAll(file)
 }

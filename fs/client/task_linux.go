@@ -1,60 +1,11 @@
 package client
 
-// This file decides which task a request belongs to. The daemon lets one task lock both a directory
-// and the files below it, but makes different tasks exclude each other.
-
 import (
-	"bytes"
 	"context"
 	"path/filepath"
-	"runtime"
-	"strconv"
-	"strings"
-	"sync"
 
 	"golang.org/x/sys/unix"
 )
-
-// A task is a goroutine that holds or requests locks, together with the goroutines that work for it.
-type task struct {
-	number    uint32 // see ioc.Request.Task
-	members   int
-	isRetired bool // a lock may have outlived its HeldLock, so the number must not be reused
-}
-
-// A taskMember is a request, and then its lock. A nil *taskMember belongs to the whole process.
-type taskMember struct {
-	task      *task
-	goroutine uint64
-	path      string // absolute
-	isKey     bool   // requested through Locks
-	hasLeft   bool
-}
-
-func (m *taskMember) taskNumber() uint32 {
-	if m == nil {
-		return 0
-	}
-	return m.task.number
-}
-
-// A taskRegistry has the tasks of the process. It reuses their numbers, because a number is part of
-// an alias, and opening a name that the kernel has never seen takes twice as long.
-type taskRegistry struct {
-	mu          sync.Mutex // also guards all tasks and their members
-	byGoroutine map[uint64]goroutineTask
-	freeNumbers []uint32
-	lastNumber  uint32
-}
-
-// A goroutineTask is the task of a goroutine's first request. The goroutine stays in that task for
-// as long as it has any requests or locks.
-type goroutineTask struct {
-	task     *task
-	requests int
-}
-
-var tasks = taskRegistry{byGoroutine: map[uint64]goroutineTask{}}
 
 // lockAs makes m's request. m leaves its task if that fails, and otherwise with the lock's release.
 func lockAs(m *taskMember, lock func(task uint32) (*HeldLock, error)) (*HeldLock, error) {
@@ -70,7 +21,7 @@ func lockAs(m *taskMember, lock func(task uint32) (*HeldLock, error)) (*HeldLock
 // joinForKey and joinForPath assign a new request to a task, for use with lockAs. They must run on
 // the application's goroutine.
 func (r *taskRegistry) joinForKey(ctx context.Context, file string) *taskMember {
-	return r.join(ctx, &taskMember{goroutine: goroutineID(), path: file, isKey: true})
+	return r.joinOnMount(ctx, &taskMember{goroutine: goroutineID(), path: lockedPath(file), isKey: true})
 }
 
 func (r *taskRegistry) joinForPath(ctx context.Context, path string) *taskMember {
@@ -78,8 +29,8 @@ func (r *taskRegistry) joinForPath(ctx context.Context, path string) *taskMember
 		dir, _ := unix.Getwd() // unlike filepath.Abs, this cannot wait for a frozen daemon
 		path = filepath.Join(dir, path)
 	}
-	path = strings.TrimSuffix(filepath.Clean(path), "/.lock")
-	return r.join(ctx, &taskMember{goroutine: goroutineID(), path: path})
+	path = lockedPath(filepath.Clean(path))
+	return r.joinOnMount(ctx, &taskMember{goroutine: goroutineID(), path: path})
 }
 
 // joinForSlot is for a request that may end up with any file in dir.
@@ -87,124 +38,16 @@ func (r *taskRegistry) joinForSlot(ctx context.Context, dir string) *taskMember 
 	return r.joinForPath(ctx, filepath.Join(dir, queueName))
 }
 
-func (r *taskRegistry) join(ctx context.Context, m *taskMember) *taskMember {
-	enclosing := enclosingLockOf(ctx)
+// joinOnMount is like join, and also considers the locks of LockReentrant.
+func (r *taskRegistry) joinOnMount(ctx context.Context, m *taskMember) *taskMember {
 	reentrant := heldReentrantLock(ctx)
-	if reentrant != nil && reentrant.task == nil {
+	if reentrant == nil {
+		return r.join(ctx, m, nil)
+	}
+	if reentrant.task == nil {
 		return nil
 	}
-
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	own := r.byGoroutine[m.goroutine]
-	m.task = enclosing.findTask(m.isNestedIn)
-	if m.task == nil && reentrant != nil && !reentrant.task.hasLeft {
-		m.task = reentrant.task.task
-	}
-	if m.task == nil {
-		m.task = own.task
-	}
-	if m.task == nil {
-		m.task = enclosing.findTask(m.isKeyNextTo)
-	}
-	if m.task == nil {
-		m.task = &task{number: r.takeNumber()}
-	}
-
-	m.task.members++
-	if own.task == nil {
-		own.task = m.task
-		own.task.members++ // the goroutine itself
-	}
-	own.requests++
-	r.byGoroutine[m.goroutine] = own
-	return m
-}
-
-func (r *taskRegistry) leave(m *taskMember) {
-	if m == nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m.hasLeft = true
-	r.dropMember(m.task)
-
-	own := r.byGoroutine[m.goroutine]
-	own.requests--
-	r.byGoroutine[m.goroutine] = own
-	if own.requests == 0 {
-		delete(r.byGoroutine, m.goroutine)
-		r.dropMember(own.task)
-	}
-}
-
-// retire keeps later tasks from getting the number of m's task.
-func (r *taskRegistry) retire(m *taskMember) {
-	if m == nil {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	m.task.isRetired = true
-}
-
-func (r *taskRegistry) takeNumber() uint32 {
-	if last := len(r.freeNumbers) - 1; last >= 0 {
-		number := r.freeNumbers[last]
-		r.freeNumbers = r.freeNumbers[:last]
-		return number
-	}
-	r.lastNumber++
-	return r.lastNumber
-}
-
-func (r *taskRegistry) dropMember(t *task) {
-	t.members--
-	if t.members == 0 && !t.isRetired {
-		r.freeNumbers = append(r.freeNumbers, t.number)
-	}
-}
-
-// isNestedIn reports whether m needs the task of an enclosing lock in order to be granted. Between
-// two locks by path, only LockReentrant passes a task on.
-func (m *taskMember) isNestedIn(outer *taskMember) bool {
-	isAboveOrBelow := strings.HasPrefix(m.path, outer.path+"/") || strings.HasPrefix(outer.path, m.path+"/")
-	return isAboveOrBelow && (m.isKey || outer.isKey)
-}
-
-func (m *taskMember) isKeyNextTo(outer *taskMember) bool {
-	return m.isKey && outer.isKey && filepath.Dir(m.path) == filepath.Dir(outer.path)
-}
-
-// An enclosingLock is a lock from whose Context method a context is derived.
-type enclosingLock struct {
-	member *taskMember
-	outer  *enclosingLock
-}
-
-type enclosingLockKey struct{}
-
-func withEnclosingLock(ctx context.Context, m *taskMember) context.Context {
-	if m == nil {
-		return ctx
-	}
-	return context.WithValue(ctx, enclosingLockKey{}, &enclosingLock{member: m, outer: enclosingLockOf(ctx)})
-}
-
-func enclosingLockOf(ctx context.Context) *enclosingLock {
-	e, _ := ctx.Value(enclosingLockKey{}).(*enclosingLock)
-	return e
-}
-
-// findTask returns the task of the innermost lock that matches and is still held, or nil.
-func (e *enclosingLock) findTask(matches func(*taskMember) bool) *task {
-	for ; e != nil; e = e.outer {
-		if !e.member.hasLeft && matches(e.member) {
-			return e.member.task
-		}
-	}
-	return nil
+	return r.join(ctx, m, reentrant.task)
 }
 
 // heldReentrantLock returns the innermost lock of LockReentrant that ctx still carries, or nil.
@@ -215,15 +58,4 @@ func heldReentrantLock(ctx context.Context) *HeldLock {
 		}
 	}
 	return nil
-}
-
-// goroutineID is needed because nothing in Lock's arguments reveals whether a call is nested or
-// comes from another goroutine. Go exposes the ID only in the first line of a stack trace:
-// "goroutine 7 [running]:".
-func goroutineID() uint64 {
-	var stack [32]byte
-	text := bytes.TrimPrefix(stack[:runtime.Stack(stack[:], false)], []byte("goroutine "))
-	number, _, _ := bytes.Cut(text, []byte(" "))
-	id, _ := strconv.ParseUint(string(number), 10, 64) // on failure, all goroutines are one task
-	return id
 }

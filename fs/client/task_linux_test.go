@@ -23,16 +23,6 @@ func openTenants(t *testing.T) (tenants, orders *client.Locks, dir string) {
 	return tenants, orders, dir
 }
 
-func tryKey(ctx context.Context, locks *client.Locks, key string) error {
-	return locks.Do(ctx, key, client.LockOptions{Try: true}, func(context.Context, *client.KeyLock) error { return nil })
-}
-
-func onNewGoroutine(work func() error) error {
-	result := make(chan error)
-	go func() { result <- work() }()
-	return <-result
-}
-
 func TestDirectoryAdmitsOnlyTheKeysOfItsTask(t *testing.T) {
 	tenants, orders, dir := openTenants(t)
 	var ended context.Context

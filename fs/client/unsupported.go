@@ -25,6 +25,10 @@ func unsupported(op, path string) error {
 
 func OpenLocks(dir string, o LocksOptions) (*Locks, error) { return nil, unsupported("open", dir) }
 
+func OpenSlots(dir string, n int, o SlotsOptions) (*Slots, error) {
+	return nil, unsupported("open", dir)
+}
+
 func Lock(ctx context.Context, path string, mode Mode, flags ...ioc.Flags) (*HeldLock, error) {
 	return nil, unsupported("lock", path)
 }
@@ -66,7 +70,12 @@ type (
 )
 
 type commonMethods interface {
-	heldKey
+	Token() uint64
+	Value() ([]byte, error)
+	SetValue([]byte) error
+	Context(context.Context) (context.Context, context.CancelFunc)
+	Err() error
+	Unlock()
 	Mode() Mode
 	Valid() bool
 	Lost() <-chan struct{}

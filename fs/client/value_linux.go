@@ -49,5 +49,22 @@ func (l *HeldLock) readValidity() bool {
 		defer done()
 		return retryInterrupted(func() (ioc.Info, error) { return ioc.InfoOf(l.fd) })
 	}, ignore)
-	return err == nil && info.State == ioc.Held && info.Valid
+	isHeld := info.State == ioc.Held || info.State == ioc.Converting
+	return err == nil && isHeld && info.Valid
+}
+
+// markUnfinished implements heldKey.
+func (l *HeldLock) markUnfinished() {
+	if l.unlockedCtx.Err() == nil {
+		l.isUnfinished.Store(true)
+	}
+}
+
+// invalidate marks the value invalid, if the lock's mode allows writing it.
+func (l *HeldLock) invalidate() error {
+	if !l.Mode().writes() {
+		return nil
+	}
+	_, err := retryInterrupted(func() (any, error) { return nil, ioc.Invalidate(l.fd) })
+	return err
 }

@@ -32,6 +32,9 @@ import (
 //		fmt.Println(event.Kind, event.Path)
 //	}
 //
+// Watch ends with an error if the daemon restarts. To follow a value through restarts, use
+// [Locks.Watch].
+//
 // In the posix view, Watch needs a mount of the whole tree.
 func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	s, err := openEvents(path)
@@ -79,12 +82,16 @@ func openEvents(path string) (*eventStream, error) {
 	if err != nil {
 		return nil, err
 	}
+	return openEventsFile(name, only)
+}
+
+func openEventsFile(name string, only *subtree) (*eventStream, error) {
 	fd, err := lockfile.OpenExisting(name, unix.O_NONBLOCK)
 	if err != nil {
 		return nil, err
 	}
 	s := &eventStream{filter: only, fd: fd, ready: make(chan struct{}, 1), chunk: make([]byte, 64<<10)}
-	s.watch, err = newWatch(fd, func(uint32) { s.ready <- struct{}{} })
+	s.watch, err = newWatch(fd, func(uint32) { signal(s.ready) })
 	if err != nil {
 		unix.Close(fd)
 		return nil, err

@@ -1,0 +1,176 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io/fs"
+	"time"
+)
+
+// A fakeLock is a request to a [FakeLocks], and then its lock. It implements heldKey.
+type fakeLock struct {
+	owner   *FakeLocks
+	file    *fakeFile
+	options LockOptions
+	member  *taskMember
+	slot    int
+	blocked blockedSignal
+	held    context.Context // canceled with ErrUnlocked, or with the reason for a loss
+	cancel  context.CancelCauseFunc
+
+	// These fields are guarded by owner.mu.
+	mode               Mode // 0 until the grant
+	wait               *fakeWait
+	token              uint64
+	since              time.Time
+	isUnfinished       bool   // the end of the lock marks the value invalid
+	wantsNotices       bool   // Blocked has been called
+	lastBlockedArrival uint64 // of the latest request that the holder has been told of
+}
+
+// newFakeLock must run on the application's goroutine, with owner.mu held.
+func newFakeLock(ctx context.Context, owner *FakeLocks, name string, o LockOptions) *fakeLock {
+	path := lockedPath(fmt.Sprintf("%p/%s", owner, name))
+	l := &fakeLock{
+		owner:   owner,
+		file:    owner.table.ensureFile(name),
+		options: o,
+		member:  tasks.join(ctx, &taskMember{goroutine: goroutineID(), path: path, isKey: true}, nil),
+		blocked: blockedSignal{channel: make(chan struct{}, 1)},
+	}
+	l.held, l.cancel = context.WithCancelCause(context.Background())
+	return l
+}
+
+func (l *fakeLock) Slot() int { return l.slot }
+
+func (l *fakeLock) Mode() Mode {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	return l.mode
+}
+
+func (l *fakeLock) Token() uint64 {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	return l.token
+}
+
+func (l *fakeLock) Blocked() <-chan struct{} {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	if l.held.Err() == nil {
+		l.wantsNotices = true
+		l.owner.table.notifyIfBlocking(l)
+	}
+	return l.blocked.channel
+}
+
+func (l *fakeLock) Err() error {
+	if cause := context.Cause(l.held); cause != ErrUnlocked {
+		return cause
+	}
+	return nil
+}
+
+func (l *fakeLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(withEnclosingLock(parent, l.member))
+	stop := context.AfterFunc(l.held, func() { cancel(context.Cause(l.held)) })
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+func (l *fakeLock) Value() ([]byte, error) {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	err := context.Cause(l.held)
+	if err == nil && l.mode == NL {
+		err = fs.ErrPermission
+	}
+	if err != nil {
+		return nil, &fs.PathError{Op: "read", Path: l.file.name, Err: err}
+	}
+	return bytes.Clone(l.file.value), nil
+}
+
+func (l *fakeLock) SetValue(value []byte) error {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	err := context.Cause(l.held)
+	if err == nil && !l.mode.writes() {
+		err = fs.ErrPermission
+	}
+	if err != nil {
+		return &fs.PathError{Op: "write", Path: l.file.name, Err: err}
+	}
+	l.file.value = bytes.Clone(value)
+	l.file.writerToken = l.token
+	l.file.isInvalid = false
+	l.owner.table.noteChange()
+	return nil
+}
+
+func (l *fakeLock) Unlock() {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	l.owner.table.remove(l, ErrUnlocked)
+}
+
+func (l *fakeLock) unlockUnlessFrozen() bool {
+	l.Unlock()
+	return true
+}
+
+func (l *fakeLock) readValidity() bool {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	return l.held.Err() == nil && !l.file.isInvalid
+}
+
+func (l *fakeLock) markUnfinished() {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	l.isUnfinished = true
+}
+
+func (l *fakeLock) giveUp(reason error) {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	l.isUnfinished = l.options.InvalidateOnError
+	l.owner.table.remove(l, reason)
+}
+
+func (l *fakeLock) startTTL() {
+	if l.options.TTL > 0 {
+		time.AfterFunc(l.options.TTL, func() { l.giveUp(fmt.Errorf("%w: its TTL expired", ErrLost)) })
+	}
+}
+
+func (l *fakeLock) convertKey(ctx context.Context, o LockOptions) error {
+	granted, err := l.startConversion(o)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-granted:
+	case <-l.held.Done():
+	case <-ctx.Done():
+	}
+
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	if l.wait != nil {
+		l.owner.table.withdraw(l)
+		return ctx.Err()
+	}
+	return context.Cause(l.held)
+}
+
+func (l *fakeLock) startConversion(o LockOptions) (granted <-chan struct{}, err error) {
+	l.owner.mu.Lock()
+	defer l.owner.mu.Unlock()
+	if err := context.Cause(l.held); err != nil {
+		return nil, err
+	}
+	return l.owner.table.request(l, o.Mode, o.Try)
+}

@@ -1,0 +1,291 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/lease"
+	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/boottime"
+)
+
+// follow implements keySource. It leaves all system calls to a keyFollower, so that it can report
+// an unknown state, or end, while the daemon is frozen.
+func (d *keyDirectory) follow(ctx context.Context, name string, s subject) iter.Seq2[keyState, error] {
+	return func(yield func(keyState, error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		f := &keyFollower{dir: d, file: filepath.Join(d.path, name), subject: s, reports: make(chan keyReport, 1)}
+		go f.run(ctx)
+
+		r := keyReport{expiry: boottime.Now() + maxAnswerTime}
+		for r.err == nil {
+			r = f.awaitReport(ctx, r.expiry)
+			if !yield(r.state, r.err) {
+				return
+			}
+		}
+	}
+}
+
+// A keyFollower rereads a key after each of its events. Silence proves nothing once the host's
+// lease has expired, so it also repeats its report with each new reading of the lease.
+type keyFollower struct {
+	dir     *keyDirectory
+	file    string
+	subject subject
+	reports chan keyReport // has the latest report, unless that has been taken
+}
+
+type keyReport struct {
+	state  keyState
+	expiry time.Duration // on the boottime clock; 0 for an unknown state
+	err    error
+}
+
+// awaitReport returns the next report, or an unknown state if the last one expires first.
+func (f *keyFollower) awaitReport(ctx context.Context, expiry time.Duration) keyReport {
+	var expired, overdue <-chan time.Time
+	if expiry != 0 {
+		expired = time.After(expiry - boottime.Now())
+	}
+	for ctx.Err() == nil {
+		select {
+		case r := <-f.reports:
+			if r.expiry == 0 || r.expiry > boottime.Now() {
+				return r
+			}
+		case <-expired:
+			// This second wait keeps a pause of our own process from being blamed on the daemon.
+			overdue = time.After(cleanupTime)
+		case <-overdue:
+			return keyReport{}
+		case <-ctx.Done():
+		}
+	}
+	return keyReport{err: ctx.Err()}
+}
+
+// report never blocks, so that a slow caller cannot keep a dead daemon's stream open.
+func (f *keyFollower) report(r keyReport) {
+	select {
+	case <-f.reports:
+	default:
+	}
+	f.reports <- r
+}
+
+func (f *keyFollower) run(ctx context.Context) {
+	for {
+		err := explainErrno(f.followStream(ctx), connectionErrors)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case errors.Is(err, errReplaced):
+		case isOutage(err), isMissing(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
+			f.report(keyReport{})
+			select {
+			case <-time.After(outageRetryInterval):
+			case <-ctx.Done():
+			}
+		default:
+			f.report(keyReport{err: err})
+			return
+		}
+	}
+}
+
+// errReplaced means that a keyFollower needs a new stream.
+var errReplaced = errors.New("the file was created, removed or replaced")
+
+// A streamTarget is a key's file or, while that is missing, its directory.
+type streamTarget struct {
+	path  string
+	inode uint64
+}
+
+// A keyStream is the stream of events of one target, with what has been read since its open.
+type keyStream struct {
+	target    streamTarget
+	events    *eventStream
+	lease     lease.Reading
+	state     keyState
+	isCurrent bool // no event has outdated the state
+}
+
+// followStream reports the key's state for as long as one stream describes it. It always fails.
+func (f *keyFollower) followStream(ctx context.Context) error {
+	s, err := f.openStream(ctx)
+	if err != nil {
+		return err
+	}
+	defer s.events.close()
+
+	for {
+		if err := f.refresh(ctx, s); isMissing(err) {
+			return errReplaced
+		} else if err != nil {
+			return err
+		}
+		f.report(keyReport{state: s.state, expiry: s.lease.Deadline})
+		select {
+		case <-s.events.ready:
+		case <-time.After(s.lease.PollInterval()):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
+	endTurn, err := f.dir.takeTurn(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer endTurn()
+
+	if !f.dir.isPrepared.Load() || lockfile.CheckMounted(f.dir.path) != nil {
+		if err := f.dir.prepare(); err != nil {
+			return nil, f.dir.explain(err)
+		}
+	}
+	target, err := f.findTarget()
+	if err != nil {
+		return nil, err
+	}
+	events, err := openEventsFile(target.path+"@events", nil)
+	if isMissing(err) {
+		return nil, errReplaced
+	}
+	return &keyStream{target: target, events: events}, err
+}
+
+func (f *keyFollower) findTarget() (streamTarget, error) {
+	target, err := statTarget(f.file)
+	if isMissing(err) {
+		return statTarget(filepath.Join(f.dir.path, directoryName))
+	}
+	return target, err
+}
+
+func statTarget(path string) (streamTarget, error) {
+	var st unix.Stat_t
+	_, err := retryInterrupted(func() (any, error) { return nil, unix.Stat(path, &st) })
+	return streamTarget{path: path, inode: st.Ino}, err
+}
+
+// refresh takes the stream's events, and brings its lease and its state up to date.
+func (f *keyFollower) refresh(ctx context.Context, s *keyStream) error {
+	endTurn, err := f.dir.takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+
+	if boottime.Now()-s.lease.PolledAt >= s.lease.PollInterval() {
+		if s.lease, err = f.dir.queryLease(); err != nil {
+			return err
+		}
+	}
+	if err := f.takeEvents(s); err != nil {
+		return err
+	}
+	// The stream has no event for the renaming of a directory above.
+	if target, err := f.findTarget(); err != nil {
+		return err
+	} else if target != s.target {
+		return errReplaced
+	}
+
+	if s.isCurrent {
+		return nil
+	}
+	s.isCurrent = true
+	s.state, err = retryInterrupted(f.readState)
+	switch {
+	case s.target.path == f.file:
+		return err
+	case isMissing(err):
+		return nil
+	case err == nil: // the file has just been created
+		return errReplaced
+	default:
+		return err
+	}
+}
+
+// takeEvents reads from the stream once, and notes whether its state is outdated.
+func (f *keyFollower) takeEvents(s *keyStream) error {
+	if err := s.events.read(); errors.Is(err, unix.EAGAIN) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	signal(s.events.ready) // there may be more
+
+	for {
+		line, rest, isComplete := bytes.Cut(s.events.buffered, []byte("\n"))
+		if !isComplete {
+			return nil
+		}
+		s.events.buffered = rest
+		kind, _, _ := bytes.Cut(line, []byte(" "))
+		if s.target.path == f.file && f.subject.isChangedBy(string(kind)) {
+			s.isCurrent = false
+		}
+	}
+}
+
+func (s subject) isChangedBy(eventKind string) bool {
+	switch eventKind {
+	case "blocking", "deadlock", "jeopardy":
+		return false
+	case "granted", "converted", "released", "lost":
+		return s == leaderSubject
+	default:
+		return true
+	}
+}
+
+// readState returns the state of a key without a file along with any error.
+func (f *keyFollower) readState() (keyState, error) {
+	if f.subject == valueSubject {
+		value, err := readUnlockedValue(f.file)
+		return valueState(value), err
+	}
+
+	// The value belongs to the leader only if neither has changed around the read.
+	for {
+		before, err := f.readStatus()
+		if err != nil || !leaderState(before, nil).isPresent {
+			return keyState{}, err
+		}
+		value, err := readUnlockedValue(f.file)
+		if err != nil {
+			return keyState{}, err
+		}
+		after, err := f.readStatus()
+		if err != nil {
+			return keyState{}, err
+		}
+		state := leaderState(after, value)
+		if before.generation == after.generation && leaderState(before, value) == state {
+			return state, nil
+		}
+	}
+}
+
+func (f *keyFollower) readStatus() (fileStatus, error) {
+	text, err := readFile(f.file + statusSuffix)
+	if errors.Is(err, unix.EINVAL) {
+		err = oldDaemonError("Observe")
+	}
+	return parseStatus(string(text)), err
+}

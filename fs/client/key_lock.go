@@ -1,0 +1,119 @@
+package client
+
+import (
+	"context"
+	"errors"
+)
+
+// A KeyLock is a lock held on a key of [Locks], on its whole directory, or on one of [Slots]. It is
+// safe for concurrent use.
+type KeyLock struct {
+	locks      *Locks
+	name       string
+	options    LockOptions
+	held       heldKey
+	conversion chan struct{} // has a value while a conversion is in progress
+}
+
+func newKeyLock(locks *Locks, name string, o LockOptions, held heldKey) *KeyLock {
+	return &KeyLock{locks: locks, name: name, options: o, held: held, conversion: make(chan struct{}, 1)}
+}
+
+// heldKey is the implementation behind a KeyLock: a *HeldLock, or a *fakeLock in tests.
+type heldKey interface {
+	Mode() Mode
+	Slot() int
+	Blocked() <-chan struct{}
+	Token() uint64
+	Value() ([]byte, error)
+	SetValue([]byte) error
+	Context(context.Context) (context.Context, context.CancelFunc)
+	Err() error
+	Unlock()
+	// unlockUnlessFrozen is like Unlock, and returns false if it gave up waiting for the daemon.
+	unlockUnlessFrozen() bool
+	readValidity() bool
+	// convertKey changes the mode to o.Mode. It waits for a frozen daemon.
+	convertKey(ctx context.Context, o LockOptions) error
+	// giveUp reports the lock as lost.
+	giveUp(reason error)
+	// markUnfinished makes Unlock mark the value invalid, if the mode is PW or EX.
+	markUnfinished()
+}
+
+// Token returns the fencing token, which is higher than that of every earlier holder. It is 0
+// unless the mode is PW or EX.
+func (l *KeyLock) Token() uint64 {
+	if !l.Mode().writes() {
+		return 0
+	}
+	return l.held.Token()
+}
+
+// Value returns the key's value. Unless LocksOptions.KeepValues is set, the value is deleted when
+// the key's last lock is released.
+func (l *KeyLock) Value() ([]byte, error) { return l.held.Value() }
+
+// Valid returns false if an earlier holder was killed, was revoked or lost its host, and
+// nobody has set the value since. Like the value, that mark outlasts the key's last lock only with
+// LocksOptions.KeepValues. Valid also returns false once this lock is lost or released. See also
+// LockOptions.InvalidateOnError.
+func (l *KeyLock) Valid() bool { return l.held.readValidity() }
+
+// SetValue replaces the key's value. It needs PW or EX.
+func (l *KeyLock) SetValue(value []byte) error { return l.held.SetValue(value) }
+
+// Context returns a context that is canceled when the lock is released, lost or about to be lost.
+// See [HeldLock.Context].
+func (l *KeyLock) Context(parent context.Context) (context.Context, context.CancelFunc) {
+	return l.held.Context(parent)
+}
+
+// Blocked returns a channel that receives a value when another request has to wait for this lock,
+// even one that was made before the call. The holder can then finish early. Several requests may be
+// coalesced into one value, and try-locks send none. After a conversion, the channel has a value
+// only if the new mode blocks a request too. A loss sends no value, so also wait for the context.
+func (l *KeyLock) Blocked() <-chan struct{} { return l.held.Blocked() }
+
+// Err returns an error that matches ErrLost if the lock was lost, and otherwise nil.
+func (l *KeyLock) Err() error { return l.held.Err() }
+
+// Unlock releases the lock and returns the result of Err. It may be called more than once.
+func (l *KeyLock) Unlock() error {
+	l.held.Unlock()
+	return l.held.Err()
+}
+
+func (l *KeyLock) markUnfinished() {
+	if l.options.InvalidateOnError {
+		l.held.markUnfinished()
+	}
+}
+
+// lockOrSet is a *KeyLock or a *LockSet.
+type lockOrSet interface {
+	Context(context.Context) (context.Context, context.CancelFunc)
+	Unlock() error
+	// markUnfinished notes that the work has failed. It has no effect after Unlock.
+	markUnfinished()
+}
+
+// runAndUnlock calls the given function and then releases the lock. It returns the function's error
+// and, if the lock was lost, the reason for the loss. If the context was canceled because the lease
+// was about to expire, that counts as a loss too, because the function may have stopped early.
+func runAndUnlock[L lockOrSet](ctx context.Context, l L, work func(context.Context, L) error) (err, loss error) {
+	defer func() { // in case work panics or calls runtime.Goexit
+		l.markUnfinished()
+		_ = l.Unlock()
+	}()
+	ctx, cancel := l.Context(ctx)
+	defer cancel()
+	if err = work(ctx, l); err != nil {
+		l.markUnfinished()
+	}
+	cause := context.Cause(ctx)
+	if loss = l.Unlock(); loss == nil && errors.Is(cause, ErrLost) {
+		loss = cause
+	}
+	return err, loss
+}

@@ -1,0 +1,91 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/fs/ioc"
+)
+
+// A slotDirectory implements [Slots] on a real mount, with the algorithm of [LockSlot].
+type slotDirectory struct {
+	files *keyDirectory
+	// inheritsNoSlots saves each request a look at all of the process's descriptors.
+	inheritsNoSlots atomic.Bool
+}
+
+// OpenSlots returns a semaphore with n slots in dir. The first caller creates the directory and
+// sets its number of slots. If it has a different number, the error of OpenSlots or of a later
+// request is a [SlotCountError]. The mount is checked as in [OpenLocks], and the result does not
+// need to be closed.
+func OpenSlots(dir string, n int, o SlotsOptions) (*Slots, error) {
+	if err := validateSlotCount(n); err != nil {
+		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
+	}
+	d, err := openDirectory(dir, LocksOptions{Lazy: o.Lazy}, n)
+	if err != nil {
+		return nil, err
+	}
+	return &Slots{files: newLocks(d.path, d), source: &slotDirectory{files: d}}, nil
+}
+
+func (d *keyDirectory) setUpSlots() error {
+	_, err := openSemaphore(d.path, d.slots)
+	return withoutPath(err)
+}
+
+// lockSlot implements slotSource.
+func (d *slotDirectory) lockSlot(ctx context.Context, o LockOptions) (heldKey, error) {
+	flags := flagsOf(o)
+	terms := slotTerms{
+		flags:      flags & ioc.NoQueue,
+		queueFlags: flags & ioc.NoDlckWt,
+		heldFlags:  flags & ioc.IvClose,
+		ttl:        min(o.TTL, ioc.MaxTime),
+	}
+	limit := time.Duration(d.files.slots) * answerLimit(flags) // a try-lock may try every slot
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // an overdue try-lock must stop
+
+	return lockAs(tasks.joinForSlot(ctx, d.files.path), func(task uint32) (*HeldLock, error) {
+		terms.task = task
+		return awaitQuorum(ctx, flags, func() (*HeldLock, error) {
+			check := func() (any, error) { return nil, d.check(ctx) }
+			if _, err := callUnlessFrozen(ctx, answerLimit(flags), check, ignore); err != nil {
+				return nil, err
+			}
+			return callUnlessFrozen(ctx, limit, func() (*HeldLock, error) { return d.await(ctx, terms) }, (*HeldLock).Unlock)
+		})
+	})
+}
+
+// check sets up the directory, unless it is still there with the right number of slots.
+func (d *slotDirectory) check(ctx context.Context) error {
+	endTurn, err := d.files.takeTurn(ctx)
+	if err != nil {
+		return err
+	}
+	defer endTurn()
+
+	if n, err := slotCount(d.files.path); err == nil && n == d.files.slots && d.files.isPrepared.Load() {
+		return nil
+	}
+	return d.files.explain(d.files.prepare())
+}
+
+func (d *slotDirectory) await(ctx context.Context, terms slotTerms) (*HeldLock, error) {
+	if !d.inheritsNoSlots.Load() {
+		terms.inherited = inheritedSlots(d.files.path)
+		d.inheritsNoSlots.Store(len(terms.inherited) == 0)
+	}
+	l, err := awaitSlot(ctx, d.files.path, terms)
+	if errors.Is(err, unix.EAGAIN) && !d.files.hasLease() { // it has expired during the try-lock
+		err = unix.EIO
+	}
+	return l, explainErrno(err, keyErrors)
+}
