@@ -6,6 +6,10 @@ export type Key = string | number | bigint;
 /** An array or another collection of keys, but not a string. */
 export type Keys = Iterable<Key> & object;
 
+/** Null, concurrent read, concurrent write, protected read, protected write and exclusive. */
+export type Mode = "nl" | "cr" | "cw" | "pr" | "pw" | "ex";
+export type ModeName = Mode | Uppercase<Mode>;
+
 export interface LocksOptions {
 	/** Keep each key's file and value. By default, they are deleted with the key's last lock. */
 	keepValues?: boolean | undefined;
@@ -16,32 +20,94 @@ export interface LocksOptions {
 export interface LeadOptions {
 	/** Cancels the wait, and later aborts the lock's own signal. It does not release the lock. */
 	signal?: AbortSignal | undefined;
+	/** Fail with a DeadlockError if such requests of several processes wait in a cycle. */
+	detectDeadlocks?: boolean | undefined;
+	/**
+	 * Mark the value invalid unless the work returns or you call `release`. An error or an exit then
+	 * tells the next holder that the work may be half done. Use it with `keepValues`.
+	 */
+	invalidateOnError?: boolean | undefined;
 }
 
-export interface LockOptions extends LeadOptions {
-	/** Share the lock with other shared holders. By default, it is exclusive. */
-	shared?: boolean | undefined;
+export interface SlotOptions extends LeadOptions {
 	/** How long to wait, in milliseconds. 0 is a try-lock. By default, there is no limit. */
 	timeout?: number | undefined;
 	/** The lock is lost this many milliseconds after it is granted. By default, it never expires. */
 	ttl?: number | undefined;
 }
 
+export interface LockOptions extends SlotOptions {
+	/** Share the lock with other shared holders, as `mode: "pr"` does. */
+	shared?: boolean | undefined;
+	/** The default is "ex". */
+	mode?: ModeName | undefined;
+}
+
+export type SlotsOptions = Pick<LocksOptions, "lazy">;
+
+export interface ConvertOptions {
+	/** How long to wait, in milliseconds. 0 does not wait. By default, there is no limit. */
+	timeout?: number | undefined;
+	/** Cancels the wait. */
+	signal?: AbortSignal | undefined;
+}
+
+export interface WatchOptions {
+	/** Ends the iteration, without an error. */
+	signal?: AbortSignal | undefined;
+}
+
+export interface Holder {
+	readonly mode: Mode;
+	readonly host: string;
+	/** It is 0 if the daemon does not know the process. */
+	readonly pid: number;
+	readonly command: string;
+	readonly token: bigint;
+	readonly since: Date;
+}
+
+export interface Status {
+	/** Up to 1,000 holders, without those in NL. */
+	readonly holders: Holder[];
+	/** The number of requests that are waiting. */
+	readonly waiters: number;
+}
+
+export interface Leader {
+	/** It is empty until this leader has set it, so it is never a former leader's. */
+	readonly value: Buffer;
+	readonly host: string;
+	readonly pid: number;
+	readonly token: bigint;
+}
+
 /** A lock that is held. */
 export interface Lock {
-	/** The fencing token, higher than that of every earlier holder; 0n for a shared lock. */
+	readonly mode: Mode;
+	/** The fencing token, higher than that of every earlier holder; 0n in modes below PW. */
 	readonly token: bigint;
 	/** Aborted with a LostError when the lock is lost. Stop working then. */
 	readonly signal: AbortSignal;
-	/** The key's value, which nobody else can change while the lock is held. */
+	/**
+	 * Aborted once the lock blocks a request, which may be from the start, and also with `signal`. It
+	 * is only a hint, so you keep the lock. Read this property again after a conversion.
+	 */
+	readonly wanted: AbortSignal;
+	/** The key's value, which nobody else can change while it is held in PR, PW or EX. */
 	readonly value: Buffer;
 	/**
 	 * False if an earlier holder was killed, was revoked or lost its host, and nobody has set
 	 * the value since. It is undefined if the daemon is older than 0.9.
 	 */
 	readonly valid: boolean | undefined;
-	/** Commits a new value, which needs an exclusive lock. After a failure, lock the key again. */
+	/** Commits a new value, which needs PW or EX. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
+	/**
+	 * Changes the mode without releasing the lock, and refreshes `value`, `valid` and `token`. If it
+	 * fails, the lock keeps its mode. Of two readers that both upgrade, one gets a DeadlockError.
+	 */
+	convert(mode: ModeName, options?: ConvertOptions): Promise<void>;
 	/**
 	 * Calls `work` as part of this lock's task, as `using` does, and keeps the lock. If this is the
 	 * lock of a directory, only such work can take the keys below it.
@@ -49,8 +115,14 @@ export interface Lock {
 	run<T>(work: () => T): T;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;
-	/** The same as release, for `await using`. */
+	/** For `await using`. Unlike release, it counts as an error for `invalidateOnError`. */
 	[Symbol.asyncDispose](): Promise<void>;
+}
+
+/** One of a semaphore's slots. */
+export interface SlotLock extends Omit<Lock, "convert"> {
+	/** From 1 to the number of slots. */
+	readonly slot: number;
 }
 
 /** The locks of several keys, which were taken together. */
@@ -63,7 +135,7 @@ export interface LockSet {
 	run<T>(work: () => T): T;
 	/** Releases all locks, and rejects with a LostError if any was lost. */
 	release(): Promise<void>;
-	/** The same as release, for `await using`. */
+	/** For `await using`. Unlike release, it counts as an error for `invalidateOnError`. */
 	[Symbol.asyncDispose](): Promise<void>;
 }
 
@@ -93,6 +165,13 @@ export class Locks {
 	 */
 	acquireAll(keys: Keys, options?: LockOptions): Promise<LockSet>;
 
+	/** Holds a lock on the whole directory while `work` runs, which can still take its keys. */
+	usingDirectory<T>(work: (lock: Lock) => T | Promise<T>): Promise<T>;
+	usingDirectory<T>(options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
+
+	/** Takes a lock on the whole directory. To take keys under it, use the lock's `run`. */
+	acquireDirectory(options?: LockOptions): Promise<Lock>;
+
 	/**
 	 * Calls `work` once this process is the leader, and returns its result. `work` must stop when
 	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
@@ -106,6 +185,31 @@ export class Locks {
 
 	/** Reads the key's value without its lock. The result is empty if there is no value. */
 	readValue(key: Key): Promise<Buffer>;
+
+	/** Says who holds the key, and how many wait for it. The answer can be stale. */
+	status(key: Key): Promise<Status>;
+
+	/**
+	 * Yields the key's value, and then each new one, but may skip some. It yields null once if this
+	 * host cannot know the value, as in a partition, and continues when it can.
+	 */
+	watch(key: Key, options?: WatchOptions): AsyncGenerator<Buffer | null, void, undefined>;
+
+	/** Is like watch, but yields the key's leader, or null if there is none or it is unknown. */
+	observe(key: Key, options?: WatchOptions): AsyncGenerator<Leader | null, void, undefined>;
+}
+
+/** A counting semaphore, shared with the other languages and with `lockfs run --slots`. */
+export class Slots {
+	/** Creates the directory if it is missing, and fails if it has another number of slots. */
+	constructor(directory: string, count: number, options?: SlotsOptions);
+
+	/** Holds a slot while `work` runs. Rejects with a LostError if the slot was lost. */
+	using<T>(work: (lock: SlotLock) => T | Promise<T>): Promise<T>;
+	using<T>(options: SlotOptions, work: (lock: SlotLock) => T | Promise<T>): Promise<T>;
+
+	/** Takes a slot. It keeps the process alive until you release it. */
+	acquire(options?: SlotOptions): Promise<SlotLock>;
 }
 
 /**
@@ -116,6 +220,15 @@ export class FakeLocks extends Locks {
 	constructor(options?: LocksOptions);
 	/** Makes the holders of a key lose their locks, as they would in a partition. */
 	revoke(key: Key): void;
+	/** Does the same to the holders of the directory. */
+	revokeDirectory(): void;
+}
+
+/** A stand-in for Slots in unit tests. */
+export class FakeSlots extends Slots {
+	constructor(count: number);
+	/** Makes the holder of a slot lose it. */
+	revoke(slot: number): void;
 }
 
 /** Returns the name of a key's file, which is the same in every language. */
@@ -133,3 +246,7 @@ export class LostError extends LockError {}
 export class NotMountedError extends LockError {}
 /** This host cannot grant locks right now, because its daemon or its cluster is down. */
 export class DisconnectedError extends LockError {}
+/** The request or conversion was refused to break a deadlock. You keep your other locks. */
+export class DeadlockError extends LockError {}
+/** The call needs a newer daemon. */
+export class UnsupportedError extends LockError {}

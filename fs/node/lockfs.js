@@ -2,12 +2,22 @@
 //
 // The modules in lib, from the top down:
 //
-//   locks, lock     what applications call: options, timeouts, leaders and sets of keys
+//   locks, slots    what applications create
+//   lock            what they hold
+//   options, modes  check their arguments
+//   acquisition     takes locks under a timeout, and obstacles says what was in the way
+//   conversion      changes a lock's mode under a timeout
+//   wanted          tells a holder that it blocks a request
+//   semaphore       queues for a slot, and slot-search finds one
+//   watch, status   follow a key, and say who holds it
 //   tasks           tells nested requests from independent ones
-//   fake            a stand-in for everything below
+//   fake            a stand-in for everything below, with the rules in fake-queues
 //   directory       requests a key's lock, and decides which errors are worth another attempt
+//   preparation     creates the directory, and finds its mount
+//   event-stream    hears of a key's changes
 //   admission       sends one key's requests in order, and limits how many wait in the daemon
 //   lock-file       the descriptor of one request, and then of its lock
+//   converter       asks the daemon to convert a lock
 //   aliases         spells a request for each version of the daemon
 //   feed            hears of grants, losses and the lease from the daemon
 //   mount           decides which calls may wait for each other
@@ -16,18 +26,23 @@
 
 const {
 	BusyError,
+	DeadlockError,
 	DisconnectedError,
 	LockError,
 	LockTimeoutError,
 	LostError,
 	NotMountedError,
+	UnsupportedError,
 } = require("./lib/errors.js");
 const { keyName } = require("./lib/keys.js");
 const { FakeLocks, Locks } = require("./lib/locks.js");
+const { FakeSlots, Slots } = require("./lib/slots.js");
 
 module.exports = {
 	Locks,
 	FakeLocks,
+	Slots,
+	FakeSlots,
 	keyName,
 	LockError,
 	BusyError,
@@ -35,4 +50,6 @@ module.exports = {
 	LostError,
 	NotMountedError,
 	DisconnectedError,
+	DeadlockError,
+	UnsupportedError,
 };

@@ -11,12 +11,14 @@
 const fs = require("node:fs");
 
 const { codeOf } = require("./errors.js");
+const { areCompatible } = require("./modes.js");
 const { outagePause } = require("./waiting.js");
 
+/** @import { Mode } from "../index.js" */
 /** @import { Grant } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
-/** @typedef {{shared: boolean, stop: Cancellation, onFirst?: (result: void) => void}} Sent */
+/** @typedef {{mode: Mode, stop: Cancellation, onFirst?: (result: void) => void}} Sent */
 
 const maxWaitersPerKey = 256;
 const maxWaiters = 512; // for all keys together, although each key can always have one
@@ -49,13 +51,13 @@ class Admission {
 	/**
 	 * Makes a request in its turn. The next one starts when this one calls onQueued, or ends.
 	 * @param {(onQueued: () => void) => Promise<Grant>} request
-	 * @param {boolean} shared
+	 * @param {Mode} mode
 	 * @param {Cancellation} stop
 	 */
-	async run(request, shared, stop) {
+	async run(request, mode, stop) {
 		if (this.#isIdle) this.#isOpening = true;
 		else await this.#awaitTurn(stop);
-		const sent = { shared, stop };
+		const sent = { mode, stop };
 		this.#sent.add(sent);
 		let isQueued = false;
 		const onQueued = () => {
@@ -106,8 +108,7 @@ class Admission {
 	#hasPassedEarlier(granted) {
 		for (const earlier of this.#sent) {
 			if (earlier === granted) break;
-			const areBothShared = earlier.shared && granted.shared;
-			if (!areBothShared && !earlier.stop.isCanceled) return true;
+			if (!areCompatible(earlier.mode, granted.mode) && !earlier.stop.isCanceled) return true;
 		}
 		return false;
 	}

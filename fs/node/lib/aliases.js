@@ -3,19 +3,23 @@
 "use strict";
 
 const { leaderGrace } = require("./feed.js");
+const { isDirectoryLock } = require("./keys.js");
+const { canWrite } = require("./modes.js");
 
-/** @import { TaskRequest } from "./types.js" */
+/** @import { OpenCall, TaskRequest } from "./types.js" */
 
 const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait=
 
 /**
- * Returns what all versions understand, and the further options of 0.10, of 0.9 and of older ones.
+ * Returns the call that tries the options of version 0.10, then those of 0.9, and then neither.
  * @param {string} path
  * @param {TaskRequest} options
  * @param {string} address the options that name a feed and a tag, or "" without a feed
+ * @returns {OpenCall}
  */
-function requestAlias(path, { shared, timeout, ttl, isLeader, task }, address) {
-	let alias = `${path}@${shared ? "pr" : "ex"},create,async,nodlckwt${address}`;
+function openCall(path, options, address) {
+	const { mode, timeout, ttl, isLeader, isForSlot, task } = options;
+	let alias = `${path}@${mode},create,async${options.detectDeadlocks ? "" : ",nodlckwt"}${address}`;
 	// In a partition, an open without `background` lasts for all of wait=, and the process cannot exit
 	// meanwhile. So a long timeout is left to the caller, who closes the file.
 	if (timeout <= maxOpenTime) alias += `,wait=${Math.ceil(timeout)}ms`;
@@ -24,14 +28,18 @@ function requestAlias(path, { shared, timeout, ttl, isLeader, task }, address) {
 
 	let current = `,replace,checkclose,task=${task.number}`;
 	let previous = ",replace";
-	if (address) current += ",background";
-	if (address && !isLeader && ttl === Infinity) {
+	if (address) current += ",background,blocking";
+	if (address && !isLeader && (ttl === Infinity || isForSlot)) {
 		// This gives us a second to hear of a revocation or a shutdown before the next holder starts.
 		// Version 0.8 would take 0.9's spelling for a promise to stop, but it rejects `replace`.
 		current += ",notice";
 		previous += ",grace=1000ns";
 	}
-	return { alias, endings: [current, previous, ""] };
+
+	// From version 0.10 on, any lock can be converted, and may then have to write.
+	const flags = options.isReadOnly || isDirectoryLock(path) ? "r" : "r+";
+	if (options.feature) return ["open", alias, [current], flags];
+	return ["open", alias, [current, previous, ""], flags, canWrite(mode) ? flags : "r"];
 }
 
-module.exports = { requestAlias };
+module.exports = { openCall };

@@ -22,6 +22,12 @@ class NotMountedError extends LockError {
 class DisconnectedError extends LockError {
 	name = "DisconnectedError";
 }
+class DeadlockError extends LockError {
+	name = "DeadlockError";
+}
+class UnsupportedError extends LockError {
+	name = "UnsupportedError";
+}
 
 /** @typedef {Record<string, [typeof LockError, string]>} Explanations */
 
@@ -29,12 +35,14 @@ class DisconnectedError extends LockError {
 const requestErrors = {
 	EAGAIN: [BusyError, "the lock is busy"],
 	ETIMEDOUT: [LockTimeoutError, "timed out waiting for the lock"],
+	EDEADLK: [DeadlockError, "waiting would deadlock; release your locks and try again"],
 	EIO: [DisconnectedError, "this host cannot reach its cluster"],
 	ENOLCK: [DisconnectedError, "the daemon is shutting down, or a lock limit was reached"],
 	ENOTCONN: [DisconnectedError, "the lockfs daemon has exited"],
 	ECONNABORTED: [DisconnectedError, "the lockfs daemon has exited"],
 };
 
+const needsUpgrade = "needs lockfs 0.10 or later; upgrade the daemon";
 const noMount = "not on a lockfs mount with the lock view; is the daemon running?";
 
 /** @type {Explanations} */
@@ -50,6 +58,26 @@ const directoryErrors = {
 	],
 	EEXIST: [LockError, "it is ephemeral and cannot keep values; use a new directory"],
 };
+
+/** @type {Explanations} */
+const semaphoreErrors = {
+	...directoryErrors,
+	EINVAL: [UnsupportedError, `Slots ${needsUpgrade}`],
+	EPERM: [LockError, "only the directory's owner can set its number of slots; chown it"],
+};
+
+/** @param {string} feature */
+function unsupported(feature) {
+	return new UnsupportedError(`${feature} ${needsUpgrade}`);
+}
+
+/**
+ * Reports whether an error of this package can clear on its own.
+ * @param {unknown} error
+ */
+function isOutage(error) {
+	return [DisconnectedError, NotMountedError, LostError].some((Class) => error instanceof Class);
+}
 
 /**
  * Returns the name of an error's errno, or "". Its `code` won't do, because libuv has no name for
@@ -103,9 +131,14 @@ module.exports = {
 	LostError,
 	NotMountedError,
 	DisconnectedError,
+	DeadlockError,
+	UnsupportedError,
 	codeOf,
 	directoryErrors,
 	explain,
+	isOutage,
 	restoreError,
+	semaphoreErrors,
 	systemError,
+	unsupported,
 };

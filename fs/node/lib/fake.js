@@ -1,26 +1,38 @@
-// The in-memory directory behind FakeLocks.
+// The in-memory directory behind FakeLocks and FakeSlots. It needs no timers but those of TTLs.
 "use strict";
 
-const { systemError } = require("./errors.js");
+const { hostname } = require("node:os");
+const { basename } = require("node:path");
 
-/** @import { Grant, LockSource, RequestOptions } from "./types.js" */
+const { systemError } = require("./errors.js");
+const { FakeQueues } = require("./fake-queues.js");
+const { directoryLockOf, isDirectoryLock } = require("./keys.js");
+const { canWrite } = require("./modes.js");
+const { Flag } = require("./waiting.js");
+
+/** @import { Mode } from "../index.js" */
+/** @import { ConversionRequest, Grant, LockSource, TaskRequest } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
 /** @implements {LockSource} */
 class FakeDirectory {
-	path = "";
+	canStall = false;
 	/** @type {Map<string, Buffer>} */
 	values = new Map();
 	/** @type {Set<string>} */
 	invalidPaths = new Set();
-	/** @type {Map<string, FakeFile[]>} each key's holders, and then its waiters */
-	#queues = new Map();
-	#lastToken = 0n;
+	lastToken = 0n;
 	#keepValues;
+	#slotCount;
+	/** @type {Set<{path: string, hasChanged: Flag}>} */
+	#subscribers = new Set();
 
-	/** @param {boolean} keepValues */
-	constructor(keepValues) {
+	/** @param {{path?: string, keepValues: boolean, slotCount?: number}} options */
+	constructor({ path = "", keepValues, slotCount = 0 }) {
+		this.path = path;
+		this.queues = new FakeQueues(directoryLockOf(path));
 		this.#keepValues = keepValues;
+		this.#slotCount = slotCount;
 	}
 
 	start() {
@@ -29,30 +41,17 @@ class FakeDirectory {
 
 	/**
 	 * @param {string} path
-	 * @param {RequestOptions} options
+	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
-	 * @returns {Promise<Grant>}
 	 */
 	request(path, options, stop) {
-		return new Promise((resolve, reject) => {
-			const file = new FakeFile(this, path, options);
-			file.onGrant = () => resolve(file);
-			this.#setQueue(path, [...this.#queueOf(path), file]);
-
-			/** @param {unknown} reason */
-			const withdraw = (reason) => {
-				if (file.isGranted) return;
-				this.remove(file);
-				reject(reason);
-			};
-			if (options.timeout === 0) withdraw(systemError("EAGAIN", path));
-			stop.onCancel(withdraw);
-		});
+		const { mode, timeout, ttl } = options;
+		return new FakeFile(this, path, options).convert({ mode, ttl, isTry: timeout === 0 }, stop);
 	}
 
 	/** @param {string} path */
 	async isLocked(path) {
-		return this.#queues.has(path);
+		return this.#list([path], path).length > 0;
 	}
 
 	/** @param {string} path */
@@ -61,56 +60,92 @@ class FakeDirectory {
 	}
 
 	/** @param {string} path */
-	revoke(path) {
-		const holders = this.#queueOf(path).filter((file) => file.isGranted);
-		if (holders.some((file) => !file.options.shared)) this.invalidPaths.add(path);
-		for (const file of holders) file.lose();
-	}
-
-	/** @param {FakeFile} file */
-	remove(file) {
-		const others = this.#queueOf(file.path).filter((other) => other !== file);
-		this.#setQueue(file.path, others);
+	async status(path) {
+		const related = this.#list(this.queues.relatedPaths(path), path);
+		return {
+			generation: "",
+			isValid: !this.invalidPaths.has(path),
+			waiters: this.queues.filesOf(path).filter((file) => file.pending).length,
+			held: this.#list([path], path),
+			above: isDirectoryLock(path) ? [] : related,
+			below: isDirectoryLock(path) ? related : [],
+		};
 	}
 
 	/** @param {string} path */
-	#queueOf(path) {
-		return this.#queues.get(path) ?? [];
+	quickStatus(path) {
+		return this.status(path);
+	}
+
+	async slotCount() {
+		return this.#slotCount;
 	}
 
 	/**
-	 * Replaces a key's queue, and grants the requests at its front.
 	 * @param {string} path
-	 * @param {FakeFile[]} queue
+	 * @param {string} _call
+	 * @param {Cancellation} stop
 	 */
-	#setQueue(path, queue) {
-		const [first] = queue;
-		if (!first) {
-			this.#queues.delete(path);
-			if (!this.#keepValues) {
-				this.values.delete(path);
-				this.invalidPaths.delete(path);
-			}
-			return;
+	subscribe(path, _call, stop) {
+		const subscriber = { path, hasChanged: new Flag() };
+		subscriber.hasChanged.set();
+		this.#subscribers.add(subscriber);
+		stop.onCancel(() => this.#subscribers.delete(subscriber));
+		return { next: () => subscriber.hasChanged.take(), catchUp: async () => {} };
+	}
+
+	/** @param {string} path */
+	revoke(path) {
+		const holders = this.queues.filesOf(path).filter((file) => file.isHeld);
+		for (const file of holders) file.markInvalid();
+		for (const file of holders) file.noteLoss();
+	}
+
+	/** @param {string} path */
+	noteChange(path) {
+		if (!this.#keepValues && this.queues.filesOf(path).length === 0) {
+			this.values.delete(path);
+			this.invalidPaths.delete(path);
 		}
-		this.#queues.set(path, queue);
-		for (const file of queue) {
-			const isCompatible = file.options.shared && first.options.shared;
-			if (file !== first && !isCompatible) break;
-			if (!file.isGranted) file.grant(++this.#lastToken);
+		for (const subscriber of this.#subscribers) {
+			if (subscriber.path === path) subscriber.hasChanged.set();
 		}
+	}
+
+	/**
+	 * Describes the holders of some files, for the status of `subject`.
+	 * @param {string[]} paths
+	 * @param {string} subject
+	 */
+	#list(paths, subject) {
+		const files = paths.flatMap((path) => this.queues.filesOf(path));
+		const holders = files.filter((file) => file.mode !== "nl");
+		const self = { host: hostname(), pid: process.pid, command: basename(process.title) };
+		return holders.map(({ path, mode, token, since, hasWritten }) => {
+			return { ...self, path: path === subject ? "" : path, mode, token, since, hasWritten };
+		});
 	}
 }
 
-/** @implements {Grant} */
+/**
+ * A request, and then its lock. The request is treated as a conversion from NL.
+ * @implements {Grant}
+ */
 class FakeFile {
+	/** @type {Mode} */
+	mode = "nl";
+	/** @type {{mode: Mode, grant: () => void, refuse: (reason: unknown) => void} | undefined} */
+	pending;
 	token = 0n;
+	since = new Date();
 	value = Buffer.alloc(0);
+	hasWritten = false;
 	isValid = true;
-	isGranted = false;
+	isHeld = false;
 	isLost = false;
+	isWanted = false;
+	marksOnClose = false;
 	reasonToStepDown = "";
-	onGrant = () => {};
 	onChange = () => {};
 	#directory;
 	/** @type {NodeJS.Timeout | undefined} */
@@ -119,7 +154,7 @@ class FakeFile {
 	/**
 	 * @param {FakeDirectory} directory
 	 * @param {string} path
-	 * @param {RequestOptions} options
+	 * @param {TaskRequest} options
 	 */
 	constructor(directory, path, options) {
 		this.#directory = directory;
@@ -127,35 +162,102 @@ class FakeFile {
 		this.options = options;
 	}
 
-	/** @param {bigint} token */
-	grant(token) {
-		this.isGranted = true;
-		this.token = token;
-		this.value = Buffer.from(this.#directory.values.get(this.path) ?? "");
-		this.isValid = !this.#directory.invalidPaths.has(this.path);
-		if (this.options.ttl < Infinity) {
-			this.#expiry = setTimeout(() => this.lose(), this.options.ttl);
-		}
-		this.onGrant();
+	requireCurrent() {}
+
+	/**
+	 * @param {ConversionRequest} request
+	 * @param {Cancellation} [stop]
+	 * @returns {Promise<Grant>}
+	 */
+	convert({ mode, isTry = false, ttl }, stop) {
+		return new Promise((resolve, reject) => {
+			if (this.isLost) throw systemError("EIO", this.path);
+			const pending = {
+				mode,
+				grant: () => {
+					this.#grant(mode, ttl);
+					resolve(this);
+				},
+				refuse: (/** @type {unknown} */ reason) => {
+					if (this.pending !== pending) return;
+					this.pending = undefined;
+					this.#update();
+					reject(reason);
+				},
+			};
+			this.pending = pending;
+			const refusal = this.#directory.queues.enter(this, isTry);
+			if (refusal) pending.refuse(systemError(refusal, this.path));
+			stop?.onCancel(pending.refuse);
+		});
 	}
 
-	lose() {
+	noteBlocking() {
+		if (this.isWanted) return;
+		this.isWanted = true;
+		this.#announce();
+	}
+
+	noteLoss() {
 		this.isLost = true;
-		// As on a mount, a leader's successor waits for it, and the news does not arrive at once.
-		if (!this.options.isLeader) void this.close();
-		void Promise.resolve().then(() => this.onChange());
+		this.pending?.refuse(systemError("EIO", this.path));
+		// As on a mount, a leader's successor waits for it.
+		if (!this.options.isLeader) void this.close({ isFinished: false });
+		this.#announce();
+	}
+
+	markInvalid() {
+		if (canWrite(this.mode)) this.#directory.invalidPaths.add(this.path);
 	}
 
 	/** @param {Buffer} value */
 	async commit(value) {
+		this.hasWritten = true;
 		this.#directory.values.set(this.path, Buffer.from(value));
 		this.#directory.invalidPaths.delete(this.path);
+		this.#directory.noteChange(this.path);
 	}
 
-	async close() {
+	async close({ isFinished } = { isFinished: true }) {
+		if (!this.isHeld) return;
+		if (this.marksOnClose && !isFinished) this.markInvalid();
 		clearTimeout(this.#expiry);
-		this.#directory.remove(this);
+		this.isHeld = false;
+		this.#update();
+	}
+
+	/**
+	 * @param {Mode} mode
+	 * @param {number | undefined} ttl
+	 */
+	#grant(mode, ttl) {
+		if (!this.isHeld || (canWrite(mode) && !canWrite(this.mode))) {
+			this.token = ++this.#directory.lastToken;
+			this.since = new Date();
+			this.hasWritten = false;
+		}
+		this.pending = undefined;
+		this.mode = mode;
+		this.isHeld = true;
+		this.isWanted = false;
+		this.value = Buffer.from(this.#directory.values.get(this.path) ?? "");
+		this.isValid = !this.#directory.invalidPaths.has(this.path);
+		if (ttl !== undefined) {
+			clearTimeout(this.#expiry);
+			if (ttl < Infinity) this.#expiry = setTimeout(() => this.noteLoss(), ttl);
+		}
+		this.#directory.noteChange(this.path);
+	}
+
+	#update() {
+		this.#directory.queues.update(this);
+		this.#directory.noteChange(this.path);
+	}
+
+	/** As on a mount, news does not arrive at once. */
+	#announce() {
+		void Promise.resolve().then(() => this.onChange());
 	}
 }
 
-module.exports = { FakeDirectory };
+module.exports = { FakeDirectory, FakeFile };

@@ -5,7 +5,7 @@
 const { randomInt } = require("node:crypto");
 const { setTimeout } = require("node:timers");
 
-const { codeOf } = require("./errors.js");
+const { codeOf, DisconnectedError, unsupported } = require("./errors.js");
 const { parseLines } = require("./lines.js");
 const { Lane, pools, sharedNumber, ThreadError } = require("./threads.js");
 const { Deadline } = require("./waiting.js");
@@ -32,6 +32,8 @@ let lastIdleFeedEnded = Promise.resolve();
 class Feed {
 	id = randomInt(1, 2 ** 48);
 	isOpen = false;
+	/** Whether the lease has run out, and no new one was reported since. */
+	isSilent = false;
 	#directory;
 	#opened;
 	#onEnd = () => {};
@@ -39,9 +41,9 @@ class Feed {
 	#lastTag = 0;
 	/** @type {Map<number, FeedMember>} */
 	#members = new Map();
-	/** @type {Map<FeedMember, ReportedGrant>} */
-	#undeliveredGrants = new Map();
-	#deadline = new Deadline(() => this.#members.forEach((member) => member.noteSilence()));
+	/** @type {(() => void)[]} delivers grants, and what must not overtake them */
+	#deliveries = [];
+	#deadline = new Deadline(() => this.#noteSilence());
 	/** No successor waits for a leader whose lease has expired, so leaders are told earlier. */
 	#leaderDeadline = new Deadline(() => this.#deposeLeaders(leaseIsEnding));
 	/** @type {NodeJS.Timeout | undefined} */
@@ -90,6 +92,21 @@ class Feed {
 	/** If this is false, the host may have a lease that was not reported yet. */
 	get hasLease() {
 		return this.isOpen && !this.#deadline.hasPassed;
+	}
+
+	/**
+	 * Fails with EIO if the host has no lease.
+	 * @param {string} directory
+	 */
+	async checkLease(directory) {
+		if (!this.hasLease) await this.mount.cluster.run(["readFile", `${directory}/.lock`]);
+	}
+
+	/** @param {string} feature what cannot do without a feed */
+	requireOpen(feature) {
+		if (this.isOpen) return;
+		if (!this.mount.isCurrent) throw unsupported(feature);
+		throw new DisconnectedError(`${feature}: the daemon has exited, or no thread can start`);
 	}
 
 	/** For a feed that is not open, reports whether a new request would get one that is. */
@@ -179,27 +196,46 @@ class Feed {
 			const member = this.#members.get(Number(fields.tag));
 			if (kind === "lease") {
 				this.#noteLease(fields, askedAt);
-			} else if (kind === "granted" && member) {
-				this.#undeliveredGrants.set(member, {
-					token: BigInt(fields.token ?? 0),
-					valueSize: Number(fields.size),
-					isValid: "valid" in fields ? fields.valid === "1" : undefined,
-				});
-			} else if (kind === "failed") {
-				member?.noteFailure(Number(fields.errno));
-			} else if (kind === "lost") {
-				member?.noteLoss();
+			} else if (member) {
+				this.#passOn(member, kind, fields);
 			}
 		}
 
 		// If this process or the daemon was stopped, a grant may be out of date. A later report then
 		// brings either its loss or a valid lease.
 		if (this.#deadline.hasPassed) return;
-		for (const [member, grant] of this.#undeliveredGrants) {
-			member.noteGrant(grant);
-			if (this.#leaderDeadline.hasPassed) member.deposeIfLeader(leaseIsEnding);
+		this.isSilent = false;
+		for (const deliver of this.#deliveries.splice(0)) deliver();
+	}
+
+	/**
+	 * @param {FeedMember} member
+	 * @param {string} kind
+	 * @param {Record<string, string>} fields
+	 */
+	#passOn(member, kind, fields) {
+		if (kind === "granted") {
+			this.#deliveries.push(() => {
+				member.noteGrant?.(parseGrant(fields));
+				if (this.#leaderDeadline.hasPassed) member.deposeIfLeader?.(leaseIsEnding);
+			});
+		} else if (kind === "converted") {
+			const outcome = { id: Number(fields.id), errno: Number(fields.errno), ...parseGrant(fields) };
+			this.#deliveries.push(() => member.noteConversion?.(outcome));
+		} else if (kind === "blocking") {
+			this.#deliveries.push(() => member.noteBlocking?.());
+		} else if (kind === "failed") {
+			member.noteFailure?.(Number(fields.errno));
+		} else if (kind === "lost") {
+			member.noteLoss?.();
+		} else if (kind === "ready") {
+			member.noteReady?.();
 		}
-		this.#undeliveredGrants.clear();
+	}
+
+	#noteSilence() {
+		this.isSilent = true;
+		this.#members.forEach((member) => member.noteSilence());
 	}
 
 	/**
@@ -217,8 +253,20 @@ class Feed {
 
 	/** @param {string} reason */
 	#deposeLeaders(reason) {
-		this.#members.forEach((member) => member.deposeIfLeader(reason));
+		this.#members.forEach((member) => member.deposeIfLeader?.(reason));
 	}
+}
+
+/**
+ * @param {Record<string, string>} fields
+ * @returns {ReportedGrant}
+ */
+function parseGrant(fields) {
+	return {
+		token: BigInt(fields.token ?? 0),
+		valueSize: Number(fields.size),
+		isValid: "valid" in fields ? fields.valid === "1" : undefined,
+	};
 }
 
 module.exports = { Feed, leaderGrace };

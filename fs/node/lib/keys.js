@@ -5,6 +5,9 @@ const { createHash } = require("node:crypto");
 
 /** @import { Key } from "../index.js" */
 
+/** The file that orders the waiters of a semaphore. */
+const queueName = ".queue";
+
 const maxNameLength = 200;
 const hashedPrefixLength = 128;
 const plainKey = /^[\w-][\w.-]{0,127}$/; // is its own name
@@ -45,4 +48,14 @@ function sortedNames(keys) {
 	return [...names].sort();
 }
 
-module.exports = { keyName, sortedNames };
+/** @param {string} directory */
+function directoryLockOf(directory) {
+	return `${directory}/.lock`;
+}
+
+/** @param {string} path */
+function isDirectoryLock(path) {
+	return path.endsWith("/.lock"); // No key's name starts with a dot.
+}
+
+module.exports = { directoryLockOf, isDirectoryLock, keyName, queueName, sortedNames };

@@ -18,4 +18,10 @@ function parseLines(text) {
 	return lines;
 }
 
-module.exports = { parseLines };
+/** Decodes a field of a text that was read as Latin-1. */
+function unescapeField(field = "") {
+	const bytes = field.replace(/\\([0-7]{3})/g, (_, code) => String.fromCharCode(parseInt(code, 8)));
+	return Buffer.from(bytes, "latin1").toString();
+}
+
+module.exports = { parseLines, unescapeField };

@@ -2,6 +2,7 @@
 // serves two mounts, so that a frozen daemon delays only its own locks.
 "use strict";
 
+const { Inquiries } = require("./obstacles.js");
 const { areDescriptorsPerThread, Lane, pools } = require("./threads.js");
 
 /** @type {Map<number, Mount>} by device number; the kernel reuses those, so there are few */
@@ -10,6 +11,7 @@ const mounts = new Map();
 class Mount {
 	/** Whether the daemon had version 0.10 or later at its last answer. A reload can change that. */
 	isCurrent = false;
+	inquiries = new Inquiries();
 
 	/** Checks and closes need only the local daemon. */
 	local = new Lane(pools.local, { maxThreads: 1, jobsPerThread: Infinity, batchSize: 32 });
@@ -18,6 +20,11 @@ class Mount {
 	commits = new Lane(pools.requests, { maxThreads: 4, jobsPerThread: 4 });
 	/** These calls can wait for a holder's host, which may be silent. */
 	remote = new Lane(pools.requests, { maxThreads: 8, jobsPerThread: 1 });
+	/** These two have one thread each, because their calls must stay in order. */
+	conversions = new Lane(pools.requests, { maxThreads: 1, jobsPerThread: Infinity, batchSize: 32 });
+	events = new Lane(pools.requests, { maxThreads: 1, jobsPerThread: Infinity, batchSize: 32 });
+	/** What was in the way of requests that have timed out. */
+	explanations = new Lane(pools.requests);
 	#background = new Lane(pools.requests, { maxThreads: 1, jobsPerThread: 256, batchSize: 32 });
 
 	/** @param {number} device */

@@ -7,27 +7,44 @@
 const { AsyncLocalStorage } = require("node:async_hooks");
 const { randomInt } = require("node:crypto");
 
+const { isDirectoryLock } = require("./keys.js");
+
 const maxNumber = 2 ** 32 - 1;
 
 // Each Worker, and each copy of this package, counts for itself in the same process.
 let lastNumber = randomInt(maxNumber);
+let lastMemberId = 0;
 
 /** @type {AsyncLocalStorage<TaskMember[]>} the locks under which code runs, the innermost last */
 const storage = new AsyncLocalStorage();
 
 /** The place in a task of one call that takes a lock, or a set of them. */
 class TaskMember {
+	#id = ++lastMemberId;
+	/** @type {number[]} not the members themselves, which would keep all earlier ones in memory */
+	#enclosingIds;
 	#directory;
+	#paths;
 	#heldCount = 0;
 
-	/** @param {string} directory of the keys */
-	constructor(directory) {
+	/**
+	 * @param {string} directory of the keys
+	 * @param {string[]} paths
+	 */
+	constructor(directory, paths) {
 		const enclosing = TaskMember.#enclosing();
 		this.#directory = `${directory}/`;
+		this.#paths = paths;
+		this.#enclosingIds = enclosing.map((outer) => outer.#id);
 		/** @type {number} */
 		this.number = enclosing.at(-1)?.number ?? nextNumber();
 		/** @type {boolean} whether other tasks' requests for these keys may be waiting for this task */
-		this.mayBlockOthers = enclosing.some((outer) => this.#isAboveOrBelow(outer));
+		this.mayBlockOthers = enclosing.some((outer) => this.#overlaps(outer));
+	}
+
+	/** @param {TaskMember} outer */
+	isNestedIn(outer) {
+		return this.#enclosingIds.includes(outer.#id);
 	}
 
 	noteGrant() {
@@ -55,9 +72,12 @@ class TaskMember {
 	}
 
 	/** @param {TaskMember} other */
-	#isAboveOrBelow(other) {
+	#overlaps(other) {
 		const [ours, theirs] = [this.#directory, other.#directory];
-		return ours !== theirs && (ours.startsWith(theirs) || theirs.startsWith(ours));
+		if (ours !== theirs) return ours.startsWith(theirs) || theirs.startsWith(ours);
+		const hasDirectoryLock =
+			this.#paths.some(isDirectoryLock) || other.#paths.some(isDirectoryLock);
+		return hasDirectoryLock || this.#paths.some((path) => other.#paths.includes(path));
 	}
 }
 

@@ -5,8 +5,16 @@ const { setMaxListeners } = require("node:events");
 const timers = require("node:timers");
 const { setTimeout: sleep } = require("node:timers/promises");
 
+const { systemError } = require("./errors.js");
+
 const maxDelay = 2 ** 31 - 1; // ms; the limit of setTimeout
 const outagePause = 200; // ms between two attempts during an outage
+
+// A daemon answers a try-lock within 5 s even in a partition, but not if it is frozen.
+const maxTryLockTime = 10_000; // ms
+
+// After a timeout, what was already done gets this long to be undone.
+const maxCleanupTime = 250; // ms
 
 /** Returns the time in milliseconds, on a monotonic clock that the package's threads follow. */
 function now() {
@@ -72,6 +80,19 @@ class Cancellation {
 	}
 
 	/**
+	 * Waits for a promise, or rejects once the request is canceled.
+	 * @template T
+	 * @param {Promise<T>} promise
+	 * @returns {Promise<T>}
+	 */
+	race(promise) {
+		return new Promise((resolve, reject) => {
+			const stopListening = this.onCancel(reject);
+			void promise.then(resolve, reject).then(stopListening);
+		});
+	}
+
+	/**
 	 * Sleeps, or rejects once the request is canceled.
 	 * @param {number} ms
 	 */
@@ -83,6 +104,27 @@ class Cancellation {
 		});
 		stopListening();
 		this.throwIfCanceled();
+	}
+}
+
+/** Tells a single waiter that something has happened since it last looked. */
+class Flag {
+	#isSet = false;
+	#wake = () => {};
+
+	set() {
+		this.#isSet = true;
+		this.#wake();
+	}
+
+	/** Waits until the flag is set, and clears it. */
+	async take() {
+		if (!this.#isSet) {
+			await new Promise((/** @type {(result: void) => void} */ resume) => {
+				this.#wake = resume;
+			});
+		}
+		this.#isSet = false;
 	}
 }
 
@@ -136,6 +178,31 @@ function startTimeout(ms, expire) {
 		}
 	}
 	return () => clearTimeout(timer);
+}
+
+/**
+ * Cancels a request after its timeout, and returns a function that stops the timer.
+ * @param {number} timeout 0 for a call that waits for no holder
+ * @param {Pick<Cancellation, "cancel">} stop
+ */
+function limitRequest(timeout, stop) {
+	if (timeout === Infinity) return () => {};
+	if (timeout === 0) return startTimeout(maxTryLockTime, () => stop.cancel(systemError("EIO", "")));
+	return startTimeout(timeout, () => stop.cancel(systemError("ETIMEDOUT", "")));
+}
+
+/**
+ * Returns the result of a promise, or undefined if it takes too long.
+ * @template T
+ * @param {number} ms
+ * @param {Promise<T>} promise
+ * @returns {Promise<T | undefined>}
+ */
+function within(ms, promise) {
+	return new Promise((resolve, reject) => {
+		const stopTimeout = startTimeout(ms, () => resolve(undefined));
+		void promise.then(resolve, reject).then(stopTimeout);
+	});
 }
 
 /**
@@ -209,11 +276,14 @@ class Deadline {
 module.exports = {
 	Cancellation,
 	Deadline,
+	Flag,
 	keepAlive,
+	limitRequest,
+	maxCleanupTime,
 	maxDelay,
 	now,
 	onAbort,
 	outagePause,
 	pause,
-	startTimeout,
+	within,
 };

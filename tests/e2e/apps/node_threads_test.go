@@ -3,6 +3,7 @@ package apps
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
 	"github.com/lockfs/lockfs/tests/support/released"
@@ -17,7 +18,8 @@ func TestNodeSubmitsRequestsFromOneThread(t *testing.T) {
 func TestNodeUsesAHealthyMountBesideAFrozenOne(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
-	healthy, frozen := harness.Start(t, "lock"), harness.Start(t, "lock")
+	healthy := harness.Start(t, "lock")
+	frozen := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Minute}).Hosts[0]
 	defer frozen.Continue()
 	healthy.MustRunScript(t, fmt.Sprintf("node %s/tests/e2e/apps/node/frozen-mount.mjs $M %s %d", top, frozen.LockMount, frozen.PID()))
 }

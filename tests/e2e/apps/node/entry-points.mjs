@@ -3,7 +3,7 @@ import { spawn } from "node:child_process";
 import { appendFileSync, existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { Locks } from "../../../../fs/node/lockfs.js";
+import { Locks, Slots } from "../../../../fs/node/lockfs.js";
 
 const [directory, logs, behavior, ...names] = process.argv.slice(2);
 const locks = new Locks(directory, { keepValues: true });
@@ -36,6 +36,18 @@ const entryPoints = {
 	"node-key": (key) => locks.using(key, { timeout }, ({ signal }) => work(key, signal)),
 	"node-keys": (key) =>
 		locks.usingAll([`0-${key}`, key], { timeout }, ({ signal }) => work(key, signal)),
+	"node-directory": (key) =>
+		new Locks(`${directory}/${key}`, { keepValues: true }).usingDirectory(
+			{ timeout },
+			({ signal }) => work(key, signal),
+		),
+	"node-slots": (key) =>
+		new Slots(`${directory}/${key}`, 1).using({ timeout }, ({ signal }) => work(key, signal)),
+	"node-converted": (key) =>
+		locks.using(key, { mode: "pr", timeout }, async ({ convert, signal }) => {
+			await convert("ex", { timeout });
+			await work(key, signal);
+		}),
 	"node-leader": (key) => {
 		const campaign = new AbortController();
 		if (timeout) setTimeout(() => campaign.abort(), timeout);

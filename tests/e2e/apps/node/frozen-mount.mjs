@@ -13,16 +13,23 @@ const keys = Array.from({ length: 40 }, (_, key) => key);
 const isStopped = (thread) => /\) T /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`));
 
 const held = await Promise.all(keys.map((key) => frozen.acquire(key)));
+const reader = await frozen.acquire("read", { shared: true });
 process.kill(Number(pid), "SIGSTOP");
 try {
 	while (!readdirSync(`/proc/${pid}/task`).every(isStopped)) await sleep(5);
-	for (const lock of held.slice(0, 10)) lock.setValue("x").catch(() => {});
-	for (const lock of held) lock.release().catch(() => {}); // The lease may run out.
+	for (const lock of held.slice(0, 10)) lock.setValue("x");
+	for (const lock of held) lock.release();
 	const timeOut = (key) => assert.rejects(frozen.acquire(key, { timeout: 50 }), LockTimeoutError);
 	await Promise.all(keys.map(timeOut));
+	await assert.rejects(reader.convert("ex", { timeout: 50 }), LockTimeoutError);
 
 	await Promise.all(keys.map((key) => healthy.using(key, ({ setValue }) => setValue("x"))));
 	assert.equal(await healthy.locked("free"), false);
 } finally {
 	process.kill(Number(pid), "SIGCONT");
 }
+
+// The daemon grants the conversion after all, so the package has to undo it.
+await assert.rejects(reader.setValue("x"), /shared/);
+await frozen.using("read", { shared: true }, () => {});
+await reader.release();

@@ -16,3 +16,16 @@ await using accounts = await orders.acquireAll(["alice", 7], { timeout: 5000 });
 accounts.get(7).token satisfies bigint;
 // @ts-expect-error: a string would be taken for its characters
 await orders.usingAll("alice", () => {});
+
+(await orders.usingDirectory({ mode: "PR" }, ({ mode }) => mode)) satisfies declared.Mode;
+await lock.convert("pr", { timeout: 5000, signal: lock.wanted });
+// @ts-expect-error: there is no such mode
+await lock.convert("shared");
+(await orders.status(7)).holders[0]?.since satisfies Date | undefined;
+for await (const value of orders.watch("banner")) value satisfies Buffer | null;
+for await (const leader of orders.observe("leader")) leader?.token satisfies bigint | undefined;
+
+const partner: declared.Slots = new declared.FakeSlots(2);
+(await partner.using({ invalidateOnError: true }, ({ slot }) => slot)) satisfies number;
+// @ts-expect-error: a slot is always exclusive
+await partner.acquire({ shared: true });

@@ -1,0 +1,119 @@
+// Takes locks under a timeout and a signal, and holds them around the application's work.
+"use strict";
+
+const { explain, LostError } = require("./errors.js");
+const { abandon, interruption, Lock } = require("./lock.js");
+const { explainFailure } = require("./obstacles.js");
+const { TaskMember } = require("./tasks.js");
+const {
+	Cancellation,
+	keepAlive,
+	limitRequest,
+	maxCleanupTime,
+	onAbort,
+	within,
+} = require("./waiting.js");
+
+/** @import { LockSet } from "./lock.js" */
+/** @import { Grant, Grantor, RequestOptions, TaskRequest } from "./types.js" */
+
+/**
+ * Takes locks one by one under one timeout, all or none.
+ * @param {Grantor} source
+ * @param {string[]} paths at least one, all in the same directory
+ * @param {RequestOptions} options
+ */
+async function takeLocks(source, paths, options) {
+	const { signal } = options;
+	signal?.throwIfAborted();
+	/** @type {Lock[]} */
+	const locks = [];
+	const task = new TaskMember(source.path, paths);
+	const stop = new Cancellation();
+	const cleanups = [onAbort(signal, () => stop.cancel(signal?.reason)), keepAlive()];
+	let path = source.path;
+	try {
+		const starting = source.start();
+		if (starting) await starting;
+		cleanups.push(limitRequest(options.timeout, stop));
+		for (path of paths) {
+			const grant = await request(source, path, { task, ...options }, stop);
+			const lock = new Lock(grant, task, { source, signal });
+			locks.push(lock);
+			lock[interruption]().throwIfCanceled();
+			const hasMoreKeys = locks.length < paths.length;
+			if (hasMoreKeys) cleanups.push(lock[interruption]().onCancel((loss) => stop.cancel(loss)));
+		}
+		stop.throwIfCanceled();
+		return /** @type {[Lock, ...Lock[]]} */ (locks);
+	} catch (error) {
+		const released = Promise.allSettled(locks.map((lock) => lock.release()));
+		const explained = explainFailure(error, source, path, options.mode);
+		await (stop.isCanceled ? within(maxCleanupTime, released) : released);
+		throw await explained;
+	} finally {
+		for (const cleanup of cleanups) cleanup();
+	}
+}
+
+/**
+ * Rejects as soon as the request is canceled. A file call cannot be canceled, so the request may still
+ * be granted afterward, and is then released.
+ * @param {Grantor} source
+ * @param {string} path
+ * @param {TaskRequest} options
+ * @param {Cancellation} stop
+ * @returns {Promise<Grant>}
+ */
+function request(source, path, options, stop) {
+	return new Promise((resolve, reject) => {
+		stop.throwIfCanceled();
+		stop.onCancel(reject);
+		let granted = source.request(path, options, stop);
+		if (options.invalidateOnError) granted = granted.then(markUnlessFinished);
+		granted.then(
+			(grant) => (stop.isCanceled ? grant.close().catch(reject) : resolve(grant)),
+			reject,
+		);
+	});
+}
+
+/**
+ * Makes the daemon mark the value invalid unless the lock ends normally. If the request itself asked
+ * for that, withdrawing it just as it is granted would leave a mark, although no work was begun.
+ * @param {Grant} grant
+ */
+async function markUnlessFinished(grant) {
+	grant.marksOnClose = true;
+	try {
+		await grant.convert({ mode: grant.mode });
+		return grant;
+	} catch (error) {
+		await grant.close();
+		throw grant.isLost
+			? new LostError(`${grant.path}: the lock was lost`)
+			: explain(error, grant.path);
+	}
+}
+
+/**
+ * Runs `work` and releases its locks. A loss takes precedence over an error of the work, which it
+ * has probably caused. If a test has mocked `acquire`, the lock may have no method but `release`.
+ * @param {Lock | LockSet} held
+ * @param {(held: Lock | LockSet) => any} work
+ */
+async function runAndRelease(held, work) {
+	let result;
+	try {
+		result = await (held.run ? held.run(() => work(held)) : work(held));
+	} catch (cause) {
+		await (held[abandon]?.() ?? held.release()).catch((loss) => {
+			throw new LostError(loss.message, { cause });
+		});
+		throw cause;
+	}
+	await held.release();
+	return result;
+}
+
+module.exports = { runAndRelease, takeLocks };

@@ -1,0 +1,197 @@
+// Hears of a key's changes from its event stream, or from its directory's while it has no file. The
+// feed says when the stream has something to read, so no thread waits for it.
+"use strict";
+
+const { constants } = require("node:fs");
+const { basename, dirname } = require("node:path");
+const { clearInterval, setInterval } = require("node:timers");
+
+const { codeOf, systemError, unsupported } = require("./errors.js");
+const { parseLines } = require("./lines.js");
+const { Descriptor } = require("./threads.js");
+const { Flag } = require("./waiting.js");
+
+/** @import { Feed } from "./feed.js" */
+/** @import { Preparation } from "./preparation.js" */
+/** @import { FeedMember, Subscription } from "./types.js" */
+/** @import { Cancellation } from "./waiting.js" */
+
+// A new stream can miss a grant on another host, and after a downgrade the feed ignores streams.
+const recheckInterval = 5000; // ms
+
+const lockEvents = ["granted", "converted", "released", "lost"];
+const ignoredEvents = ["blocking", "deadlock"];
+/** After these, the key's name may stand for another file. */
+const nameEvents = ["created", "removed", "renamed", "overflow"];
+
+/**
+ * @implements {Subscription}
+ * @implements {FeedMember}
+ */
+class EventStream {
+	#preparation;
+	#path;
+	#call;
+	#stop;
+	/** @type {{feed: Feed, tag: number, descriptor: Descriptor} | undefined} */
+	#stream;
+	#isOfDirectory = false;
+	#mustReopen = true;
+	#isRecheckDue = false;
+	#isReadable = new Flag();
+
+	/**
+	 * @param {Preparation} preparation of the key's directory
+	 * @param {string} path
+	 * @param {"watch" | "observe"} call
+	 * @param {Cancellation} stop
+	 */
+	constructor(preparation, path, call, stop) {
+		this.#preparation = preparation;
+		this.#path = path;
+		this.#call = call;
+		this.#stop = stop;
+		const timer = setInterval(() => this.#recheck(), recheckInterval).unref();
+		stop.onCancel(() => {
+			clearInterval(timer);
+			this.#close();
+		});
+	}
+
+	async next() {
+		while (!this.#mustReopen) {
+			await this.#isReadable.take();
+			if (this.#isRecheckDue) {
+				this.#isRecheckDue = false;
+				this.#isReadable.set(); // There may be events too.
+				this.#mustReopen = this.#isOfDirectory;
+				return;
+			}
+			if (await this.#readEvents()) return;
+		}
+	}
+
+	async catchUp() {
+		try {
+			const feed = this.#stream?.feed ?? (await this.#preparation.openFeed());
+			feed.requireOpen(this.#call);
+			if (feed.isSilent) throw systemError("EIO", this.#path);
+			await feed.checkLease(dirname(this.#path));
+			if (this.#mustReopen) await this.#reopen(feed);
+		} catch (error) {
+			const code = codeOf(error);
+			if (code === "EINVAL") throw unsupported(this.#call);
+			if (!["ENOENT", "ENXIO", "ESTALE"].includes(code)) throw error;
+			// The directory or the mount is gone, which the next attempt has to sort out.
+			this.#preparation.forget();
+			throw systemError("ENOTCONN", this.#path);
+		}
+	}
+
+	noteReady() {
+		this.#isReadable.set();
+	}
+
+	noteSilence() {
+		this.#stop.cancel(systemError("EIO", this.#path));
+	}
+
+	noteFeedEnd() {
+		this.#preparation.forget();
+		this.#stop.cancel(systemError("ENOTCONN", this.#path));
+	}
+
+	#recheck() {
+		this.#isRecheckDue = true;
+		this.#isReadable.set();
+	}
+
+	/** @param {Feed} feed */
+	async #reopen(feed) {
+		this.#mustReopen = false;
+		if (await this.#openIfExists(feed)) return;
+		await this.#open(feed, `${dirname(this.#path)}/.lock`);
+		await this.#openIfExists(feed); // It may have been created in between.
+	}
+
+	/** @param {Feed} feed */
+	async #openIfExists(feed) {
+		try {
+			await this.#open(feed, this.#path);
+			return true;
+		} catch (error) {
+			if (!["ENOENT", "ESTALE"].includes(codeOf(error))) throw error;
+			return false;
+		}
+	}
+
+	/**
+	 * Replaces the stream, unless the open fails.
+	 * @param {Feed} feed
+	 * @param {string} path
+	 */
+	async #open(feed, path) {
+		this.#stop.throwIfCanceled();
+		const tag = feed.join(this);
+		const alias = `${path}@events,feed=${feed.id},tag=${tag}`;
+		const flags = constants.O_RDONLY | constants.O_NONBLOCK;
+		try {
+			const descriptor = await Descriptor.open(
+				feed.mount.cluster,
+				["open", alias, [""], flags],
+				this.#stop,
+			);
+			this.#close();
+			this.#stream = { feed, tag, descriptor };
+		} catch (error) {
+			feed.leave(tag);
+			throw error;
+		}
+		this.#isOfDirectory = path !== this.#path;
+		if (this.#stop.isCanceled) this.#close();
+	}
+
+	#close() {
+		if (!this.#stream) return;
+		const { feed, tag, descriptor } = this.#stream;
+		this.#stream = undefined;
+		feed.leave(tag);
+		// The lane runs its calls in order, so no read can follow the close.
+		descriptor.close(feed.mount.events, "close").catch(() => {});
+	}
+
+	/** Reports whether any of the unread events can have changed the key. */
+	async #readEvents() {
+		if (!this.#stream) return true;
+		const { feed, descriptor } = this.#stream;
+		let text;
+		try {
+			text = await descriptor.run(feed.mount.events, "readEvents", descriptor.fd);
+		} catch (error) {
+			if (codeOf(error) === "EAGAIN") return false;
+			if (codeOf(error) !== "ESTALE") throw error;
+			this.#mustReopen = true;
+			return true;
+		}
+		if (text !== "") this.#isReadable.set(); // There may be more.
+		const events = parseLines(text).filter(({ kind, fields }) => this.#isRelevant(kind, fields));
+		this.#mustReopen = events.some(({ kind }) => nameEvents.includes(kind));
+		return events.length > 0;
+	}
+
+	/**
+	 * @param {string} kind
+	 * @param {Record<string, string>} fields
+	 */
+	#isRelevant(kind, fields) {
+		if (this.#isOfDirectory && fields.path && kind !== "renamed") {
+			return basename(fields.path) === basename(this.#path);
+		}
+		if (lockEvents.includes(kind)) {
+			return this.#call === "observe" && (fields.mode !== "NL" || kind === "converted");
+		}
+		return !ignoredEvents.includes(kind);
+	}
+}
+
+module.exports = { EventStream };

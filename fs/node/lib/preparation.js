@@ -1,0 +1,163 @@
+// Creates a directory of keys or slots, and finds its mount.
+"use strict";
+
+const fs = require("node:fs");
+const { dirname } = require("node:path");
+const { setTimeout } = require("node:timers");
+const { compileFunction } = require("node:vm");
+
+const {
+	codeOf,
+	directoryErrors,
+	explain,
+	NotMountedError,
+	semaphoreErrors,
+	systemError,
+} = require("./errors.js");
+const { Feed } = require("./feed.js");
+const { Mount } = require("./mount.js");
+const { prepareSource } = require("./thread-source.js");
+const { Lane, pools } = require("./threads.js");
+
+/** @import { Prepared } from "./types.js" */
+
+const sharingTime = 1000; // ms
+
+const directoryDenied = "this user cannot create or write the directory; check its owner and mode:";
+const notEphemeral =
+	"had other programs' files, so it is not ephemeral, and key files will pile up; " +
+	"give the keys a directory of their own";
+
+/** Until a directory is prepared, its mount is unknown. */
+const preparations = new Lane(pools.requests, { maxThreads: 8, jobsPerThread: 1 });
+
+/** @type {Set<string>} */
+const warnedDirectories = new Set();
+
+/** @type {Map<string, Preparation>} */
+const recentPreparations = new Map();
+
+/** @type {((path: string, setting: string) => Prepared) | undefined} */
+let prepareHere;
+
+class Preparation {
+	/** @type {Mount | undefined} set while the directory counts as prepared */
+	mount;
+	slotCount = 0;
+	#setting;
+	/** @type {Promise<Mount> | undefined} */
+	#preparing;
+
+	/**
+	 * Lets the lazy objects that a server makes for each request share their work.
+	 * @param {string} path
+	 * @param {string} setting
+	 */
+	static shared(path, setting) {
+		if (recentPreparations.size === 0)
+			setTimeout(() => recentPreparations.clear(), sharingTime).unref();
+		const id = `${path}@${setting}`;
+		const preparation = recentPreparations.get(id) ?? new Preparation(path, setting);
+		recentPreparations.set(id, preparation);
+		return preparation;
+	}
+
+	/**
+	 * @param {string} path
+	 * @param {string} setting the alias option ephemeral=0, ephemeral=1 or slots=N
+	 */
+	constructor(path, setting) {
+		this.path = path;
+		this.#setting = setting;
+	}
+
+	/** Makes the next use prepare the directory again. */
+	forget() {
+		this.mount = undefined;
+	}
+
+	async openFeed() {
+		return Feed.of(this.path, this.mount ?? (await this.run()));
+	}
+
+	run() {
+		this.#preparing ??= this.#runInThread();
+		return this.#preparing;
+	}
+
+	async #runInThread() {
+		try {
+			const lane = this.mount?.cluster ?? preparations;
+			return this.#notePrepared(await lane.run(["prepare", this.path, this.#setting]));
+		} catch (error) {
+			this.mount = undefined;
+			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
+			throw this.#explain(error);
+		} finally {
+			this.#preparing = undefined;
+		}
+	}
+
+	runSync() {
+		checkPlatform();
+		prepareHere ??= compilePrepare();
+		try {
+			this.#notePrepared(prepareHere(this.path, this.#setting));
+		} catch (error) {
+			throw this.#explain(error);
+		}
+	}
+
+	/** @param {Prepared} result */
+	#notePrepared({ device, isCurrent, pilesUp, slotCount }) {
+		this.slotCount = slotCount;
+		if (pilesUp && !warnedDirectories.has(this.path)) {
+			warnedDirectories.add(this.path);
+			process.emitWarning(`lockfs: ${this.path} ${notEphemeral}`);
+		}
+		this.mount = Mount.of(device);
+		this.mount.isCurrent = isCurrent;
+		return this.mount;
+	}
+
+	/**
+	 * Describes an error of preparing the directory.
+	 * @param {unknown} error
+	 */
+	#explain(error) {
+		const code = codeOf(error);
+		if (code === "EACCES") return systemError(code, this.path, directoryDenied);
+		const explanations = this.#setting.startsWith("slots=") ? semaphoreErrors : directoryErrors;
+		const explained = /** @type {Error} */ (explain(error, this.path, explanations));
+		const example = code === "ENOTEMPTY" && findFileToKeep(this.path);
+		if (example) explained.message += ` (found ${example})`;
+		return explained;
+	}
+}
+
+/** @param {string} directory */
+function findFileToKeep(directory) {
+	try {
+		const names = fs.readdirSync(directory);
+		const withContents = names.find((name) => {
+			const stats = fs.lstatSync(`${directory}/${name}`);
+			return stats.isDirectory() || stats.size > 0;
+		});
+		return withContents ?? names[0];
+	} catch {
+		return undefined; // The error is also useful without an example.
+	}
+}
+
+function checkPlatform() {
+	if (process.platform !== "linux") {
+		throw new NotMountedError("lockfs needs Linux; use FakeLocks in unit tests");
+	}
+}
+
+function compilePrepare() {
+	const load = compileFunction(`${prepareSource} return prepare;`, ["fs", "dirname", "Buffer"]);
+	return /** @type {(path: string, setting: string) => Prepared} */ (load(fs, dirname, Buffer));
+}
+
+module.exports = { checkPlatform, Preparation };

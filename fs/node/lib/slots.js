@@ -1,0 +1,77 @@
+// The classes for a counting semaphore that applications create; see semaphore.js.
+"use strict";
+
+const { inspect } = require("node:util");
+
+const { runAndRelease, takeLocks } = require("./acquisition.js");
+const { Directory } = require("./directory.js");
+const { FakeDirectory } = require("./fake.js");
+const { checkOptionNames, parseOptions, slotOptionNames, splitArguments } = require("./options.js");
+const { checkSlotCount, Semaphore } = require("./semaphore.js");
+
+/** @import * as api from "../index.js" */
+
+const maxSlots = 2 ** 20;
+
+/** @implements {api.Slots} */
+class Slots {
+	#semaphore;
+
+	/**
+	 * @param {string | FakeDirectory} directory
+	 * @param {number} count
+	 * @param {api.SlotsOptions} options
+	 */
+	constructor(directory, count, options = {}) {
+		checkOptionNames(options, ["lazy"]);
+		if (!Number.isInteger(count) || count < 1 || count > maxSlots) {
+			throw new RangeError(
+				`the number of slots must be from 1 to ${maxSlots}, not ${inspect(count)}`,
+			);
+		}
+		if (directory instanceof FakeDirectory) {
+			this.#semaphore = new Semaphore(directory, count);
+			return;
+		}
+		const source = new Directory(directory, {
+			setting: `slots=${count}`,
+			lazy: options.lazy ?? false,
+		});
+		if (!options.lazy) checkSlotCount(source.path, { actual: source.lastSlotCount, count });
+		this.#semaphore = new Semaphore(source, count);
+	}
+
+	/** @param {api.SlotOptions} options */
+	async acquire(options = {}) {
+		const request = parseOptions(options, slotOptionNames);
+		request.feature = "Slots";
+		request.isForSlot = true;
+		const [lock] = await takeLocks(this.#semaphore, [this.#semaphore.path], request);
+		return /** @type {typeof lock & {slot: number}} */ (lock);
+	}
+
+	/** @param {any[]} rest */
+	async using(...rest) {
+		const { options, work } = splitArguments(rest);
+		return runAndRelease(await this.acquire(options), work);
+	}
+}
+
+/** @implements {api.FakeSlots} */
+class FakeSlots extends Slots {
+	#directory;
+
+	/** @param {number} count */
+	constructor(count) {
+		const directory = new FakeDirectory({ path: "/slots", keepValues: true, slotCount: count });
+		super(directory, count);
+		this.#directory = directory;
+	}
+
+	/** @param {number} slot */
+	revoke(slot) {
+		this.#directory.revoke(`${this.#directory.path}/${slot}`);
+	}
+}
+
+module.exports = { FakeSlots, Slots };

@@ -1,0 +1,466 @@
+// Tests of the calls that need lockfs 0.10, with the mount point in $M. Those declared with `both`
+// run on the mount and on the stand-ins, so that the two cannot drift apart.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
+import fs from "node:fs";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
+import { promisify } from "node:util";
+
+import {
+	BusyError,
+	DeadlockError,
+	FakeLocks,
+	FakeSlots,
+	Locks,
+	LockTimeoutError,
+	LostError,
+	NotMountedError,
+	Slots,
+} from "../../../../fs/node/lockfs.js";
+
+process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
+
+const run = promisify(execFile);
+const lockfs = (...args) => run(process.env.BIN, args);
+const peerPath = fileURLToPath(new URL("peer.mjs", import.meta.url));
+const peer = (...args) => run("node", [peerPath, ...args]);
+const aborted = (signal) => signal.aborted || once(signal, "abort");
+const next = async (iterator) => (await iterator.next()).value;
+const write = (locks, key, value) => locks.using(key, ({ setValue }) => setValue(value));
+const isValid = (locks, key) => locks.using(key, ({ valid }) => valid);
+const fail = () => Promise.reject(new URIError());
+
+async function eventually(condition) {
+	while (!(await condition())) await sleep(5); // The Go test has the time limit.
+}
+
+const awaitWaiters = (locks, key, count) =>
+	eventually(async () => (await locks.status(key)).waiters === count);
+
+async function isGranted(request) {
+	try {
+		await (await request).release();
+		return true;
+	} catch (error) {
+		assert.ok(error instanceof BusyError, error);
+		return false;
+	}
+}
+
+const isFree = (locks, key, mode) => isGranted(locks.acquire(key, { mode, timeout: 0 }));
+
+function mounted(name, body) {
+	test(`mounted: ${name}`, () => {
+		const top = fs.mkdtempSync(`${process.env.M}/node`);
+		return body({
+			top,
+			locks: new Locks(`${top}/tenant/orders`),
+			keeper: new Locks(`${top}/kept`, { keepValues: true }),
+			slots: new Slots(`${top}/slots`, 2),
+			revoke: (key) => lockfs("revoke", `${top}/tenant/orders/${key}`),
+			revokeDirectory: () => lockfs("revoke", `${top}/tenant/orders`),
+			revokeSlot: (slot) => lockfs("revoke", `${top}/slots/${slot}`),
+		});
+	});
+}
+
+function both(name, body) {
+	test(`fake: ${name}`, () => {
+		const locks = new FakeLocks();
+		const slots = new FakeSlots(2);
+		return body({
+			locks,
+			keeper: new FakeLocks({ keepValues: true }),
+			slots,
+			revoke: (key) => locks.revoke(key),
+			revokeDirectory: () => locks.revokeDirectory(),
+			revokeSlot: (slot) => slots.revoke(slot),
+		});
+	});
+	mounted(name, body);
+}
+
+// Directories
+
+both("a directory excludes the keys of other tasks", async ({ locks }) => {
+	assert.ok(await locks.usingDirectory(() => isFree(locks, "a")));
+	const directory = await locks.acquireDirectory();
+	assert.ok(directory.token > 0n);
+	await assert.rejects(directory.setValue("x"), /a directory has no value/);
+	assert.equal(await isFree(locks, "a", "pr"), false);
+
+	const served = [];
+	const outsider = locks.using("a", () => served.push("outsider"));
+	await aborted(directory.wanted);
+	await directory.run(() => locks.using("a", () => served.push("holder")));
+	await directory.convert("pr");
+	assert.equal(await isFree(locks, "b"), false);
+	await directory.release();
+	await outsider;
+	assert.deepEqual(served, ["holder", "outsider"]);
+});
+
+both(
+	"a directory waits for keys, whose holders can nest more",
+	async ({ locks, revokeDirectory }) => {
+		const key = await locks.acquire("a", { shared: true });
+		assert.ok(await isGranted(locks.acquireDirectory({ shared: true, timeout: 0 })));
+		assert.equal(await isGranted(locks.acquireDirectory({ timeout: 0 })), false);
+		const request = locks.acquireDirectory();
+		await aborted(key.wanted);
+		await key.run(() => locks.using("b", () => {}));
+		await key.release();
+
+		const directory = await request;
+		await revokeDirectory();
+		await assert.rejects(directory.release(), LostError);
+	},
+);
+
+mounted("a new tenant becomes a directory, and its objects keep one order", async ({ top }) => {
+	const tenant = () => new Locks(`${top}/new/acme`, { lazy: true });
+	assert.ok(await tenant().usingDirectory(() => isFree(tenant(), "a")));
+	fs.rmdirSync(`${top}/new/acme`);
+	await tenant().usingDirectory(() => {});
+	assert.ok(fs.statSync(`${top}/new/acme`).isDirectory());
+
+	const numbers = [...Array(30).keys()];
+	const served = [];
+	await Promise.all(numbers.map((number) => tenant().using("a", () => served.push(number))));
+	assert.deepEqual(served, numbers);
+});
+
+both("a timeout says what was in the way", async ({ locks }) => {
+	// On a busy machine, the explanation can come too late.
+	const timesOutWith = (pattern, request) =>
+		eventually(async () => {
+			const error = await request({ timeout: 20 }).then(assert.fail, (error) => error);
+			assert.ok(error instanceof LockTimeoutError, error);
+			if (error.message.endsWith(": timed out waiting for the lock")) return false;
+			assert.match(error.message, pattern);
+			return true;
+		});
+	const directory = await locks.acquireDirectory({ shared: true });
+	await timesOutWith(/; \/\S* is held in PR by/, (options) => locks.acquire("b", options));
+	await directory.release();
+
+	const key = await locks.acquire("a");
+	await timesOutWith(RegExp(`; it is held in EX by .*pid ${process.pid} `), (options) =>
+		locks.acquire("a", options),
+	);
+	await timesOutWith(/\/a is held in EX by/, (options) => locks.acquireDirectory(options));
+	await key.release();
+});
+
+// The blocking AST
+
+both("a holder hears of waiters, also of earlier ones", async ({ locks }) => {
+	const first = await locks.acquire("a");
+	assert.equal(await isFree(locks, "a"), false);
+	assert.equal(first.wanted.aborted, false);
+	const second = locks.using("a", ({ wanted }) => aborted(wanted));
+	const third = locks.using("a", ({ wanted }) => wanted.aborted);
+	await aborted(first.wanted);
+	await awaitWaiters(locks, "a", 2);
+	assert.equal(first.signal.aborted, false);
+	await first.release();
+	await second;
+	assert.equal(await third, false);
+});
+
+both("wanted describes the new mode, and also reports a loss", async ({ locks, revoke }) => {
+	const lock = await locks.acquire("a");
+	const reader = locks.using("a", { shared: true }, () => {});
+	await aborted(lock.wanted);
+	await lock.convert("pr");
+	await reader;
+	assert.equal(lock.wanted.aborted, false);
+
+	const writer = locks.acquire("a");
+	await aborted(lock.wanted);
+	await lock.convert("cr");
+	await aborted(lock.wanted);
+	await lock.release();
+
+	const { wanted, release } = await writer;
+	await revoke("a");
+	await aborted(wanted);
+	await assert.rejects(release(), LostError);
+});
+
+// Modes and conversion
+
+both("the six modes exclude each other as in OpenVMS", async ({ locks }) => {
+	const table = {
+		nl: "yyyyyy",
+		cr: "yyyyy-",
+		cw: "yyy---",
+		pr: "yy-y--",
+		pw: "yy----",
+		ex: "y-----",
+	};
+	for (const [mode, expected] of Object.entries(table)) {
+		const lock = await locks.acquire("a", { mode: mode.toUpperCase() });
+		let row = "";
+		for (const other of Object.keys(table)) row += (await isFree(locks, "a", other)) ? "y" : "-";
+		assert.deepEqual([lock.mode, row], [mode, expected]);
+		await lock.release();
+	}
+	await assert.rejects(locks.acquire("a", { mode: "read" }), RangeError);
+	await assert.rejects(locks.acquire("a", { mode: "ex", shared: true }), /contradicts/);
+});
+
+both("a conversion refreshes the value and the token", async ({ locks }) => {
+	const lock = await locks.acquire("a", { mode: "nl" });
+	for (const value of ["theirs", "", "longer than before"]) {
+		const other = await locks.acquire("a");
+		await other.setValue(value);
+		const converted = lock.convert("ex");
+		await other.release();
+		await converted;
+		assert.deepEqual([lock.mode, String(lock.value), lock.valid], ["ex", value, true]);
+		assert.ok(lock.token > other.token);
+
+		await Promise.all([lock.setValue("ours"), lock.convert("pr")]);
+		assert.deepEqual([lock.mode, String(lock.value), lock.token], ["pr", "ours", 0n]);
+		await assert.rejects(lock.setValue("x"), /shared/);
+		await lock.convert("nl");
+	}
+	await lock.release();
+	await assert.rejects(lock.convert("ex"), /released/);
+});
+
+both("a failed conversion keeps the old mode", async ({ locks }) => {
+	const lock = await locks.acquire("a", { shared: true });
+	const other = await locks.acquire("a", { shared: true });
+	await assert.rejects(lock.convert("ex", { timeout: 0 }), BusyError);
+	await assert.rejects(lock.convert("ex", { signal: other.wanted }), /wants the lock/);
+	await assert.rejects(lock.convert("ex", { timeout: 30 }), LockTimeoutError);
+	await other.release();
+	assert.equal(lock.mode, "pr");
+	await locks.using("a", { shared: true }, () => {});
+	assert.equal(await isFree(locks, "a", "cw"), false);
+	await lock.release();
+});
+
+both("a release or a loss ends a waiting conversion", async ({ locks }) => {
+	const read = () => locks.acquire("a", { shared: true });
+	const [released, other] = await Promise.all([read(), read()]);
+	const withdrawn = assert.rejects(released.convert("ex"), /released/);
+	await aborted(other.wanted);
+	await released.release();
+	await withdrawn;
+
+	const expiring = locks.using("a", { shared: true, ttl: 300 }, ({ convert }) => convert("ex"));
+	await assert.rejects(expiring, LostError);
+	await other.release();
+});
+
+// Deadlocks
+
+both("one of two upgrading readers is refused", async ({ locks }) => {
+	const readers = await Promise.all([1, 2].map(() => locks.acquire("a", { shared: true })));
+	const results = await Promise.allSettled(
+		readers.map((lock) => lock.convert("ex").finally(lock.release)),
+	);
+	assert.equal(results.filter(({ reason }) => reason instanceof DeadlockError).length, 1);
+	assert.deepEqual(readers.map(({ mode }) => mode).sort(), ["ex", "pr"]);
+});
+
+both("a cycle of requests is broken on request", async ({ locks, top }) => {
+	const nest = (key) =>
+		locks.using(key, { detectDeadlocks: true }, () => "granted").catch(({ name }) => name);
+	const ours = await locks.acquire("a");
+	// On a mount, the other party has to be another process.
+	const theirs = top
+		? peer("nest", `${top}/tenant/orders`).then(({ stdout }) => stdout.trim())
+		: locks.using("b", () => nest("a"));
+	await aborted(ours.wanted);
+	const outcome = await ours.run(() => nest("b"));
+	await ours.release();
+	assert.deepEqual([outcome, await theirs].sort(), ["DeadlockError", "granted"]);
+});
+
+// Unfinished work
+
+both("an error marks the value only on request", async ({ keeper }) => {
+	const options = { invalidateOnError: true };
+	await assert.rejects(keeper.using("a", fail), URIError);
+	await keeper.using("a", options, () => {});
+	await assert.rejects(keeper.using("a", { ...options, shared: true }, fail), URIError);
+	await keeper.using("b", () =>
+		assert.rejects(keeper.acquireAll(["a", "b"], { ...options, timeout: 0 }), BusyError),
+	);
+	assert.equal(await isValid(keeper, "a"), true);
+
+	const dispose = Symbol.asyncDispose ?? Symbol.for("Symbol.asyncDispose");
+	for (const failing of [
+		() => keeper.using("a", options, ({ setValue }) => setValue("half").then(fail)),
+		() => keeper.using("a", { ...options, mode: "pr" }, ({ convert }) => convert("ex").then(fail)),
+		() => keeper.usingAll(["a", "b"], options, fail),
+		() => keeper.lead("a", options, fail),
+		async () => (await keeper.acquire("a", options))[dispose]().then(fail),
+	]) {
+		await assert.rejects(failing(), URIError);
+		assert.equal(await isValid(keeper, "a"), false, String(failing));
+		await keeper.using("a", options, ({ setValue }) => setValue("repaired"));
+		assert.equal(await isValid(keeper, "a"), true);
+	}
+});
+
+both("a canceled request marks nothing", async ({ keeper }) => {
+	for (let turns = 0; turns < 40; turns++) {
+		const stop = new AbortController();
+		const ended = keeper
+			.using("a", { invalidateOnError: true, signal: stop.signal }, () => {})
+			.catch(({ name }) => assert.equal(name, "AbortError"));
+		for (let turn = 0; turn < turns * 3; turn++) await new Promise(setImmediate);
+		stop.abort();
+		await ended;
+		assert.equal(await isValid(keeper, "a"), true);
+	}
+});
+
+mounted("an exit or an uncaught exception marks the value", async ({ keeper, top }) => {
+	await peer("exit", `${top}/kept`);
+	await assert.rejects(peer("throw", `${top}/kept`), /uncaught/);
+	assert.deepEqual([await isValid(keeper, "exit"), await isValid(keeper, "throw")], [false, false]);
+});
+
+// Semaphores
+
+both("a semaphore admits as many as it has slots", async ({ slots }) => {
+	const held = [await slots.acquire(), await slots.acquire()];
+	assert.deepEqual(held.map(({ slot }) => slot).sort(), [1, 2]);
+	await assert.rejects(slots.acquire({ timeout: 0 }), BusyError);
+	await assert.rejects(slots.acquire({ timeout: 50 }), LockTimeoutError);
+	await assert.rejects(slots.acquire({ shared: true }), TypeError);
+	await assert.rejects(held[0].convert("pr"), /always exclusive/);
+
+	const numbers = [...Array(10).keys()];
+	const served = [];
+	const crowd = numbers.map((number) => slots.using(({ slot }) => served.push([number, slot])));
+	await aborted(held[1].wanted);
+	await held[1].release();
+	await Promise.all(crowd);
+	assert.deepEqual(
+		served,
+		numbers.map((number) => [number, held[1].slot]),
+	);
+	assert.ok(await isGranted(slots.acquire({ timeout: 0 })));
+	await held[0].release();
+});
+
+both("a slot can be lost", async ({ slots, revokeSlot }) => {
+	await assert.rejects(
+		slots.using(({ slot }) => revokeSlot(slot)),
+		LostError,
+	);
+	await assert.rejects(
+		slots.using({ ttl: 100 }, ({ signal }) => aborted(signal)),
+		LostError,
+	);
+});
+
+mounted("slots are shared with lockfs run, and outlast their first TTL", async ({ slots, top }) => {
+	const tryCommand = () => lockfs("run", "-n", "--slots", "2", `${top}/slots`, "true");
+	const held = [await slots.acquire(), await slots.acquire()];
+	const waiter = slots.acquire();
+	await sleep(4500);
+	await assert.rejects(tryCommand(), { code: 1 });
+
+	await run("setfattr", ["-n", "user.lockfs.slots", "-v", "3", `${top}/slots`]);
+	held.push(await waiter);
+	assert.equal(held[2].slot, 3);
+	for (const lock of held) await lock.release();
+	await lockfs("run", "--slots", "3", `${top}/slots`, "true");
+	await assert.rejects(slots.acquire(), /it has 3 slots, not 2/);
+	assert.throws(() => new Slots(`${top}/slots`, 5), /it has 3 slots, not 5/);
+	assert.throws(() => new Slots(`${top}/slots`, 0), RangeError);
+	await assert.rejects(new Slots("/proc/no-mount", 1, { lazy: true }).acquire(), NotMountedError);
+});
+
+// Status, values and leaders
+
+both("status lists holders, and counts waiters", async ({ locks }) => {
+	assert.deepEqual(await locks.status("a:1"), { holders: [], waiters: 0 });
+	const lock = await locks.acquire("a:1");
+	const readers = [1, 2].map(() => locks.acquire("a:1", { shared: true }));
+	await awaitWaiters(locks, "a:1", 2);
+	const [{ mode, pid, token, host, command, since }] = (await locks.status("a:1")).holders;
+	assert.deepEqual([mode, pid, token], ["ex", process.pid, lock.token]);
+	assert.ok(host && command && since.getTime() > 0);
+	await lock.release();
+
+	const held = await Promise.all(readers);
+	assert.deepEqual(
+		(await locks.status("a:1")).holders.map(({ mode }) => mode),
+		["pr", "pr"],
+	);
+	for (const reader of held) await reader.release();
+});
+
+both("watch yields the current value, and then each different one", async ({ keeper }) => {
+	const stop = new AbortController();
+	const values = keeper.watch("a:1", { signal: stop.signal });
+	assert.equal(String(await next(values)), "");
+	await write(keeper, "a:1", "one");
+	assert.equal(String(await next(values)), "one");
+	const pending = next(values);
+	await write(keeper, "a:1", "one");
+	await write(keeper, "a:1", "two");
+	assert.equal(String(await pending), "two");
+
+	const last = values.next();
+	for await (const value of keeper.watch("a:1")) {
+		assert.equal(String(value), "two");
+		break;
+	}
+	stop.abort();
+	assert.ok((await last).done);
+});
+
+mounted("watch follows the name, whatever becomes of its file", async ({ keeper, top }) => {
+	const values = keeper.watch("a");
+	await next(values);
+	for (const [script, expected] of [
+		["echo 5 >kept/a@ex,create", "5\n"],
+		["echo 6 >kept/b; mv kept/b kept/a", "6\n"],
+		["mv kept/a kept/b", ""],
+		["mv kept/b kept/a", "6\n"],
+		["rm -r kept", ""],
+		["echo 7 >kept/a", "7\n"],
+	]) {
+		await run("sh", ["-c", `cd ${top} && { ${script}; }`]);
+		await eventually(async () => String(await next(values)) === expected);
+	}
+	await values.return();
+});
+
+both("observe never shows a former leader's value", async ({ locks, keeper }) => {
+	for (const each of [locks, keeper]) {
+		const leaders = each.observe("a");
+		for (const name of ["first", "second"]) {
+			assert.equal(await next(leaders), null);
+			await each.lead("a", async ({ setValue, token }) => {
+				const leader = await next(leaders);
+				assert.deepEqual(
+					[String(leader.value), leader.pid, leader.token],
+					["", process.pid, token],
+				);
+				await setValue(name);
+				assert.equal(String((await next(leaders)).value), name);
+			});
+		}
+		await leaders.return();
+	}
+});
+
+test("no descriptor stays open on the mount", () =>
+	eventually(async () => {
+		const { stdout } = await run("ls", ["-l", `/proc/${process.pid}/fd`]).catch((error) => error);
+		return !stdout.includes(process.env.M);
+	}));

@@ -1,0 +1,50 @@
+// Another process, or another user, for the tests of the newer calls: peer.mjs COMMAND DIR.
+import assert from "node:assert/strict";
+
+import { Locks, Slots } from "../../../../fs/node/lockfs.js";
+
+const [command, directory] = process.argv.slice(2);
+const locks = new Locks(directory, { keepValues: directory.endsWith("/kept") });
+
+const commands = {
+	async nest() {
+		const nested = () => locks.using("a", { detectDeadlocks: true }, () => "granted");
+		console.log(await locks.using("b", nested).catch(({ name }) => name));
+	},
+
+	exit: () => locks.using("exit", { invalidateOnError: true }, () => process.exit(0)),
+
+	async throw() {
+		await locks.acquire("throw", { invalidateOnError: true });
+		throw new Error("uncaught");
+	},
+
+	/** The user may read the key's file, but not write it. */
+	"read-only": () =>
+		locks.using("a", { shared: true }, async ({ value, convert, setValue }) => {
+			assert.equal(String(value), "5\n");
+			await assert.rejects(
+				convert("ex").then(() => setValue("6")),
+				{ code: "EACCES" },
+			);
+		}),
+
+	async "old-daemon"() {
+		for (const [name, call] of Object.entries({
+			usingDirectory: () => locks.usingDirectory(() => {}),
+			wanted: () => locks.using("a", ({ wanted }) => wanted),
+			convert: () => locks.using("a", ({ convert }) => convert("pr")),
+			detectDeadlocks: () => locks.acquire("a", { detectDeadlocks: true }),
+			invalidateOnError: () => locks.lead("a", { invalidateOnError: true }, () => {}),
+			Slots: async () => new Slots(`${directory}-slots`, 2),
+			status: () => locks.status("a"),
+			watch: () => locks.watch("a").next(),
+			observe: () => locks.observe("a").next(),
+		})) {
+			await assert.rejects(call, RegExp(`^UnsupportedError: .*${name}.* lockfs 0.10 .*upgrade`));
+		}
+		assert.equal(await locks.using("a", { mode: "cw" }, ({ ...copy }) => copy.mode), "cw");
+	},
+};
+
+await commands[command]();

@@ -1,0 +1,42 @@
+package apps
+
+import (
+	"cmp"
+	"os"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+func TestNodeCoordination(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--deadlock-wait", "1s"}})
+	d.Start()
+	runner := cmp.Or(os.Getenv("LOCKFS_TEST_JS_RUNNER"), "node") // see tests/system/runtimes
+	d.MustRunScript(t, runner+" "+top+"/tests/e2e/apps/node/coordination.test.mjs")
+}
+
+func TestNodeNamesTheVersionThatACallNeeds(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	harness.NeedMounts(t)
+	for _, release := range []released.Version{released.V07, released.V09} {
+		d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: release.BuildProgram(t)})
+		d.Start()
+		d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/peer.mjs old-daemon $M/orders")
+	}
+}
+
+func TestNodeSharesAKeyThatItCannotWrite(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	shell := harness.Start(t, "lock").Shell(t)
+	if r := shell.Run(asMember(1000) + "true"); r.Code != 0 {
+		t.Skipf("cannot change the user: %s", r.Out)
+	}
+	shell.MustRun("install -d -o 1000 $M/kept; echo 5 >$M/kept/a; chown 0 $M/kept/a; chmod 644 $M/kept/a")
+	shell.MustRun(asMember(1000) + "node " + top + "/tests/e2e/apps/node/peer.mjs read-only $M/kept")
+}
