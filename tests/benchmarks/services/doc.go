@@ -7,8 +7,8 @@
 //	         service in turn
 //	      ─► results.json, table.md, ratios.svg
 //
-// The "packages" part compares the Go, Python and Node.js packages with the bare alias, and writes
-// packages.md.
+// The "packages" part compares the Go, Python and Node.js packages with the bare alias, and with
+// redis-py, kazoo, redlock and etcd3. It writes packages.md.
 //
 // The other two parts add latency, using proxies between the servers of lockfs, etcd and ZooKeeper:
 //

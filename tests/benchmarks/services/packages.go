@@ -17,13 +17,16 @@ import (
 
 // A packageClient is a program that locks keys in a loop. Its arguments are
 //
-//	DIR KEY TASKS SECONDS
+//	ADDRESS KEY TASKS SECONDS
+//
+// For lockfs, the address is a directory.
 //
 // It prints "ready" and waits for a line of input. Each of its tasks then locks KEY, or a new key
 // every time if KEY is empty. After SECONDS, it prints how many locks they took. It exits only at the
 // end of its input, because an interpreter's exit would take the CPU from those that are still timed.
 type packageClient struct {
 	name    string
+	service *service
 	command []string
 }
 
@@ -39,66 +42,107 @@ var packageWorkloads = []packageWorkload{
 	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
 }
 
-// packageClients returns the clients that this machine can run. The first is the baseline.
+// packageClients returns our clients, each followed by the usual ones of other services in the same
+// language.
 func (o options) packageClients() []packageClient {
 	sources := filepath.Join(o.checkout, "tests/benchmarks/services/clients")
-	clients := []packageClient{
-		{"bare alias", []string{"/proc/self/exe", "alias-client"}},
-		{"Go", []string{"/proc/self/exe", "package-client"}},
-		{"Python", []string{"python3", "-B", filepath.Join(sources, "keys.py")}},
-		{"Node.js", []string{"node", filepath.Join(sources, "keys.cjs")}},
+	python := func(library string) []string { // Debian's libraries need Debian's interpreter
+		return []string{"/usr/bin/python3", "-B", filepath.Join(sources, "keys.py"), library}
 	}
-	return slices.DeleteFunc(clients, func(c packageClient) bool {
-		_, err := exec.LookPath(c.command[0])
-		if err != nil {
-			log.Printf("%s is left out: %v", c.name, err)
-		}
-		return err != nil
-	})
+	node := func(library string) []string { return []string{"node", filepath.Join(sources, "keys.cjs"), library} }
+
+	t := topology{voters: nodeCount}
+	own := lockfsService(filepath.Join(o.bin, "lockfs"), t)
+	etcd := &etcdCluster{topology: t}
+	return []packageClient{
+		{"bare alias", own, []string{"/proc/self/exe", "alias-client"}},
+		{"Go: lockfs", own, []string{"/proc/self/exe", "package-client"}},
+		{"Python: lockfs", own, python("lockfs")},
+		{"Python: redis-py", redisDurable(topology{}), python("redis-py")},
+		{"Python: kazoo", zookeeper(t), python("kazoo")},
+		{"Node.js: lockfs", own, node("lockfs")},
+		{"Node.js: redlock", redlock(), node("redlock")},
+		{"Node.js: etcd3", etcd.mutexService(), node("etcd3")},
+	}
 }
 
-// measurePackages compares the three packages with the alias that they wrap, and writes the results
-// to packages.md.
+// measurePackages compares the three packages with the alias that they wrap and with the clients of
+// other services, and writes the results to packages.md.
 func (o options) measurePackages(ctx context.Context) error {
-	cluster := lockfsService(filepath.Join(o.bin, "lockfs"), topology{voters: nodeCount})
-	return o.withServices(ctx, []*service{cluster}, func(running []*service) error {
-		if len(running) == 0 { // -only excludes lockfs
-			return nil
+	var clients []packageClient
+	var needed []*service
+	for _, c := range o.packageClients() {
+		if _, err := exec.LookPath(c.command[0]); err != nil {
+			log.Printf("%s is left out: %v", c.name, err)
+			continue
 		}
-
-		clients := o.packageClients()
-		text := "Locks per second, and their share of the bare alias's rate.\n\n| workload |"
-		for _, c := range clients {
-			text += " " + c.name + " |"
+		clients = append(clients, c)
+		if !slices.Contains(needed, c.service) {
+			needed = append(needed, c.service)
 		}
-		text += "\n|---|" + strings.Repeat("--:|", len(clients)) + "\n"
+	}
 
-		for _, w := range packageWorkloads {
-			rates, err := o.measureRates(ctx, cluster, w, clients)
-			if err != nil {
+	return o.withServices(ctx, needed, func(running []*service) error {
+		for _, s := range running {
+			if err := o.warmUp(ctx, s); err != nil {
 				return err
 			}
-			text += fmt.Sprintf("| %s | %s |", w.name, rates[0].format(formatNumber))
-			for _, rate := range rates[1:] {
-				text += fmt.Sprintf(" %s (%.2f) |", rate.format(formatNumber), rate.median()/rates[0].median())
-			}
-			text += "\n"
+		}
+		clients = slices.DeleteFunc(clients, func(c packageClient) bool { return !slices.Contains(running, c.service) })
+		text, err := o.measurePackageTable(ctx, clients)
+		if err != nil {
+			return err
 		}
 		fmt.Print(text)
 		return os.WriteFile(filepath.Join(o.out, "packages.md"), []byte(text), 0o644)
 	})
 }
 
+// measurePackageTable returns a table with a row for each client and a column for each workload.
+func (o options) measurePackageTable(ctx context.Context, clients []packageClient) (string, error) {
+	text := "Locks per second. In parentheses: our package's rate, divided by that client's.\n\n| client |"
+	cells := make([]string, len(clients))
+	for _, w := range packageWorkloads {
+		text += " " + w.name + " |"
+		rates, err := o.measureRates(ctx, w, clients)
+		if err != nil {
+			return "", err
+		}
+
+		var ownRate float64
+		for i, rate := range rates {
+			switch {
+			case len(rate) == 0:
+				cells[i] += " |"
+			case clients[i].service.Kind == ownService:
+				ownRate = rate.median()
+				cells[i] += fmt.Sprintf(" %s |", rate.format(formatNumber))
+			default:
+				cells[i] += fmt.Sprintf(" %s (%.2f) |", rate.format(formatNumber), ownRate/rate.median())
+			}
+		}
+	}
+
+	text += "\n|---|" + strings.Repeat("--:|", len(packageWorkloads)) + "\n"
+	for i, c := range clients {
+		text += "| " + c.name + " |" + cells[i] + "\n"
+	}
+	return text, nil
+}
+
 // measureRates returns each client's locks per second. Every round starts with a different client.
-func (o options) measureRates(ctx context.Context, cluster *service, w packageWorkload, clients []packageClient) ([]sample, error) {
+func (o options) measureRates(ctx context.Context, w packageWorkload, clients []packageClient) ([]sample, error) {
 	rounds := make([]sample, len(clients))
 	for round := range max(o.rounds, 1) {
 		for turn := range clients {
 			i := (turn + round) % len(clients)
+			if w.key != "" && clients[i].service.Kind != ownService {
+				continue // most of them have no queue, so one process would keep taking the lock
+			}
 			if err := waitUntilIdle(ctx, o.idle); err != nil {
 				return nil, err
 			}
-			rate, err := o.measureClient(ctx, cluster, w, clients[i])
+			rate, err := o.measureClient(ctx, w, clients[i])
 			if err != nil {
 				return nil, fmt.Errorf("%s, %s: %w", clients[i].name, w.name, err)
 			}
@@ -110,7 +154,7 @@ func (o options) measureRates(ctx context.Context, cluster *service, w packageWo
 
 // measureClient runs one round. The processes are spread over the hosts, beginning with the second,
 // which is normally a follower.
-func (o options) measureClient(ctx context.Context, cluster *service, w packageWorkload, c packageClient) (rate float64, err error) {
+func (o options) measureClient(ctx context.Context, w packageWorkload, c packageClient) (rate float64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, o.duration+5*time.Minute)
 	defer cancel()
 	var inputs []io.WriteCloser
@@ -126,11 +170,13 @@ func (o options) measureClient(ctx context.Context, cluster *service, w packageW
 
 	var outputs []*bufio.Reader
 	for i := range w.processes {
-		address := cluster.addresses[(i+1)%len(cluster.addresses)]
-		dir := filepath.Join(strings.TrimPrefix(address, "open:"), "keys")
+		address := c.service.addresses[(i+1)%len(c.service.addresses)]
+		if c.service.Kind == ownService {
+			address = filepath.Join(strings.TrimPrefix(address, "open:"), "keys")
+		}
 		p := exec.CommandContext(ctx, c.command[0], c.command[1:]...)
-		p.Args = append(p.Args, dir, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()))
-		p.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(o.checkout, "fs/python"))
+		p.Args = append(p.Args, address, w.key, fmt.Sprint(w.tasks), fmt.Sprint(o.duration.Seconds()))
+		p.Env = append(os.Environ(), "PYTHONPATH="+filepath.Join(o.checkout, "fs/python"), "NODE_PATH="+filepath.Join(o.bin, "node_modules"))
 		p.Stderr = os.Stderr
 		input, err := p.StdinPipe()
 		if err != nil {

@@ -15,6 +15,7 @@ out=$(cd "$out" && pwd)
 want=(fuse3)
 command -v redis-server >/dev/null || want+=(redis-server)
 [ -e /usr/share/java/zookeeper.jar ] || want+=(zookeeper)
+/usr/bin/python3 -c 'import kazoo, redis' 2>/dev/null || want+=(python3-kazoo python3-redis)
 if [ ${#want[@]} -gt 1 ]; then
 	[ "$(id -u)" = 0 ] && command -v apt-get >/dev/null || { echo "needs: apt install ${want[*]}" >&2; exit 1; }
 	policy=/usr/sbin/policy-rc.d
@@ -23,6 +24,10 @@ if [ ${#want[@]} -gt 1 ]; then
 	status=$?
 	[ -z "$policy" ] || rm -f $policy
 	[ $status = 0 ] || { tail -n 20 "$out/install.log" >&2; exit 1; }
+fi
+
+if command -v node >/dev/null && [ ! -d "$out/node_modules/redlock" ]; then
+	npm install --prefix "$out" --loglevel=error --ignore-scripts --no-audit --no-fund redlock@5.0.0-beta.2 ioredis@6.2.0 etcd3@1.1.2 || exit 1
 fi
 
 # lockfs may need newer dependencies than this go.mod lists. Let Go update a copy, so that the

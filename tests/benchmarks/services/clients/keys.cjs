@@ -1,28 +1,59 @@
-// The Node.js client of packages.go: keys.cjs DIR KEY TASKS SECONDS.
+// The Node.js client of packages.go: keys.cjs LIBRARY ADDRESS KEY TASKS SECONDS.
 "use strict";
 
 const { once } = require("node:events");
-const { Locks } = require("../../../../fs/node");
 
-const [directory, fixedKey, tasks, seconds] = process.argv.slice(2);
-const locks = new Locks(directory);
+const warmUpTime = 2000; // ms for the JIT compiler
+
+const [library, address, fixedKey, tasks, seconds] = process.argv.slice(2);
+const lockAndRelease = connect();
 let count = 0;
+
+/** @returns {(key: string) => Promise<unknown>} */
+function connect() {
+	if (library === "redlock") {
+		const Redis = require("ioredis");
+		const Redlock = require("redlock").default;
+		const servers = address.split(",").map((server) => new Redis(server));
+		const redlock = new Redlock(servers, { retryCount: -1 });
+		return (key) => redlock.using([key], 30000, async () => {});
+	}
+	if (library === "etcd3") {
+		const { Etcd3 } = require("etcd3");
+		const client = new Etcd3({ hosts: address });
+		return (key) => client.lock(key).do(() => {});
+	}
+	const { Locks } = require("../../../../fs/node");
+	const locks = new Locks(address);
+	return (key) => locks.using(key, { timeout: 30000 }, () => {});
+}
 
 /** @param {number} end */
 async function lockUntil(end) {
 	while (Date.now() < end) {
 		const newKey = `${process.pid}-${count++}`;
-		await locks.using(fixedKey || newKey, { timeout: 30000 }, () => {});
+		await lockAndRelease(fixedKey || newKey);
 	}
 }
 
-async function main() {
-	await locks.using("warm-up", () => {}); // This starts the package's threads.
-	console.log("ready");
-	await once(process.stdin, "data"); // The input then keeps the process alive until it ends.
-	const end = Date.now() + Number(seconds) * 1000;
+/**
+ * Returns the number of locks that the tasks took.
+ * @param {number} duration in ms
+ */
+async function runTasks(duration) {
+	const before = count;
+	const end = Date.now() + duration;
 	await Promise.all(Array.from({ length: Number(tasks) }, () => lockUntil(end)));
-	console.log(String(count));
+	return count - before;
+}
+
+async function main() {
+	await lockAndRelease("warm-up"); // This starts the package's threads.
+	if (!fixedKey) await runTasks(warmUpTime);
+	console.log("ready");
+	process.stdin.on("end", () => process.exit()); // Connections would keep the process alive.
+	await once(process.stdin, "data");
+	console.log(String(await runTasks(Number(seconds) * 1000)));
 }
 
 main();

@@ -1,15 +1,32 @@
-"""The Python client of packages.go: keys.py DIR KEY TASKS SECONDS."""
+"""The Python client of packages.go: keys.py LIBRARY ADDRESS KEY TASKS SECONDS."""
 
 import itertools
 import os
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager
 
+import kazoo.client
 import lockfs
+import redis
 
-directory, fixed_key, tasks, seconds = sys.argv[1:]
-locks = lockfs.Locks(directory)
+
+def connect(library: str, address: str) -> Callable[[str], AbstractContextManager[object]]:
+    if library == "redis-py":
+        server = redis.Redis.from_url(f"redis://{address}")
+        return lambda key: server.lock(key, timeout=30, blocking_timeout=30)
+    if library == "kazoo":
+        client = kazoo.client.KazooClient(address)
+        client.start(30)
+        return lambda key: client.Lock(f"/keys/{key}")
+    locks = lockfs.Locks(address)
+    return lambda key: locks.lock(key, timeout=30)
+
+
+library, address, fixed_key, tasks, seconds = sys.argv[1:]
+lock = connect(library, address)
 numbers = itertools.count()
 pid = os.getpid()
 
@@ -17,11 +34,11 @@ pid = os.getpid()
 def lock_until(end: float) -> None:
     while time.monotonic() < end:
         new_key = f"{pid}-{next(numbers)}"
-        with locks.lock(fixed_key or new_key, timeout=30):
+        with lock(fixed_key or new_key):
             pass
 
 
-with locks.lock("warm-up"):  # This starts the package's threads.
+with lock("warm-up"):  # This starts the package's threads.
     pass
 print("ready", flush=True)
 sys.stdin.readline()
