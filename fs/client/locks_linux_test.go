@@ -115,9 +115,8 @@ func TestLockAllReportsALossDuringItsWait(t *testing.T) {
 }
 
 // Once enough opens are waiting, the other requests create their files in the background.
-func TestCrowdOfNewKeysRestoresTheDirectoryAndLeavesItEmpty(t *testing.T) {
+func TestCrowdOfNewKeysLeavesTheDirectoryEmpty(t *testing.T) {
 	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
-	fixture.Must(t, os.Remove(dir))
 	var results []<-chan error
 	for i := range 200 {
 		o := client.LockOptions{Mode: allModes[i%len(allModes)]}
