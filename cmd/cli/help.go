@@ -124,7 +124,9 @@ func topicsOf(cmd *cobra.Command) []string {
 		return []string{"locks"}
 	case "jobs":
 		return []string{"cron"}
-	case "value", "commit", "notices", "events":
+	case "notices":
+		return []string{"blocking"}
+	case "value", "commit", "events":
 		return []string{"values"}
 	case "mount":
 		return []string{"settings", "install"}

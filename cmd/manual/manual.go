@@ -33,9 +33,9 @@ type Group struct {
 func Groups() []Group {
 	return []Group{
 		{"Start", readPages("tutorial", "faq")},
-		{"Use", readPages("cron", "concepts", "guarantees", "running", "locks", "applications", "values", "views")},
+		{"Use", readPages("cron", "concepts", "guarantees", "running", "locks", "applications", "coordination", "values", "blocking", "views")},
 		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "backup", "troubleshooting")},
-		{"Look up", readPages("settings", "monitoring", "reference")},
+		{"Look up", readPages("settings", "monitoring", "reference", "details", "packages")},
 		{"Change the code", readPages("design", "tests", "speed")},
 	}
 }

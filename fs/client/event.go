@@ -2,7 +2,7 @@ package client
 
 import "github.com/lockfs/lockfs/fs/ioc"
 
-// An Event describes a change to a lock, a value or a name on any host. The manual's page on events
+// An Event describes a change to a lock, a value or a name on any host. The manual's reference
 // lists the kinds and their fields.
 type Event struct {
 	Kind string // granted, released, blocking, value, created …

@@ -163,7 +163,8 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 		got = append(got, m[1])
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
-	want = append(want, "notice", "background", "checkclose", "blocking", "slots=")
+	want = append(want, "notice", "background", "checkclose", "blocking", "slots=", "convert=")
+	want = slices.AppendSeq(want, maps.Keys(kindOptions))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)
 	slices.Sort(want)

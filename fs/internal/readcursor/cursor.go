@@ -1,5 +1,5 @@
 // Package readcursor decides which version of a value each read of an open file gets. It does no
-// I/O, and keeps one rule of the manual's values.md:
+// I/O, and keeps one rule of the manual's details.md:
 //
 //	A descriptor that reads on from where it stopped stays on its version, also after EOF, unless
 //	the new value only adds to it. Any other read gets the latest value.

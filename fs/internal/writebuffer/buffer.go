@@ -1,6 +1,6 @@
 // Package writebuffer holds the uncommitted writes to an open file, and decides what becomes of
 // them. Package fs reports each write, close, kill, failure and loss, and carries out the result.
-// The package does no I/O. It keeps two of the rules in the manual's values.md:
+// The package does no I/O. It keeps two of the rules in the manual's details.md:
 //
 //   - A valid value is one that a writer put together. Once a write has been discarded or refused,
 //     the descriptor's offset and truncation no longer match any value, so the buffer refuses

@@ -14,8 +14,8 @@ import (
 // point. It fails the test unless there are exactly count blocks.
 func examples(t *testing.T, d *harness.Daemon, page, language string, count int) (blocks []string) {
 	t.Helper()
-	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(readFile(t, top+"/"+page), -1) {
-		blocks = append(blocks, strings.ReplaceAll(m[1], "/locks/", d.LockMount+"/"))
+	for _, code := range codeBlocks(readFile(t, top+"/"+page), language) {
+		blocks = append(blocks, strings.ReplaceAll(code, "/locks/", d.LockMount+"/"))
 	}
 	if len(blocks) != count {
 		t.Fatalf("%s has %d %s blocks, and the test knows %d", page, len(blocks), language, count)
@@ -23,19 +23,26 @@ func examples(t *testing.T, d *harness.Daemon, page, language string, count int)
 	return blocks
 }
 
-const manualPage = "cmd/manual/applications.md"
+func codeBlocks(markdown, language string) (blocks []string) {
+	for _, m := range regexp.MustCompile("(?ms)^```"+language+"\n(.*?)^```$").FindAllStringSubmatch(markdown, -1) {
+		blocks = append(blocks, m[1])
+	}
+	return blocks
+}
+
+const (
+	manualPage   = "cmd/manual/applications.md"
+	packagesPage = "cmd/manual/packages.md"
+)
 
 // These templates wrap the manual's examples into complete programs. Each defines a function named
 // charge for the examples to call. That function prints three things: the key, whether the fencing
 // token is nonzero, and the number of processes that hold the key's lock.
 const (
-	pythonProgram = `import os, sys, unittest
+	pythonProgram = `import os, unittest
 order_id, self = "1234", unittest.TestCase()
 def charge(key, fencing_token):
     print(key, str(fencing_token > 0).lower(), int(os.getxattr(os.environ["M"] + "/orders/" + key, "user.lockfs.holders")))
-def run_due_jobs(fencing_token):
-    print("due", fencing_token > 0)
-    sys.exit()
 %s`
 	nodeProgram = `import { execSync } from "node:child_process";
 const orderId = "1234";
@@ -83,16 +90,19 @@ func TestManualExamples(t *testing.T) {
 		}
 	}
 
-	inPython := examples(t, d, manualPage, "python", 3)
-	for i, want := range []string{charged, "due True\n", ""} {
+	inPython := examples(t, d, manualPage, "python", 2)
+	for i, want := range []string{charged, ""} {
 		run(python(), "example.py", fmt.Sprintf(pythonProgram, "import lockfs\n"+inPython[i]), want)
 	}
 	inNode := examples(t, d, manualPage, "js", 1)[0]
 	run("node", "example.mjs", fmt.Sprintf(nodeProgram, inNode), charged)
 	run("go -C "+top+" run", "example.go", fmt.Sprintf(goProgram, examples(t, d, manualPage, "go", 1)[0]), charged)
 
-	if examples(t, d, "fs/python/README.md", "python", 1)[0] != inPython[0] || examples(t, d, "fs/node/README.md", "js", 1)[0] != inNode {
-		t.Error("the example in a package's README differs from the manual's")
+	for readme, language := range map[string]string{"fs/python/README.md": "python", "fs/node/README.md": "js"} {
+		want := codeBlocks(readFile(t, top+"/"+manualPage), language)[0]
+		if got := codeBlocks(readFile(t, top+"/"+readme), language); len(got) == 0 || got[0] != want {
+			t.Errorf("the first example in %s differs from the manual's", readme)
+		}
 	}
 }
 
@@ -100,8 +110,8 @@ func TestRecipeForOtherLanguages(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "ruby")
 	d, file := harness.Start(t, "lock"), t.TempDir()+"/recipe.rb"
-	writeFile(t, file, fmt.Sprintf(rubyProgram, examples(t, d, manualPage, "ruby", 1)[0]))
-	d.MustRunScript(t, "mkdir $M/orders && "+examples(t, d, manualPage, "sh", 2)[1])
+	writeFile(t, file, fmt.Sprintf(rubyProgram, examples(t, d, packagesPage, "ruby", 1)[0]))
+	d.MustRunScript(t, "mkdir $M/orders && "+examples(t, d, packagesPage, "sh", 1)[0])
 	if out, want := d.MustRunScript(t, "ruby "+file+" "+vectorsPath()), "lost\n[]\n"; out != want {
 		t.Errorf("the recipe printed %q, want %q", out, want)
 	}

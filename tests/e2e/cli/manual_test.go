@@ -24,8 +24,8 @@ import (
 
 // TestManual runs the console blocks of every manual page as a reader would type them, in one shell
 // per page, and checks their output. In the expected output, … matches any text within a line.
-// Unless a page runs `lockfs mount` itself, all three views are mounted for it. A Python block that
-// starts with a line such as "# job.py" is saved under that name first.
+// Unless a page runs `lockfs mount` itself, all three views are mounted for it. A Python or shell
+// block that starts with a line such as "# job.py" is saved under that name first.
 func TestManual(t *testing.T) {
 	t.Parallel()
 	harness.NeedMounts(t)
@@ -71,7 +71,7 @@ func manualPages(t *testing.T, dir string) map[string]page {
 		}
 		text, err := fs.ReadFile(top, path)
 		if steps := consoleSteps(string(text)); len(steps) > 0 {
-			pages[path] = page{steps, pythonPrograms(string(text))}
+			pages[path] = page{steps, namedPrograms(string(text))}
 		}
 		return err
 	})
@@ -100,11 +100,11 @@ func consoleSteps(page string) (steps []step) {
 	return steps
 }
 
-// pythonPrograms returns the ```python blocks of a page that start with a file name comment, keyed
-// by that name.
-func pythonPrograms(page string) map[string]string {
+// namedPrograms returns the ```python and ```sh blocks of a page that start with a file name
+// comment, keyed by that name.
+func namedPrograms(page string) map[string]string {
 	programs := map[string]string{}
-	for _, m := range regexp.MustCompile("(?ms)^```python\n(# (\\w+\\.py)\n.*?)^```$").FindAllStringSubmatch(page, -1) {
+	for _, m := range regexp.MustCompile("(?ms)^```(?:python|sh)\n(# (\\w+\\.(?:py|sh))\n.*?)^```$").FindAllStringSubmatch(page, -1) {
 		programs[m[2]] = m[1]
 	}
 	return programs
@@ -118,6 +118,9 @@ func runPage(t *testing.T, p page) {
 	steps := p.steps
 	for _, s := range steps {
 		fixture.NeedProgramsOf(t, s.command)
+	}
+	for _, text := range p.programs {
+		fixture.NeedProgramsOf(t, text)
 	}
 	bin := publicBinary(t)
 	mounts := filepath.Join(bin, "mounts")

@@ -1,0 +1,198 @@
+package apps
+
+import (
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+const (
+	coordinationPage = "cmd/manual/coordination.md"
+	sharedSection    = "Open the directories" // its code precedes each of the other examples
+)
+
+// These templates take the shared code, and then the examples. The program's argument selects one of
+// them. Each function that the page leaves to the application calls the shell function "app", with a
+// name and an argument. If that exits with code 3, the program exits, which ends an endless example.
+const (
+	pythonCoordination = `import subprocess, sys
+def app(name):
+    def call(argument=""):
+        text = argument.decode() if isinstance(argument, bytes) else str(argument)
+        result = subprocess.run(["bash", "-c", 'app "$@"', "-", name, text.strip()])
+        if result.returncode == 3:
+            sys.exit()
+        result.check_returncode()
+    return call
+tenant, order_id, address = "a:b", "7", "web1"
+ship, migrate, call_partner, run_due_jobs = map(app, ["ship", "migrate", "call", "jobs"])
+connect, show, fill_cache, drop_cache = map(app, ["connect", "show", "fill", "drop"])
+roll_back, upgrade_schema = map(app, ["roll-back", "upgrade"])
+%s
+%s`
+	nodeCoordination = `import { spawnSync } from "node:child_process";
+const app = (name) => (...args) => {
+  const text = String(args.at(-1) ?? "").trim();
+  const { status } = spawnSync("bash", ["-c", 'app "$@"', "-", name, text], { stdio: "inherit" });
+  if (status !== 0) process.exit(status === 3 ? 0 : 1);
+};
+const [tenant, orderId, address] = ["a:b", "7", "web1"];
+const [ship, migrate, callPartner, runJobsUntil] = ["ship", "migrate", "call", "jobs"].map(app);
+const [connect, show, fillCache, dropCache] = ["connect", "show", "fill", "drop"].map(app);
+%s
+%s`
+	goCoordination = `package main
+import ("context"; "fmt"; "os"; "os/exec"; "strings"; "time"; "github.com/lockfs/lockfs/fs/client")
+func app(name string, argument any) error {
+	cmd := exec.Command("bash", "-c", "app \"$@\"", "-", name, strings.TrimSpace(fmt.Sprint(argument)))
+	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	err := cmd.Run()
+	if cmd.ProcessState.ExitCode() == 3 { os.Exit(0) }
+	return err
+}
+const tenant, orderID, address = "a:b", "7", "web1"
+func ship(_ context.Context, id string) error { return app("ship", id) }
+func migrate(_ context.Context, tenant string) error { return app("migrate", tenant) }
+func callPartner(_ context.Context, slot int) error { return app("call", slot) }
+func runJobsUntil(_ context.Context, token uint64) error { return app("jobs", token) }
+func connect(address string) { app("connect", address) }
+func show(banner string) { app("show", banner) }
+func fillCache(value []byte) { app("fill", string(value)) }
+func dropCache() { app("drop", "") }
+func must[T any](value T, err error) T { if err != nil { panic(err) }; return value }
+func main() { must(0, example(context.Background())) }
+func example(ctx context.Context) error {
+%s
+%s
+panic("no such example")
+}`
+)
+
+// A coordinationCheck runs the example of one section, in the shop's directory.
+type coordinationCheck struct {
+	app    string // the body of the shell function that the example calls
+	script string // calls the shell function "example"
+	want   string
+}
+
+var coordinationChecks = map[string]coordinationCheck{
+	"Lock a tenant": {
+		app:    `if [ $1 = ship ]; then echo "$* $(mode orders/a%3Ab/7)"; else echo "$* $(mode orders/a%3Ab)"; fi`,
+		script: "example",
+		want:   "ship 7 EX\nmigrate a:b EX\n",
+	},
+	"Limit concurrent calls": {
+		app:    `echo "$1 $(mode partner/$2)"`,
+		script: "example",
+		want:   "call EX\n",
+	},
+	"Elect a leader": {
+		app:    `[ $2 -gt 0 ] && echo "$(cat leaders/scheduler) $(mode leaders/scheduler)" && exit 3`,
+		script: "example",
+		want:   "web1 EX\n",
+	},
+	"Follow the leader": {
+		app:    `echo "$*"; exit 3`,
+		script: "exec 9<>leaders/scheduler; $BIN value 9 --set web2; example 9>&-",
+		want:   "connect web2\n",
+	},
+	"Watch a value": {
+		app:    `echo "$1 [$2]"; [ -z "$2" ] || exit 3; echo sale >settings/banner@ex,create`,
+		script: "example",
+		want:   "show []\nshow [sale]\n",
+	},
+	"Yield a lock when it is wanted": {
+		app: `echo "$1 [$2]"; if [ $1 = fill ]; then flock settings/catalog echo writer & fi`,
+		// cat waits for the writer too.
+		script: "echo milk >settings/catalog; example | cat",
+		want:   "fill [milk]\ndrop []\nwriter\n",
+	},
+	"Change the mode": {
+		app:    `echo "$* $(mode settings/catalog)"`,
+		script: "example",
+		want:   "fill tea PR\n",
+	},
+	"See who holds a key": {
+		app:    "false",
+		script: "exec 9<settings/catalog@cw,create; example 9<&-",
+		want:   "['cw'] 0\n",
+	},
+	"Notice unfinished work": {
+		app:    `echo $1; [ -z "$FAIL" ]`,
+		script: "FAIL=1 example 2>/dev/null || echo failed; example; example",
+		want:   "upgrade\nfailed\nroll-back\nupgrade\nupgrade\n",
+	},
+}
+
+// A sectionExample is a code block, and the heading above it.
+type sectionExample struct{ heading, code string }
+
+// coordinationExamples returns the page's shared code in one language, and its other examples in order.
+func coordinationExamples(t *testing.T, language string) (shared string, others []sectionExample) {
+	t.Helper()
+	for section := range strings.SplitSeq(readFile(t, top+"/"+coordinationPage), "\n## ") {
+		heading, _, _ := strings.Cut(section, "\n")
+		for _, code := range codeBlocks(section, language) {
+			if heading == sharedSection {
+				shared = code
+			} else {
+				others = append(others, sectionExample{heading, code})
+			}
+		}
+	}
+	if shared == "" || len(others) == 0 {
+		t.Fatalf("%s has no %s examples", coordinationPage, language)
+	}
+	return shared, others
+}
+
+func TestCoordinationExamples(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3", "node")
+	for _, l := range []struct{ name, file, template, branch, build, command string }{
+		{"python", "example.py", pythonCoordination, "if sys.argv[1] == %q:\n%s\n", "true", python() + " $DIR/example.py"},
+		{"js", "example.mjs", nodeCoordination, "if (process.argv[2] === %q) {\n%s}\n",
+			"mkdir $DIR/node_modules && ln -s " + top + "/fs/node $DIR/node_modules/lockfs", "node $DIR/example.mjs"},
+		{"go", "example.go", goCoordination, "if os.Args[1] == %q {\n%s}\n",
+			"go -C " + top + " build -o $DIR/example $DIR/example.go", "$DIR/example"},
+	} {
+		t.Run(l.name, func(t *testing.T) {
+			d, dir := harness.Start(t, "lock"), t.TempDir()
+			shared, others := coordinationExamples(t, l.name)
+			var branches strings.Builder
+			for _, e := range others {
+				fmt.Fprintf(&branches, l.branch, e.heading, indentBlock(e.code))
+			}
+			shared = strings.ReplaceAll(shared, "/locks/", d.LockMount+"/")
+			writeFile(t, dir+"/"+l.file, fmt.Sprintf(l.template, shared, branches.String()))
+			d.MustRunScript(t, "DIR="+dir+"; mkdir $M/shop; "+l.build)
+
+			for _, e := range others {
+				check, ok := coordinationChecks[e.heading]
+				if !ok {
+					t.Fatalf("the example in %q has no check", e.heading)
+				}
+				r := d.RunScript(t, fmt.Sprintf(checkScript, dir, check.app, l.command, e.heading, check.script), 0)
+				if r.Code != 0 || r.Out != check.want {
+					t.Errorf("%q exited with %d and printed %q, want %q", e.heading, r.Code, r.Out, check.want)
+				}
+			}
+		})
+	}
+}
+
+const checkScript = `set -o pipefail
+DIR=%s
+cd $M/shop
+mode() { getfattr --only-values -n user.lockfs.mode "$1"; }
+app() { %s; }
+export -f mode app
+example() { %s %q; }
+%s`
+
+func indentBlock(code string) string {
+	return regexp.MustCompile(`(?m)^.`).ReplaceAllString(code, "    $0")
+}
