@@ -116,8 +116,12 @@ func (f *Feed) appendLease(text []byte) []byte {
 	if host.IsDraining() {
 		draining = 1
 	}
-	return fmt.Appendf(text, "lease left=%d ttl=%d draining=%d\n",
+	text = fmt.Appendf(text, "lease left=%d ttl=%d draining=%d",
 		host.LeaseLeft().Milliseconds(), host.SessionTTL().Milliseconds(), draining)
+	if f.table.IsLinearizable {
+		text = append(text, " linearizable=1"...)
+	}
+	return append(text, '\n')
 }
 
 // Poll always reports the feed as readable. A program that can poll has no need for a feed.

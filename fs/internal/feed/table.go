@@ -20,6 +20,8 @@ type Key struct {
 // A Table holds the open feeds of one mount. Host must be set.
 type Table struct {
 	Host *lockd.Host
+	// IsLinearizable tells the programs that each of their opens waits for a round trip.
+	IsLinearizable bool
 
 	mu    sync.Mutex
 	feeds map[Key]*Feed
