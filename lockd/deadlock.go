@@ -56,6 +56,7 @@ type deadlockDetector struct {
 	suspicions     map[uint64]chan struct{} // wakes each suspicion's goroutine, by suspicion ID
 	brokenCount    uint64                   // waits failed with ErrDeadlock
 	otherNamespace otherNamespaceCounts
+	taskWaits      overdueTaskWaits
 
 	recentChecks map[processCheck]bool
 }

@@ -87,6 +87,7 @@ func (h *Host) finishWait(l *Lock, err error) {
 	if w.overtake != nil {
 		w.overtake.Stop()
 	}
+	h.deadlocks.stopTaskWatch(l, w)
 	h.reporter.removeWait(&w.report)
 	h.threads.removeWait(w.tid)
 

@@ -122,3 +122,29 @@ func TestStatusAliasNamesHoldersAboveAndBelow(t *testing.T) {
 	reader.MustRun("grep slots=2 $M/d@nl,status && true <$M/d@nl,slots=2")
 	reader.MustRun("{ true <$M/d@nl,slots=3; } 2>&1 | grep 'out of range'")
 }
+
+func TestDeadlockAmongTasksRefusesItsYoungestRequest(t *testing.T) {
+	t.Parallel()
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--deadlock-wait", "500ms"}})
+	d.Start()
+	s := newFeedShell(t, d)
+	request := func(name string, task, tag int) {
+		s.MustRun(fmt.Sprintf("exec {fd}<$M/%s,create,async,task=%d,feed=1,tag=%d", name, task, tag))
+	}
+	s.MustRun("mkdir $M/d; exec 4<$M/a@ex,create,task=1 5<$M/b@ex,create,task=2 6<$M/d@pr,task=3 7<$M/d@pr,task=4")
+
+	request("b@ex", 1, 1)
+	request("b@ex", 5, 2)          // waits behind the cycle
+	request("a@ex,nodlckwt", 1, 3) // has opted out
+	request("a@ex", 2, 4)
+	request("d/x@ex", 3, 5) // two readers of a directory, who each want to write in it
+	request("d/y@ex", 4, 6)
+	d.TakeOver()
+	s.awaitLine("failed tag=4 errno=%d", syscall.EDEADLK)
+	s.awaitLine("failed tag=6 errno=%d", syscall.EDEADLK)
+
+	s.MustRun("exec 5<&- 7<&-")
+	s.awaitLine("granted tag=1 ")
+	s.awaitLine("granted tag=5 ")
+	s.MustExit(1, "grep '^failed tag=[23] ' $T/feed")
+}
