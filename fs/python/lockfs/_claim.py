@@ -38,6 +38,7 @@ class _Pools:
     """
 
     def __init__(self) -> None:
+        self.pid = os.getpid()
         self.requests = Pool(64)
         self.holders = Pool(32)
         self.releases = Pool(8)
@@ -112,10 +113,11 @@ class Claim:
     def start(self) -> None:
         if sys.is_finalizing():
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
-        self._pid = os.getpid()
+        self._pools = pools.get()
+        self._pid = self._pools.pid
         self._started_at = time.monotonic()
         self.options.task = self._task.join()
-        pools.get().requests.submit(self._run)
+        self._pools.requests.submit(self._run)
         if self.options.stop:
             start_thread(partial(self._watch_for_stop, self.options.stop))
 
@@ -132,7 +134,7 @@ class Claim:
         if self._pid != os.getpid() or sys.is_finalizing():
             raise self.loss_error()
         self._operations.append(operation)
-        pools.get().holders.submit(self._run)
+        self._pools.holders.submit(self._run)
 
     def end(self) -> None:
         """Start to release the locks and withdraw the request. Calling it again does no harm."""
@@ -143,7 +145,7 @@ class Claim:
         elif sys.is_finalizing():  # Our threads have stopped, and the exit will release the locks.
             self.closed.set()
         elif not self.closed.is_set():
-            pools.get().releases.submit(self._run)
+            self._pools.releases.submit(self._run)
         self._task.leave()
 
     def is_lost(self) -> bool:
@@ -155,7 +157,7 @@ class Claim:
     # The files call these methods; see _backend.Listener.
 
     def on_answer(self) -> None:
-        pools.get().holders.submit(self._run)
+        self._pools.holders.submit(self._run)
 
     def on_loss(self, path: str, reason: str) -> None:
         if self.is_lost() or self.is_released:
@@ -210,7 +212,8 @@ class Claim:
                     raise self.loss_error()
                 if self._should_end or not self._take(path):
                     return
-            self._check_earlier_locks()
+            if len(self._paths) > 1:
+                self._check_earlier_locks()
         except Exception as error:
             self._error = translate(error, self.current_path)
             self._release_all()
@@ -254,7 +257,7 @@ class Claim:
             sleep(OUTAGE_PAUSE)
         else:
             raise error
-        pools.get().requests.submit(self._run)
+        self._pools.requests.submit(self._run)
 
     def _check_earlier_locks(self) -> None:
         for path in self._paths[:-1]:

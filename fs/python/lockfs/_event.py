@@ -47,17 +47,18 @@ class Event(threading.Event):
     def wait(self, timeout: float | None = None) -> bool:
         if self._flag:
             return True
-        if timeout is not None:
-            timeout = max(timeout, 0)
+        if timeout is not None and timeout < 0:
+            timeout = 0
 
         wait_readable = _green_wait_function()
         doorbell: Doorbell | _GreenDoorbell
         doorbell = _GreenDoorbell(wait_readable) if wait_readable else Doorbell()
-        self.subscribe(doorbell.ring)
+        ring = doorbell.ring
+        self.subscribe(ring)
         try:
             doorbell.wait(timeout)
         finally:
-            self._subscribers.remove(doorbell.ring)
+            self._subscribers.remove(ring)
         return self._flag
 
     async def wait_async(self, timeout: float | None = None) -> bool:

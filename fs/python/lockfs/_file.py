@@ -50,8 +50,9 @@ class MountedFile:
         self._mode = options.mode
         self._requested_mode = options.mode  # of the last conversion
         self._notices: Notices | None = None  # until somebody is interested
+        self._has_waited = False
         self._is_polled_for_grant = False
-        self._requested_at = _ioctl.now()
+        self._earliest_expiry = None if options.ttl is None else _ioctl.now() + float(options.ttl)
 
         self._mutex = new_mutex()  # keeps the descriptor open while the watcher uses it
         self._is_closed = False
@@ -102,28 +103,36 @@ class MountedFile:
             # NL never becomes readable, so only the notice of its grant can wake us.
             events = select.EPOLLPRI if self._mode == "nl" else select.EPOLLIN
             self._is_polled_for_grant = True
+            self._has_waited = True
             self._watcher.poll_once(self, self._fd, events)
             return None
 
     def _read_lock(self) -> Grant:
         """Describe the lock and read its value. It fails with EAGAIN while the request waits."""
-        # 0.8 can describe a new lock with the last holder's value.
-        if self._has_current_daemon or self._mode == "nl":
-            info = _ioctl.read_info(self._fd)
-            if info.state == _ioctl.STATE_HELD:
-                has_value = info.generation != 0 and self._mode != "nl"
-                return self._describe(info, read_all(self._fd) if has_value else b"")
-            if info.state == _ioctl.STATE_WAITING:
-                raise BlockingIOError
-        value = read_all(self._fd)  # This also reports why a request has failed.
+        if self._has_current_daemon:
+            flags = self._flags() | (0 if self._options.detect_deadlocks else _ioctl.NODLCKWT)
+            try:
+                token, generation, valid = _ioctl.read_grant(self._fd, self._mode, flags)
+            except OSError as error:
+                if error.errno == errno.EINVAL and not self._has_waited:
+                    raise BlockingIOError from None  # If it has failed, the poll wakes us at once.
+            else:
+                has_value = generation != 0 and self._mode != "nl"
+                return self._describe(token, read_all(self._fd) if has_value else b"", valid)
+
+        try:
+            value = read_all(self._fd)  # This also reports why a request has failed.
+        except PermissionError:
+            if self._mode != "nl":
+                raise
+            value = b""
         info = _ioctl.read_info(self._fd)
         if info.state != _ioctl.STATE_HELD:
             raise _os_error(errno.EIO)
-        return self._describe(info, value)
+        return self._describe(info.token, value, info.valid)
 
-    def _describe(self, info: _ioctl.Info, value: bytes) -> Grant:
-        token = info.token if self._mode in WRITE_MODES else 0
-        return Grant(self._mode, token, value, bool(info.valid))
+    def _describe(self, token: int, value: bytes, valid: int) -> Grant:
+        return Grant(self._mode, token if self._mode in WRITE_MODES else 0, value, bool(valid))
 
     def withdraw(self) -> None:
         self.release()
@@ -132,6 +141,7 @@ class MountedFile:
     def renew(self, options: Options) -> None:
         """Make a lock that has a TTL act as if it had just been granted with these options."""
         self._options = options
+        self._earliest_expiry = None if options.ttl is None else _ioctl.now() + float(options.ttl)
         _ioctl.convert(self._fd, self._mode, self._flags(), ttl=options.ttl or _ioctl.FOREVER)
         if options.ttl is None:
             _ioctl.ask_for_notice(self._fd)
@@ -284,15 +294,13 @@ class MountedFile:
             return _reason_to_step_down(lease)
 
         last = self._directory.lease
-        # A new grant means that an outage is over, however recent the reading from it is.
-        if last is None or last.is_stale() or (last.is_ending and not self._is_granted):
+        if last is None or last.is_stale(has_new_grant=not self._is_granted):
             self._directory.note_lease(_ioctl.read_lease(self._fd))
         return None
 
     def _has_outlived_ttl(self) -> bool:
         """Tell a lock that expired before we saw its grant from a partition. Both give EIO."""
-        ttl = self._options.ttl
-        if ttl is None or _ioctl.now() < self._requested_at + ttl:
+        if self._earliest_expiry is None or _ioctl.now() < self._earliest_expiry:
             return False
         lease = _ioctl.read_lease(self._fd)
         return lease.is_lock_lost and lease.left > 0

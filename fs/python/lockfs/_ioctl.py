@@ -34,13 +34,13 @@ _RELEASE = 0xC0104C11
 
 _MAX_PIECE = 16288
 _REQUEST_STRUCT = struct.Struct("=IIQQ24x")  # mode, flags, wait, TTL
+_GRANT_STRUCT = struct.Struct("=24xQQI4x")  # the reply: token, generation, valid
 _NOTICE_STRUCT = struct.Struct("=II24xI8xI8144x")  # see Notice
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
-_INFO_STRUCT = struct.Struct("=QQQ8xB2xB16xI8136x")  # see Info
+_INFO_STRUCT = struct.Struct("=Q8xQ8xB2xB16xI8136x")  # see Info
 _LEASE_STRUCT = struct.Struct("=qQQ8xII")  # grace, left, session TTL, state, flags
 
-STATE_WAITING = 1
 STATE_HELD = 2
 STATE_CONVERTING = 3
 STATE_LOST = 4
@@ -50,6 +50,7 @@ NOTICE_FAILED = 18
 
 NOQUEUE = 1 << 0
 NOBAST = 1 << 6
+NODLCKWT = 1 << 7
 ASYNC = 1 << 9
 IVCLOSE = 1 << 13
 FOREVER = float("inf")
@@ -76,13 +77,15 @@ class Lease(NamedTuple):
     is_lock_lost: bool
     is_draining: bool
 
-    def is_stale(self) -> bool:
-        max_age = self.session_ttl / 100 if self.is_ending else self.session_ttl / 10
-        return now() >= self.asked_at + max_age
+    def is_stale(self, has_new_grant: bool) -> bool:
+        if not self.is_ending:
+            return now() >= self.asked_at + self.session_ttl / 10
+        # A new grant means that an outage is over, however recent the reading from it is.
+        return has_new_grant or now() >= self.asked_at + self.session_ttl / 100
 
     @property
     def is_ending(self) -> bool:
-        return self.deadline <= self.asked_at
+        return self.left <= self.session_ttl / 5
 
     @property
     def deadline(self) -> float:
@@ -92,7 +95,6 @@ class Lease(NamedTuple):
 
 class Info(NamedTuple):
     inode: int
-    generation: int  # 0 if the file has never had a value
     token: int
     mode: int
     state: int
@@ -141,6 +143,15 @@ def convert(fd: int, mode: str, flags: int, wait: float | None = None, ttl: floa
     wait_ns = math.ceil((wait or 0) * 10**9)
     ttl_ns = _FOREVER_NS if ttl == FOREVER else math.ceil(ttl * 10**9)
     _call(fd, _CONVERT, _REQUEST_STRUCT.pack(MODES.index(mode) + 1, flags, wait_ns, ttl_ns))
+
+
+def read_grant(fd: int, mode: str, flags: int) -> tuple[int, ...]:
+    """Return the token, the generation and the validity. It fails with EINVAL without a lock.
+
+    A conversion to the same mode changes nothing, and its reply has 48 bytes instead of 8 KiB.
+    """
+    request = _REQUEST_STRUCT.pack(MODES.index(mode) + 1, flags, 0, 0)
+    return _GRANT_STRUCT.unpack(_call(fd, _CONVERT, request))
 
 
 def cancel(fd: int) -> None:

@@ -11,6 +11,7 @@ Key = Union[str, int, UUID]
 
 _BYTE_TO_ESCAPE = re.compile(rb"^\.|[^A-Za-z0-9_.-]")
 _MAX_NAME_LENGTH = 200
+_PLAIN_NAME = re.compile(rf"[A-Za-z0-9_-]{{1,{_MAX_NAME_LENGTH}}}")
 _PREFIX_LENGTH = 128  # how much of a longer name stays readable
 
 
@@ -19,6 +20,8 @@ def key_name(key: Key) -> str:
 
     An int or a UUID is the same key as its string.
     """
+    if type(key) is str and _PLAIN_NAME.fullmatch(key):
+        return key
     data = _encode(key)
     if not data:
         raise ValueError("a key must not be empty")
