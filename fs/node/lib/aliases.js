@@ -28,7 +28,7 @@ function openCall(path, options, address) {
 
 	let current = `,replace,checkclose,task=${task.number}`;
 	let previous = ",replace";
-	if (address) current += ",background,blocking";
+	if (address) current += options.isShortOfMemory ? ",blocking" : ",background,blocking";
 	if (address && !isLeader && (ttl === Infinity || isForSlot)) {
 		// This gives us a second to hear of a revocation or a shutdown before the next holder starts.
 		// Version 0.8 would take 0.9's spelling for a promise to stop, but it rejects `replace`.

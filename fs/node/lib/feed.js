@@ -39,6 +39,7 @@ class Feed {
 	#onEnd = () => {};
 	#shouldStop = sharedNumber();
 	#lastTag = 0;
+	#wasUsed = false;
 	/** @type {Map<number, FeedMember>} */
 	#members = new Map();
 	/** @type {(() => void)[]} delivers grants, and what must not overtake them */
@@ -70,6 +71,7 @@ class Feed {
 			currentFeeds.set(mount, feed);
 			try {
 				await feed.#opened;
+				feed.#wasUsed = true;
 				return feed;
 			} catch (error) {
 				feed.retire();
@@ -137,7 +139,11 @@ class Feed {
 
 	/** Makes later requests open a new feed. This one keeps serving its members. */
 	retire() {
-		if (currentFeeds.get(this.mount) === this) currentFeeds.delete(this.mount);
+		if (this.#isCurrent) currentFeeds.delete(this.mount);
+	}
+
+	get #isCurrent() {
+		return currentFeeds.get(this.mount) === this;
 	}
 
 	async #open() {
@@ -173,12 +179,27 @@ class Feed {
 
 	#closeIfUnused() {
 		if (this.#members.size > 0) return;
+		if (!this.isOpen && this.#wasUsed && this.#isCurrent) {
+			void this.#askAgain();
+			return;
+		}
 		this.retire();
 		Atomics.store(this.#shouldStop, 0, 1);
 		if (!this.isOpen) return;
 		lastIdleFeedEnded = new Promise((resolve) => {
 			this.#onEnd = resolve;
 		});
+	}
+
+	/** Asks a daemon without feeds again, while requests continue without waiting for its answer. */
+	async #askAgain() {
+		const successor = new Feed(this.#directory, this.mount);
+		try {
+			await successor.#opened;
+			if (this.#isCurrent) currentFeeds.set(this.mount, successor);
+		} catch {
+			this.retire();
+		}
 	}
 
 	#end() {
@@ -248,6 +269,7 @@ class Feed {
 		const grace = Math.min(leaderGrace, ttl * maxGrace);
 		this.#leaderDeadline.extend(deadline - grace, ttl * timeToAnswer);
 		this.#deadline.extend(deadline, ttl * timeToAnswer);
+		this.mount.isLinearizable = fields.linearizable === "1";
 		if (fields.draining === "1") this.#deposeLeaders("the daemon is shutting down");
 	}
 

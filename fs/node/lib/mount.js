@@ -11,6 +11,8 @@ const mounts = new Map();
 class Mount {
 	/** Whether the daemon had version 0.10 or later at its last answer. A reload can change that. */
 	isCurrent = false;
+	/** Whether each look-up of a name waits for the cluster. */
+	isLinearizable = false;
 	inquiries = new Inquiries();
 
 	/** Checks and closes need only the local daemon. */
@@ -35,11 +37,13 @@ class Mount {
 	}
 
 	/**
-	 * The lane for requests with a feed. One thread is enough, unless the daemon makes each open wait
-	 * until its file is created, or that thread would also have to commit all values.
+	 * The lane for requests with a feed. One thread is enough, unless each open waits for the cluster,
+	 * or that thread would also have to commit all values. It can still stall, as behind another
+	 * program's mkdir in a partition.
 	 */
 	get requests() {
-		return this.isCurrent && !areDescriptorsPerThread ? this.#background : this.cluster;
+		const isOneEnough = this.isCurrent && !this.isLinearizable && !areDescriptorsPerThread;
+		return isOneEnough && !this.#background.isStalled ? this.#background : this.cluster;
 	}
 }
 

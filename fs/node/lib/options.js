@@ -41,6 +41,7 @@ function parseOptions(options, names = lockOptionNames) {
 		isLeader: false,
 		isForSlot: false,
 		isReadOnly: false,
+		isShortOfMemory: false,
 	};
 }
 

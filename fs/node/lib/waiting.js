@@ -143,15 +143,14 @@ let keepAliveCount = 0;
 
 /** Keeps the process alive until the returned function is called, which must happen only once. */
 function keepAlive() {
-	keepAliveTimer ??= timers.setInterval(() => {}, maxDelay);
 	keepAliveCount++;
-	if (keepAliveCount === 1) keepAliveTimer.ref();
+	if (keepAliveCount === 1) keepAliveTimer = timers.setInterval(() => {}, maxDelay);
 	return allowExit;
 }
 
 function allowExit() {
 	keepAliveCount--;
-	if (keepAliveCount === 0) keepAliveTimer?.unref();
+	if (keepAliveCount === 0) timers.clearInterval(keepAliveTimer);
 }
 
 /**

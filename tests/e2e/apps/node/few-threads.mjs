@@ -7,5 +7,10 @@ let threadCount = 0;
 process.on("worker", () => threadCount++);
 
 const locks = new Locks(`${process.env.M}/orders`);
-await Promise.all(Array.from({ length: 500 }, (_, key) => locks.using(key, () => {})));
+// The first lock keeps the feed open. Each wave fits into one batch, so none can meet a stalled thread.
+await locks.using("first", async () => {
+	for (let wave = 0; wave < 20; wave++) {
+		await Promise.all(Array.from({ length: 30 }, (_, key) => locks.using(key, () => {})));
+	}
+});
 assert.equal(threadCount, 3);
