@@ -20,7 +20,7 @@ export interface LocksOptions {
 export interface LeadOptions {
 	/** Cancels the wait, and later aborts the lock's own signal. It does not release the lock. */
 	signal?: AbortSignal | undefined;
-	/** Fail with a DeadlockError if such requests of several processes wait in a cycle. */
+	/** Fail with a DeadlockError if such requests wait for each other in a cycle. */
 	detectDeadlocks?: boolean | undefined;
 	/**
 	 * Mark the value invalid unless the work returns or you call `release`. An error or an exit then

@@ -270,19 +270,27 @@ both("one of two upgrading readers is refused", async ({ locks }) => {
 	assert.deepEqual(readers.map(({ mode }) => mode).sort(), ["ex", "pr"]);
 });
 
-both("a cycle of requests is broken on request", async ({ locks, top }) => {
-	const nest = (key) =>
-		locks.using(key, { detectDeadlocks: true }, () => "granted").catch(({ name }) => name);
+const nest = (locks, key) =>
+	locks.using(key, { detectDeadlocks: true }, () => "granted").catch(({ name }) => name);
+
+/** The other party locks b and then a, and returns its outcome. */
+async function checkCycleIsBroken(locks, otherParty) {
 	const ours = await locks.acquire("a");
-	// On a mount, the other party has to be another process.
-	const theirs = top
-		? peer("nest", `${top}/tenant/orders`).then(({ stdout }) => stdout.trim())
-		: locks.using("b", () => nest("a"));
+	const theirs = otherParty();
 	await aborted(ours.wanted);
-	const outcome = await ours.run(() => nest("b"));
+	const outcome = await ours.run(() => nest(locks, "b"));
 	await ours.release();
 	assert.deepEqual([outcome, await theirs].sort(), ["DeadlockError", "granted"]);
+}
+
+both("a cycle of tasks is broken on request", async ({ locks }) => {
+	await checkCycleIsBroken(locks, () => locks.using("b", () => nest(locks, "a")));
+	assert.equal(await locks.using("a", () => nest(locks, "a")), "DeadlockError");
 });
+
+mounted("a cycle of processes is broken on request", ({ locks, top }) =>
+	checkCycleIsBroken(locks, async () => (await peer("nest", `${top}/tenant/orders`)).stdout.trim()),
+);
 
 // Unfinished work
 
