@@ -16,8 +16,7 @@ import (
 // on every operating system. Pass its Locks field to the code under test. Its locks exclude only
 // other users of the same FakeLocks.
 //
-// With LockOptions.DetectDeadlocks, it treats each goroutine as a process, and immediately refuses
-// the request that would close a cycle.
+// It refuses a request that would deadlock immediately, where a daemon takes 10 seconds.
 type FakeLocks struct {
 	*Locks
 

@@ -120,6 +120,11 @@ type keyStream struct {
 	isCurrent bool // no event has outdated the state
 }
 
+// firstRecheckDelay is how long after an event a leader is read again. Further reads follow less
+// and less often, because another host's list of holders can lag behind its events, or that host
+// may not answer in time. No event marks the moment at which the list is right.
+const firstRecheckDelay = 100 * time.Millisecond
+
 // followStream reports the key's state for as long as one stream describes it. It always fails.
 func (f *keyFollower) followStream(ctx context.Context) error {
 	s, err := f.openStream(ctx)
@@ -128,6 +133,7 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 	}
 	defer s.events.close()
 
+	pause := firstRecheckDelay
 	for {
 		if err := f.refresh(ctx, s); isMissing(err) {
 			return errReplaced
@@ -137,7 +143,12 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 		f.report(keyReport{state: s.state, expiry: s.lease.Deadline})
 		select {
 		case <-s.events.ready:
-		case <-time.After(s.lease.PollInterval()):
+			pause = firstRecheckDelay
+		case <-time.After(pause):
+			pause = min(2*pause, s.lease.PollInterval())
+			if f.subject == leaderSubject {
+				s.isCurrent = false
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		}

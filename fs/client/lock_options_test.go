@@ -66,22 +66,16 @@ func awaitLoss(ctx context.Context, _ *client.KeyLock) error {
 	return nil
 }
 
-var detecting = client.LockOptions{DetectDeadlocks: true, Timeout: time.Minute}
-
-// mustBreakDeadlock locks "a" and then "b", against a rival that locks "b" and then "a".
-func mustBreakDeadlock(t *testing.T, locks *client.Locks, rival func() error) {
-	t.Helper()
-	a := mustLockKey(t, locks, "a", detecting)
-	result := inBackground(rival)
-	<-a.Blocked()
-	must(t, errors.Join(locks.Do(t.Context(), "b", detecting, doNothing), a.Unlock(), <-result), client.ErrDeadlock)
-}
-
-func TestFakeBreaksDeadlockBetweenGoroutines(t *testing.T) {
-	locks := client.NewFakeLocks(client.LocksOptions{}).Locks
-	mustBreakDeadlock(t, locks, func() error {
-		return locks.Do(t.Context(), "b", detecting, func(ctx context.Context, _ *client.KeyLock) error {
-			return locks.Do(ctx, "a", detecting, doNothing)
+func TestDeadlockOfKeysIsBrokenIfAsked(t *testing.T) {
+	onBackends(t, client.LocksOptions{}, func(t *testing.T, locks *client.Locks, _ func(string)) {
+		o := client.LockOptions{DetectDeadlocks: true, Timeout: time.Minute}
+		a := mustLockKey(t, locks, "a", o)
+		rival := inBackground(func() error {
+			return locks.Do(t.Context(), "b", o, func(ctx context.Context, _ *client.KeyLock) error {
+				return locks.Do(ctx, "a", o, doNothing)
+			})
 		})
+		<-a.Blocked()
+		must(t, errors.Join(locks.Do(t.Context(), "b", o, doNothing), a.Unlock(), <-rival), client.ErrDeadlock)
 	})
 }

@@ -64,10 +64,10 @@ type LockOptions struct {
 	// Mode is one of the six modes. If it is 0, Shared chooses between PR and EX.
 	Mode Mode
 
-	// DetectDeadlocks lets the request fail with ErrDeadlock if processes wait for each other, and
-	// all of their requests take part in deadlock detection. That takes 10 seconds (the daemon's
-	// --deadlock-wait). The daemon sees processes, not goroutines, so it misses a cycle within one
-	// process, and may break one that another goroutine would have resolved.
+	// DetectDeadlocks lets the request fail with ErrDeadlock if processes or goroutines wait for
+	// each other, and all of their requests take part in deadlock detection. That takes 10 seconds
+	// (the daemon's --deadlock-wait). A cycle between processes is then broken even if another
+	// goroutine would have resolved it. Daemons before version 0.10 miss a cycle within one process.
 	DetectDeadlocks bool
 
 	// InvalidateOnError marks the value invalid unless the work under a PW or EX lock ends normally,

@@ -151,14 +151,3 @@ func TestWatchFollowsTheNameOfAKey(t *testing.T) {
 		mustBeValue(t, next(), step.want)
 	}
 }
-
-func TestDeadlockOfKeysBetweenProcessesIsBroken(t *testing.T) {
-	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
-	mustBreakDeadlock(t, locks, func() error {
-		out, err := exec.Command("env", "LC_ALL=C", "bash", "-c", `exec 8<"$0/b@ex,create" 9<"$0/a@ex"`, dir).CombinedOutput()
-		if strings.Contains(string(out), "deadlock") { // either request can be the victim
-			return client.ErrDeadlock
-		}
-		return err
-	})
-}
