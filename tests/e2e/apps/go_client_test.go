@@ -15,9 +15,12 @@ import (
 )
 
 // runGoClient is the main function of the Go client program. It implements the lock, lead and
-// contend commands; see [language].
+// contend commands; see [language]. Its other commands are described at their functions.
 func runGoClient(args []string) int {
-	commands := map[string]func(*client.Locks, []string) error{"lock": lockInGo, "lead": leadInGo, "contend": contendInGo}
+	commands := map[string]func(*client.Locks, []string) error{
+		"lock": lockInGo, "lead": leadInGo, "contend": contendInGo,
+		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
+	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
 	if err == nil {
 		fmt.Println("ready")

@@ -71,6 +71,25 @@ func (h goHolder) lockAndWork(ctx context.Context) error {
 	case "go-keys":
 		workOnSet := func(ctx context.Context, _ *client.LockSet) error { return h.work(ctx) }
 		return h.locks.DoAll(ctx, []string{"0-" + h.name, h.name}, client.LockOptions{}, workOnSet)
+	case "go-directory":
+		tenant, err := client.OpenLocks(path, client.LocksOptions{KeepValues: true})
+		if err != nil {
+			return err
+		}
+		return tenant.DoDirectory(ctx, client.LockOptions{}, workOnKey)
+	case "go-slots":
+		slots, err := client.OpenSlots(path, 1, client.SlotsOptions{})
+		if err != nil {
+			return err
+		}
+		return slots.Do(ctx, client.LockOptions{}, workOnKey)
+	case "go-converted":
+		return h.locks.Do(ctx, h.name, client.LockOptions{Shared: true}, func(ctx context.Context, l *client.KeyLock) error {
+			if err := l.Convert(ctx, client.EX, client.ConvertOptions{}); err != nil {
+				return err
+			}
+			return h.work(ctx)
+		})
 	case "go-leader":
 		return h.locks.Lead(ctx, h.name, workOnKey)
 	case "go-campaign":
@@ -127,7 +146,8 @@ func runGoTryLocks(args []string) int {
 	dir := args[0]
 	locks, locksErr := client.OpenLocks(dir, client.LocksOptions{KeepValues: true})
 	ctx, _, outerErr := client.LockReentrant(context.Background(), dir+"/outer", client.EX)
-	if err := errors.Join(locksErr, outerErr); err != nil {
+	slots, slotsErr := client.OpenSlots(dir+"/partner", 2, client.SlotsOptions{})
+	if err := errors.Join(locksErr, outerErr, slotsErr); err != nil {
 		log.Fatal(err)
 	}
 	fmt.Println("ready")
@@ -137,6 +157,8 @@ func runGoTryLocks(args []string) int {
 	for name, call := range map[string]func() (any, error){
 		"Lock":     func() (any, error) { return locks.Lock(ctx, "a", client.LockOptions{Try: true}) },
 		"Locked":   func() (any, error) { return locks.Locked(ctx, "a") },
+		"Status":   func() (any, error) { return locks.Status(ctx, "a") },
+		"Slots":    func() (any, error) { return slots.Lock(ctx, client.LockOptions{Try: true}) },
 		"TryLock":  func() (any, error) { return client.TryLock(dir+"/b", client.EX) },
 		"LockSlot": func() (any, error) { return client.LockSlot(ctx, dir+"/slots", 2, ioc.NoQueue) },
 		"LockReentrant": func() (any, error) {

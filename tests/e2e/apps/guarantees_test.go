@@ -2,6 +2,7 @@ package apps
 
 import (
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -26,8 +27,10 @@ import (
 // BEHAVIOR is "plain", "impatient" (give up after 5 s), "forking" (start a child under the lock), or
 // "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither).
 type entryPoint struct {
-	language, name string
-	isLeader       bool
+	language, name     string
+	isLeader           bool
+	file               string // if not empty, NAME is a directory, and this is the locked file in it
+	needsCurrentDaemon bool
 }
 
 var entryPoints = []entryPoint{
@@ -47,7 +50,20 @@ var entryPoints = []entryPoint{
 	{language: "go", name: "go-campaign", isLeader: true},
 	{language: "go", name: "go-path"},
 	{language: "go", name: "go-reentrant"},
-	{language: "go", name: "go-slot"},
+	{language: "go", name: "go-slot", file: "1"},
+
+	{language: "python", name: "python-directory", file: ".lock", needsCurrentDaemon: true},
+	{language: "python", name: "python-slots", file: "1", needsCurrentDaemon: true},
+	{language: "python", name: "python-converted", needsCurrentDaemon: true},
+	{language: "python", name: "asyncio-directory", file: ".lock", needsCurrentDaemon: true},
+	{language: "python", name: "asyncio-slots", file: "1", needsCurrentDaemon: true},
+	{language: "python", name: "asyncio-converted", needsCurrentDaemon: true},
+	{language: "node", name: "node-directory", file: ".lock", needsCurrentDaemon: true},
+	{language: "node", name: "node-slots", file: "1", needsCurrentDaemon: true},
+	{language: "node", name: "node-converted", needsCurrentDaemon: true},
+	{language: "go", name: "go-directory", file: ".lock", needsCurrentDaemon: true},
+	{language: "go", name: "go-slots", file: "1"},
+	{language: "go", name: "go-converted"},
 }
 
 const guaranteeTTL = 10 * time.Second
@@ -162,7 +178,7 @@ var situations = map[string]situation{
 	},
 }
 
-// TestGuarantees checks the table of that name in applications.md.
+// TestGuarantees checks the table of that name in packages.md.
 func TestGuarantees(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3", "node")
@@ -172,7 +188,7 @@ func TestGuarantees(t *testing.T) {
 			s := newStage(t, situation)
 			defer s.daemon.Continue()
 			situation.play(s)
-			for _, e := range entryPoints {
+			for _, e := range s.entryPoints {
 				want := situation.holder
 				if e.isLeader {
 					want = situation.leader
@@ -210,12 +226,19 @@ type stage struct {
 	shell   *harness.Shell  // on the first host
 	logs    string
 	pids    string // separated by spaces
+
+	entryPoints []entryPoint // those that the daemon supports
 }
 
 func newStage(t *testing.T, situation situation) *stage {
 	t.Helper()
 	harness.NeedMounts(t)
 	s := &stage{t: t, logs: t.TempDir()}
+	for _, e := range entryPoints {
+		if situation.release == nil || !e.needsCurrentDaemon {
+			s.entryPoints = append(s.entryPoints, e)
+		}
+	}
 	if situation.release != nil {
 		s.daemon = harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: situation.release.BuildProgram(t)})
 		s.daemon.Start()
@@ -227,23 +250,19 @@ func newStage(t *testing.T, situation situation) *stage {
 		s.daemon = s.cluster.Hosts[options.Hosts-1]
 		s.shell = s.cluster.Hosts[0].Shell(t)
 	}
-	s.shell.MustRun("mkdir -p $M/kept/go-slot")
-	s.forEach(": >$log")
+	s.forEach("mkdir -p ${file%/*} && : >$log")
 	return s
 }
 
 // variables returns a script that sets $file to an entry point's lock file, and $log to its log.
 func (s *stage) variables(e entryPoint) string {
-	file := "$M/kept/" + e.name
-	if e.name == "go-slot" {
-		file += "/1"
-	}
+	file := path.Join("$M/kept", e.name, e.file)
 	return fmt.Sprintf("file=%s; log=%s/%s; ", file, s.logs, e.name)
 }
 
 func (s *stage) forEach(command string) {
 	s.t.Helper()
-	for _, e := range entryPoints {
+	for _, e := range s.entryPoints {
 		s.shell.MustRun(s.variables(e) + command)
 	}
 }
@@ -256,7 +275,7 @@ func (s *stage) start(behavior string) {
 		"go":     "$C entry-points",
 	} {
 		command += fmt.Sprintf(" $M/kept %s %s", s.logs, behavior)
-		for _, e := range entryPoints {
+		for _, e := range s.entryPoints {
 			if e.language == language {
 				command += " " + e.name
 			}
@@ -279,7 +298,7 @@ func (s *stage) hold(behavior string) {
 // wait makes each entry point wait for a lock that the returned shell holds.
 func (s *stage) wait(behavior string) *harness.Shell {
 	blocker := s.daemon.Shell(s.t)
-	for _, e := range entryPoints {
+	for _, e := range s.entryPoints {
 		blocker.MustRun(s.variables(e) + "exec {fd}<$file@ex,create")
 	}
 	s.start(behavior)
@@ -295,7 +314,7 @@ func (s *stage) queueNextHolders() {
 }
 
 func (s *stage) awaitWaiters() {
-	for _, e := range entryPoints {
+	for _, e := range s.entryPoints {
 		s.shell.WaitUntil(s.variables(e) + `[ "$(getfattr --only-values -n user.lockfs.waiters $file 2>/dev/null)" = 1 ] || grep -q ended $log`)
 	}
 }
@@ -312,7 +331,7 @@ func (s *stage) finishAfter(d time.Duration) {
 }
 
 func (s *stage) await(event string) {
-	for _, e := range entryPoints {
+	for _, e := range s.entryPoints {
 		s.awaitEvent(e, event)
 	}
 }
