@@ -112,11 +112,14 @@ class FakeDirectory:
         }
         unvisited = [file]
         while unvisited:
-            for blocker in self._blockers(unvisited.pop()):
+            waiter = unvisited.pop()
+            for blocker in self._blockers(waiter):
                 if blocker.mode:
                     reached = {other for other in waiters if other.task == blocker.task}
                 else:
                     reached = waiters & {blocker}
+                if waiter.mode:  # The daemon lets a conversion wait for its own task's other lock.
+                    reached.discard(waiter)
                 if file in reached:
                     return True
                 waiters -= reached

@@ -67,7 +67,7 @@ class Locks:
         `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
 
         `mode` is "nl", "cr", "cw", "pr" (the same as shared=True), "pw" or "ex" (the default).
-        With `detect_deadlocks`, a wait in a deadlock between processes can fail with DeadlockError.
+        With `detect_deadlocks`, a wait that is part of a deadlock can fail with DeadlockError.
         With `invalidate_on_error`, the value is marked invalid unless the block ends normally.
         """
         options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
@@ -264,8 +264,7 @@ class Locks:
 class FakeLocks(Locks):
     """A stand-in for Locks in unit tests, which needs no mount and works on any system.
 
-    Its locks exclude only the threads and tasks that use the same instance. For
-    detect_deadlocks, each of them stands for a process.
+    Its locks exclude only the threads and tasks that use the same instance.
     """
 
     _directory: FakeDirectory

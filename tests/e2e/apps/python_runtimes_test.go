@@ -69,7 +69,8 @@ func TestPythonNamesTheVersionThatACallNeeds(t *testing.T) {
 func TestPythonCoordination(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
-	d := harness.Start(t, "lock")
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--deadlock-wait", "2s"}})
+	d.Start()
 	for _, class := range []string{"Fake", "Mounted"} {
 		out := d.MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/test_coordination.py -v "+class)
 		if !strings.Contains(out, "\n\nOK") || strings.Contains(out, "Traceback") { // errors in threads are only logged

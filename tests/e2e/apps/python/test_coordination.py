@@ -15,7 +15,7 @@ import tempfile
 import threading
 import unittest
 from collections.abc import Callable
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -165,7 +165,7 @@ class Modes:
 
     def test_loss_ends_a_conversion(self) -> None:
         with self.locks.lock("a", shared=True), self.assertRaises(lockfs.LostError):
-            with self.locks.lock("a", shared=True, ttl=1) as lock:
+            with self.locks.lock("a", shared=True, ttl=1.5) as lock:
                 lock.convert("ex")
 
     def test_release_ends_a_conversion(self) -> None:
@@ -215,14 +215,16 @@ class Wanted:
 
 
 class Deadlocks:
-    def test_keys_in_opposite_orders(self) -> None:
-        with self.make_rival() as rival:
-            with self.locks.lock("a") as lock:
-                outcome = rival.submit(lock_b_and_then_a, self.locks)
-                lock.wanted.wait()
-                with self.assertRaises(lockfs.DeadlockError):
-                    take(self.locks.lock, "b", detect_deadlocks=True)
-            outcome.result()
+    def expect_deadlock_with(self, rival: Executor) -> None:
+        with self.locks.lock("a") as lock:
+            outcome = rival.submit(lock_b_and_then_a, self.locks)
+            lock.wanted.wait()
+            with self.assertRaises(lockfs.DeadlockError):
+                take(self.locks.lock, "b", detect_deadlocks=True)
+        outcome.result()
+
+    def test_deadlock_between_threads(self) -> None:
+        self.expect_deadlock_with(self.pool)
 
     def test_two_readers_upgrade(self) -> None:
         barrier = threading.Barrier(2)
@@ -411,7 +413,6 @@ class Contract(Directories, Modes, Wanted, Deadlocks, Marks, Semaphores, Followi
 class Fake(Contract, unittest.IsolatedAsyncioTestCase):
     make_locks = lockfs.FakeLocks
     make_slots = lockfs.FakeSlots
-    make_rival = ThreadPoolExecutor
 
     def test_directory_and_slot_can_be_revoked(self) -> None:
         with self.assertRaises(lockfs.LostError), self.locks.lock_directory():
@@ -442,8 +443,9 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
     def make_slots(self, count: int) -> lockfs.Slots:
         return lockfs.Slots(self.top / "slots", count)
 
-    def make_rival(self) -> ProcessPoolExecutor:
-        return ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
+    def test_deadlock_between_processes(self) -> None:
+        with ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as rival:
+            self.expect_deadlock_with(rival)
 
     def test_new_or_deleted_tenant_becomes_a_directory(self) -> None:
         path = self.top / "tenants/acme"
