@@ -4,7 +4,7 @@
 
 const { constants } = require("node:fs");
 const { basename, dirname } = require("node:path");
-const { clearInterval, setInterval } = require("node:timers");
+const { clearTimeout, setTimeout } = require("node:timers");
 
 const { codeOf, systemError, unsupported } = require("./errors.js");
 const { parseLines } = require("./lines.js");
@@ -16,8 +16,10 @@ const { Flag } = require("./waiting.js");
 /** @import { FeedMember, Subscription } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
-// A new stream can miss a grant on another host, and after a downgrade the feed ignores streams.
-const recheckInterval = 5000; // ms
+// The key is also read without an event, at growing intervals. Another host's event can arrive before
+// its list of holders, a new stream can miss a grant, and after a downgrade the feed ignores streams.
+const firstRecheckDelays = { observe: 100, watch: 5000 }; // ms
+const maxRecheckDelay = 5000; // ms
 
 const lockEvents = ["granted", "converted", "released", "lost"];
 const ignoredEvents = ["blocking", "deadlock"];
@@ -38,6 +40,8 @@ class EventStream {
 	#isOfDirectory = false;
 	#mustReopen = true;
 	#isRecheckDue = false;
+	/** @type {NodeJS.Timeout | undefined} */
+	#recheckTimer;
 	#isReadable = new Flag();
 
 	/**
@@ -51,9 +55,9 @@ class EventStream {
 		this.#path = path;
 		this.#call = call;
 		this.#stop = stop;
-		const timer = setInterval(() => this.#recheck(), recheckInterval).unref();
+		this.#recheckAfter(firstRecheckDelays[call]);
 		stop.onCancel(() => {
-			clearInterval(timer);
+			clearTimeout(this.#recheckTimer);
 			this.#close();
 		});
 	}
@@ -61,13 +65,15 @@ class EventStream {
 	async next() {
 		while (!this.#mustReopen) {
 			await this.#isReadable.take();
+			if (await this.#readEvents()) {
+				this.#recheckAfter(firstRecheckDelays[this.#call]);
+				return;
+			}
 			if (this.#isRecheckDue) {
 				this.#isRecheckDue = false;
-				this.#isReadable.set(); // There may be events too.
 				this.#mustReopen = this.#isOfDirectory;
 				return;
 			}
-			if (await this.#readEvents()) return;
 		}
 	}
 
@@ -101,9 +107,15 @@ class EventStream {
 		this.#stop.cancel(systemError("ENOTCONN", this.#path));
 	}
 
-	#recheck() {
-		this.#isRecheckDue = true;
-		this.#isReadable.set();
+	/** @param {number} delay in ms */
+	#recheckAfter(delay) {
+		clearTimeout(this.#recheckTimer);
+		if (this.#stop.isCanceled) return;
+		this.#recheckTimer = setTimeout(() => {
+			this.#isRecheckDue = true;
+			this.#isReadable.set();
+			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelay));
+		}, delay).unref();
 	}
 
 	/** @param {Feed} feed */
