@@ -237,8 +237,9 @@ class Feed {
 	#passOn(member, kind, fields) {
 		if (kind === "granted") {
 			this.#deliveries.push(() => {
-				member.noteGrant?.(parseGrant(fields));
-				if (this.#leaderDeadline.hasPassed) member.deposeIfLeader?.(leaseIsEnding);
+				// A leader that was elected earlier has the deadline's timer, which allows for old reports.
+				const isNew = member.noteGrant?.(parseGrant(fields));
+				if (isNew && this.#leaderDeadline.hasPassed) member.deposeIfLeader?.(leaseIsEnding);
 			});
 		} else if (kind === "converted") {
 			const outcome = { id: Number(fields.id), errno: Number(fields.errno), ...parseGrant(fields) };
