@@ -39,17 +39,31 @@ func openOrMakeSlot(path string) (int, error) {
 
 // makeFile creates a file with exactly the given permissions, ignoring the umask. Clearing the
 // umask would normally affect every thread of the process. makeFile therefore uses a dedicated
-// thread, which gets a private umask from unshare(2).
+// thread, which gets a private umask from unshare(2). A container may forbid that call, and the
+// file then has fewer permissions for a moment.
 func makeFile(path string, perm uint32) error {
 	result := make(chan error)
 	go func() {
 		runtime.LockOSThread() // never unlocked, so the thread exits with the goroutine
-		err := unix.Unshare(unix.CLONE_FS)
-		if err == nil {
+		hasOwnUmask := unix.Unshare(unix.CLONE_FS) == nil
+		if hasOwnUmask {
 			unix.Umask(0)
-			err = unix.Mknod(path, unix.S_IFREG|perm, 0)
+		}
+		err := unix.Mknod(path, unix.S_IFREG|perm, 0)
+		if err == nil && !hasOwnUmask {
+			err = setPermissions(path, perm)
 		}
 		result <- err
 	}()
 	return <-result
+}
+
+// setPermissions is like chmod(2), but follows no symbolic link that another user has put there.
+func setPermissions(path string, perm uint32) error {
+	fd, err := lockfile.OpenExisting(path, unix.O_NONBLOCK|unix.O_NOFOLLOW)
+	if err != nil {
+		return err
+	}
+	defer unix.Close(fd)
+	return unix.Fchmod(fd, perm)
 }
