@@ -119,6 +119,11 @@ func (b *backgroundOpen) createAndRequest(stop <-chan struct{}) (*handle, syscal
 		return nil, errno
 	}
 	for attempt := 1; !b.isTryLock() || attempt <= maxTryLockAttempts; attempt++ {
+		select {
+		case <-stop:
+			return nil, syscall.EINTR
+		default:
+		}
 		timeout := creationTimeout(b.remainingWait(), !b.isTryLock())
 		ino, isNew, errno := f.findOrCreate(b.call(stop), &b.in, b.alias.target, timeout)
 		if errno == 0 {
