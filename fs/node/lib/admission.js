@@ -8,8 +8,7 @@
 // first, so they give the lock back, and ask again in their turn.
 "use strict";
 
-const fs = require("node:fs");
-
+const { hasSpareDescriptor } = require("./descriptor-limit.js");
 const { codeOf } = require("./errors.js");
 const { areCompatible } = require("./modes.js");
 const { outagePause } = require("./waiting.js");
@@ -21,16 +20,11 @@ const { outagePause } = require("./waiting.js");
 /** @typedef {{mode: Mode, stop: Cancellation, onFirst?: (result: void) => void}} Sent */
 
 const maxWaitersPerKey = 256;
-const maxWaiters = 512; // for all keys together, although each key can always have one
-const fewWaiters = 16; // fit under any limit on descriptors
-const descriptorShare = 1 / 8; // The application needs the rest.
 
 /** The errors that can mean that there is no room for another waiter. */
 const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
 
 let waiterCount = 0;
-/** @type {number | undefined} */
-let descriptorLimit;
 
 class Admission {
 	/** @type {Set<(result: void) => void>} starts each request that has not been sent yet */
@@ -151,7 +145,7 @@ class Admission {
 	}
 
 	#startNext() {
-		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && processHasRoom();
+		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && hasSpareDescriptor(waiterCount);
 		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
 		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
 		const [start] = this.#backlog;
@@ -165,22 +159,6 @@ class Admission {
 	#countWaiter(change) {
 		this.#waiterCount += change;
 		waiterCount += change;
-	}
-}
-
-function processHasRoom() {
-	if (waiterCount < fewWaiters) return true;
-	descriptorLimit ??= readDescriptorLimit();
-	return waiterCount < Math.min(maxWaiters, descriptorLimit * descriptorShare);
-}
-
-function readDescriptorLimit() {
-	const usualLimit = 1024;
-	try {
-		const limits = fs.readFileSync("/proc/self/limits", "utf8");
-		return Number(/^Max open files +(\d+)/m.exec(limits)?.[1] ?? usualLimit);
-	} catch {
-		return usualLimit;
 	}
 }
 

@@ -3,7 +3,6 @@
 "use strict";
 
 const { leaderGrace } = require("./feed.js");
-const { isDirectoryLock } = require("./keys.js");
 const { canWrite } = require("./modes.js");
 
 /** @import { OpenCall, TaskRequest } from "./types.js" */
@@ -15,9 +14,10 @@ const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait
  * @param {string} path
  * @param {TaskRequest} options
  * @param {string} address the options that name a feed and a tag, or "" without a feed
+ * @param {boolean} isBackground
  * @returns {OpenCall}
  */
-function openCall(path, options, address) {
+function openCall(path, options, address, isBackground) {
 	const { mode, timeout, ttl, isLeader, isForSlot, task } = options;
 	let alias = `${path}@${mode},create,async${options.detectDeadlocks ? "" : ",nodlckwt"}${address}`;
 	// In a partition, an open without `background` lasts for all of wait=, and the process cannot exit
@@ -28,7 +28,7 @@ function openCall(path, options, address) {
 
 	let current = `,replace,checkclose,task=${task.number}`;
 	let previous = ",replace";
-	if (address) current += options.isShortOfMemory ? ",blocking" : ",background,blocking";
+	if (address) current += isBackground ? ",background,blocking" : ",blocking";
 	if (address && !isLeader && (ttl === Infinity || isForSlot)) {
 		// This gives us a second to hear of a revocation or a shutdown before the next holder starts.
 		// Version 0.8 would take 0.9's spelling for a promise to stop, but it rejects `replace`.
@@ -37,7 +37,7 @@ function openCall(path, options, address) {
 	}
 
 	// From version 0.10 on, any lock can be converted, and may then have to write.
-	const flags = options.isReadOnly || isDirectoryLock(path) ? "r" : "r+";
+	const flags = options.isReadOnly ? "r" : "r+";
 	if (options.feature) return ["open", alias, [current], flags];
 	return ["open", alias, [current, previous, ""], flags, canWrite(mode) ? flags : "r"];
 }

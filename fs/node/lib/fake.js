@@ -240,7 +240,7 @@ class FakeFile {
 		this.mode = mode;
 		this.isHeld = true;
 		this.isWanted = false;
-		this.value = Buffer.from(this.#directory.values.get(this.path) ?? "");
+		this.value = Buffer.from(mode === "nl" ? "" : (this.#directory.values.get(this.path) ?? ""));
 		this.isValid = !this.#directory.invalidPaths.has(this.path);
 		if (ttl !== undefined) {
 			clearTimeout(this.#expiry);

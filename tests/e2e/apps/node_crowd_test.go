@@ -26,3 +26,11 @@ func TestNodeServesMoreRequestsThanMayWait(t *testing.T) {
 	d.Start()
 	d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/crowd.mjs 100 5")
 }
+
+func TestNodeServesABurstOfNewKeysWithFewerDescriptors(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	const program = `const locks = new (require(process.argv[1]).Locks)(process.env.M + "/orders");
+for (let key = 0; key < 3000; key++) locks.using(key, () => {});`
+	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 1024; node -e '"+program+"' "+top+"/fs/node")
+}

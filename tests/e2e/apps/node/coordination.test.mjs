@@ -89,7 +89,7 @@ both("a directory excludes the keys of other tasks", async ({ locks }) => {
 	assert.ok(await locks.usingDirectory(() => isFree(locks, "a")));
 	const directory = await locks.acquireDirectory();
 	assert.ok(directory.token > 0n);
-	await assert.rejects(directory.setValue("x"), /a directory has no value/);
+	await directory.setValue("migrated");
 	assert.equal(await isFree(locks, "a", "pr"), false);
 
 	const served = [];
@@ -227,7 +227,10 @@ both("a conversion refreshes the value and the token", async ({ locks }) => {
 		await Promise.all([lock.setValue("ours"), lock.convert("pr")]);
 		assert.deepEqual([lock.mode, String(lock.value), lock.token], ["pr", "ours", 0n]);
 		await assert.rejects(lock.setValue("x"), /shared/);
+		await lock.convert("cr");
 		await lock.convert("nl");
+		assert.equal(lock.value.length, 0);
+		assert.equal(await locks.using("a", { mode: "nl" }, ({ value }) => value.length), 0);
 	}
 	await lock.release();
 	await assert.rejects(lock.convert("ex"), /released/);
