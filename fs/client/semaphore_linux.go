@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,6 +97,7 @@ type slotTerms struct {
 	ttl        time.Duration // 0 means none
 	task       uint32        // see ioc.Request.Task
 	inherited  []int         // see inheritedSlots
+	maxSlots   int           // use no more, even if the directory has them; 0 means no limit
 }
 
 func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*HeldLock, error) {
@@ -114,7 +116,8 @@ func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, err
 		}
 		// Skip the slots inherited from the parent process, because a wait for one would never
 		// finish.
-		order := withoutSlots(slotOrder(dir, n), terms.inherited)
+		usableCount := min(n, cmp.Or(terms.maxSlots, n))
+		order := withoutSlots(slotOrder(dir, usableCount), terms.inherited)
 		if len(order) == 0 && mayWait {
 			return nil, unix.EDEADLK
 		}

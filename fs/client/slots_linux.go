@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -20,9 +21,8 @@ type slotDirectory struct {
 }
 
 // OpenSlots returns a semaphore with n slots in dir. The first caller creates the directory and
-// sets its number of slots. If it has a different number, the error of OpenSlots or of a later
-// request is a [SlotCountError]. The mount is checked as in [OpenLocks], and the result does not
-// need to be closed.
+// sets its number of slots. If n differs from that number, the lower one applies, and a warning goes
+// to log/slog. The mount is checked as in [OpenLocks], and the result does not need to be closed.
 func OpenSlots(dir string, n int, o SlotsOptions) (*Slots, error) {
 	if err := validateSlotCount(n); err != nil {
 		return nil, &fs.PathError{Op: "open", Path: dir, Err: err}
@@ -36,7 +36,15 @@ func OpenSlots(dir string, n int, o SlotsOptions) (*Slots, error) {
 
 func (d *keyDirectory) setUpSlots() error {
 	_, err := openSemaphore(d.path, d.slots)
-	return withoutPath(err)
+	count, hasOtherCount := errors.AsType[*SlotCountError](err)
+	if !hasOtherCount {
+		return withoutPath(err)
+	}
+	if _, hasWarned := warnedDirectories.LoadOrStore(d.path, true); !hasWarned {
+		slog.Warn("lockfs: the semaphore has another number of slots, so the lower one applies; "+
+			"change the program, or the attribute user.lockfs.slots", "directory", d.path, "stored", count.Actual, "requested", d.slots)
+	}
+	return nil
 }
 
 // lockSlot implements slotSource.
@@ -47,6 +55,7 @@ func (d *slotDirectory) lockSlot(ctx context.Context, o LockOptions) (heldKey, e
 		queueFlags: flags & ioc.NoDlckWt,
 		heldFlags:  flags & ioc.IvClose,
 		ttl:        min(o.TTL, ioc.MaxTime),
+		maxSlots:   d.files.slots,
 	}
 	limit := time.Duration(d.files.slots) * answerLimit(flags) // a try-lock may try every slot
 	ctx, cancel := context.WithCancel(ctx)

@@ -2,7 +2,6 @@ package client_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -48,13 +47,27 @@ func TestSlotsAreSharedWithTheCommand(t *testing.T) {
 	must(t, run(), nil)
 }
 
+func TestSlotsKeepToTheLowerNumber(t *testing.T) {
+	dir, _ := openNewSlots(t, lockView, 2)
+	for requested, want := range map[int]int{1: 1, 3: 2} {
+		slots, err := client.OpenSlots(dir, requested, client.SlotsOptions{})
+		fixture.Must(t, err)
+		var held []*client.KeyLock
+		for range want {
+			lock, err := slots.Lock(t.Context(), client.LockOptions{})
+			fixture.Must(t, err)
+			held = append(held, lock)
+		}
+		must(t, slots.Do(t.Context(), client.LockOptions{Try: true}, doNothing), client.ErrBusy)
+		for _, lock := range held {
+			must(t, lock.Unlock(), nil)
+		}
+	}
+}
+
 func TestOpenSlotsRefusesWrongNumberOrDirectory(t *testing.T) {
 	dir, _ := openNewSlots(t, lockView, 2)
-	_, err := client.OpenSlots(dir, 3, client.SlotsOptions{})
-	if e, ok := errors.AsType[*client.SlotCountError](err); !ok || e.Requested != 3 || e.Actual != 2 {
-		t.Errorf("the error is %v, want a SlotCountError with both numbers", err)
-	}
-	_, err = client.OpenSlots(dir, 0, client.SlotsOptions{})
+	_, err := client.OpenSlots(dir, 0, client.SlotsOptions{})
 	must(t, err, fs.ErrInvalid)
 
 	lazy, err := client.OpenSlots(t.TempDir()+"/partner", 2, client.SlotsOptions{Lazy: true})

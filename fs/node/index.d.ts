@@ -201,7 +201,7 @@ export class Locks {
 
 /** A counting semaphore, shared with the other languages and with `lockfs run --slots`. */
 export class Slots {
-	/** Creates the directory if it is missing, and fails if it has another number of slots. */
+	/** Creates the directory if it is missing. If it has another number of slots, the lower applies. */
 	constructor(directory: string, count: number, options?: SlotsOptions);
 
 	/** Holds a slot while `work` runs. Rejects with a LostError if the slot was lost. */

@@ -8,7 +8,7 @@
 
 const { clearTimeout, setTimeout } = require("node:timers");
 
-const { codeOf, LockError, LostError } = require("./errors.js");
+const { codeOf, LostError } = require("./errors.js");
 const { directoryLockOf, queueName } = require("./keys.js");
 const { SlotSearch } = require("./slot-search.js");
 const { Cancellation, outagePause } = require("./waiting.js");
@@ -17,6 +17,9 @@ const { Cancellation, outagePause } = require("./waiting.js");
 
 const provisionalTtl = 3000; // ms
 const renewalInterval = provisionalTtl / 3;
+
+/** @type {Set<string>} */
+const warnedDirectories = new Set();
 
 /** @implements {Grantor} */
 class Semaphore {
@@ -44,16 +47,16 @@ class Semaphore {
 	}
 
 	/**
-	 * @param {string} path of the directory
+	 * @param {string} _path of the directory
 	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
 	 */
-	async request(path, options, stop) {
-		checkSlotCount(path, { actual: await this.#readCount(options, stop), count: this.#count });
+	async request(_path, options, stop) {
+		const firstCount = await this.#readCount(options, stop);
 		const place = options.timeout === 0 ? undefined : await this.#lock(queueName, options, stop);
 		try {
 			// Somebody may change the number of slots during the wait.
-			for (let count = this.#count; ; count = await this.#readCount(options, stop)) {
+			for (let count = firstCount; ; count = await this.#readCount(options, stop)) {
 				const grant = await this.#search(count, place, options, stop);
 				if (grant && (await this.#confirm(grant, count, options, stop))) return grant;
 			}
@@ -69,12 +72,25 @@ class Semaphore {
 	async #readCount(options, stop) {
 		for (;;) {
 			try {
-				return await stop.race(this.#source.slotCount());
+				return await stop.race(this.#usableCount());
 			} catch (error) {
 				if (codeOf(error) !== "EIO" || options.timeout === 0) throw error;
 			}
 			await stop.pause(outagePause);
 		}
+	}
+
+	/** The lower number breaks neither limit, and lets a deployment change them one at a time. */
+	async #usableCount() {
+		const stored = await this.#source.slotCount();
+		if (stored !== this.#count && !warnedDirectories.has(this.path)) {
+			warnedDirectories.add(this.path);
+			process.emitWarning(
+				`lockfs: ${this.path} has ${stored} slots, not ${this.#count}, so the lower number applies; ` +
+					"change the program, or the attribute user.lockfs.slots",
+			);
+		}
+		return Math.min(stored, this.#count);
 	}
 
 	/**
@@ -110,7 +126,7 @@ class Semaphore {
 		const renew = async () => {
 			// Losing the place is harmless, because the requests for slots stay ahead of later ones.
 			await place?.convert({ mode: "ex", ttl: provisionalTtl }).catch(() => {});
-			if ((await this.#source.slotCount().catch(() => count)) !== count) round.cancel(resized);
+			if ((await this.#usableCount().catch(() => count)) !== count) round.cancel(resized);
 			if (!round.isCanceled) renewal?.refresh();
 		};
 		const renewal = this.#source.canStall ? setTimeout(renew, renewalInterval).unref() : undefined;
@@ -157,14 +173,4 @@ class Semaphore {
 	}
 }
 
-/**
- * @param {string} path
- * @param {{actual: number, count: number}} counts
- */
-function checkSlotCount(path, { actual, count }) {
-	if (actual === count) return;
-	const advice = `pass ${actual}, or change its attribute user.lockfs.slots`;
-	throw new LockError(`${path}: it has ${actual} slots, not ${count}; ${advice}`);
-}
-
-module.exports = { checkSlotCount, Semaphore };
+module.exports = { Semaphore };

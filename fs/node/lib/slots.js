@@ -7,7 +7,7 @@ const { runAndRelease, takeLocks } = require("./acquisition.js");
 const { Directory } = require("./directory.js");
 const { FakeDirectory } = require("./fake.js");
 const { checkOptionNames, parseOptions, slotOptionNames, splitArguments } = require("./options.js");
-const { checkSlotCount, Semaphore } = require("./semaphore.js");
+const { Semaphore } = require("./semaphore.js");
 
 /** @import * as api from "../index.js" */
 
@@ -37,7 +37,6 @@ class Slots {
 			setting: `slots=${count}`,
 			lazy: options.lazy ?? false,
 		});
-		if (!options.lazy) checkSlotCount(source.path, { actual: source.lastSlotCount, count });
 		this.#semaphore = new Semaphore(source, count);
 	}
 

@@ -15,7 +15,6 @@ from ._errors import (
     LockTimeoutError,
     LostError,
     NotMountedError,
-    SlotCountError,
     UnsupportedError,
 )
 from ._event import Event
@@ -45,7 +44,6 @@ __all__ = [
     "Locks",
     "LostError",
     "NotMountedError",
-    "SlotCountError",
     "SlotLock",
     "SlotRequest",
     "Slots",

@@ -33,10 +33,6 @@ class DeadlockError(LockError):
     """The request was refused to break a deadlock. Release your locks, and start again."""
 
 
-class SlotCountError(LockError):
-    """The semaphore has another number of slots than was asked for."""
-
-
 class UnsupportedError(LockError):
     """The call needs a newer version of the daemon."""
 

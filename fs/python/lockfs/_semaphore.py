@@ -7,6 +7,7 @@ and keeps the first one that is granted.
 from __future__ import annotations
 
 import errno
+import logging
 import os
 import time
 import zlib
@@ -16,7 +17,7 @@ from dataclasses import replace
 
 from ._backend import Grant, Listener
 from ._claim import SHORTEST_WAIT
-from ._errors import LockError, SlotCountError, unsupported
+from ._errors import LockError, unsupported
 from ._file import MountedFile
 from ._mount import MountedDirectory, existing_ancestor, make_directory
 from ._options import Options
@@ -24,11 +25,15 @@ from ._status import Report
 from ._threads import Doorbell, close_descriptor, start_thread
 
 _QUEUE = ".queue"
+_OTHER_COUNT = (
+    "lockfs: %s has %d slots, not %d, so the lower number applies; "
+    "change the program, or the attribute user.lockfs.slots"
+)
+
+_warned_directories: set[str] = set()
 
 # Times are in seconds.
-_PROVISIONAL_TTL = (
-    3  # keeps a stopped process from blocking the queue, or a slot that it is granted
-)
+_PROVISIONAL_TTL = 3  # keeps a stopped process from blocking the queue or a slot
 _RENEWAL_INTERVAL = 1
 _GROUP_INTERVAL = 0.01  # long enough for a free slot to be granted
 
@@ -39,7 +44,12 @@ class _SlotDirectory(MountedDirectory):
         self._count = count
 
     def read_count(self) -> int:
-        return int(os.getxattr(self.path, "user.lockfs.slots"))
+        """The lower number breaks neither limit, and lets a deployment change one at a time."""
+        stored = int(os.getxattr(self.path, "user.lockfs.slots"))
+        if stored != self._count and self.path not in _warned_directories:
+            _warned_directories.add(self.path)
+            logging.getLogger("lockfs").warning(_OTHER_COUNT, self.path, stored, self._count)
+        return min(stored, self._count)
 
     def list_held_names(self) -> set[str]:
         """Return the files that this host knows to be held. A subtree's mount has no such list."""
@@ -55,23 +65,23 @@ class _SlotDirectory(MountedDirectory):
     def _is_set_up(self) -> bool:
         try:
             os.stat(f"{self.path}/.lock@nl,notice")
-            return self.read_count() == self._count
+            return self.read_count() > 0
         except OSError:
             return False
 
     def _set_up(self) -> None:
         os.stat(f"{existing_ancestor(self.path)}/.lock@nl,notice")
         make_directory(self.path)
-        close_descriptor(os.open(f"{self.path}/.lock@nl,async,slots={self._count}", os.O_RDONLY))
+        alias = f"{self.path}/.lock@nl,async,slots={self._count}"
+        try:
+            close_descriptor(os.open(alias, os.O_RDONLY))
+        except OSError as error:
+            if error.errno != errno.ERANGE:  # It has another number; see read_count.
+                raise
 
     def _explain(self, error: OSError) -> Exception:
         if error.errno == errno.EINVAL:
             return unsupported(self.path, "Slots")
-        if error.errno == errno.ERANGE:
-            return SlotCountError(
-                f"{self.path}: the semaphore has {self.read_count()} slots, not {self._count}; "
-                "pass that number, or change the attribute user.lockfs.slots"
-            )
         if error.errno == errno.EPERM:
             return LockError(f"{self.path}: only the directory's owner can give it slots; chown it")
         return super()._explain(error)

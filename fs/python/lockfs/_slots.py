@@ -42,8 +42,8 @@ class Slots:
     """A semaphore, which lets at most `count` holders on all hosts work at a time.
 
     It shares its slots with the other languages and with `lockfs run --slots`. The first user
-    creates the directory and sets the number, and any other number is then a SlotCountError. For
-    lazy, see Locks.
+    creates the directory and sets the number. If count differs from that, the lower one applies.
+    For lazy, see Locks.
     """
 
     def __init__(

@@ -21,7 +21,11 @@ import {
 	Slots,
 } from "../../../../fs/node/lockfs.js";
 
-process.on("warning", (warning) => assert.fail(warning)); // leaked listeners and descriptors
+const slotWarnings = [];
+process.on("warning", (warning) => {
+	assert.match(warning.message, /slots, not/); // Others are for leaked listeners and descriptors.
+	slotWarnings.push(warning.message);
+});
 
 const run = promisify(execFile);
 const lockfs = (...args) => run(process.env.BIN, args);
@@ -379,17 +383,19 @@ both("a slot can be lost", async ({ slots, revokeSlot }) => {
 mounted("slots are shared with lockfs run, and outlast their first TTL", async ({ slots, top }) => {
 	const tryCommand = () => lockfs("run", "-n", "--slots", "2", `${top}/slots`, "true");
 	const held = [await slots.acquire(), await slots.acquire()];
-	const waiter = slots.acquire();
+	const waiter = new Slots(`${top}/slots`, 3).acquire();
 	await sleep(4500);
 	await assert.rejects(tryCommand(), { code: 1 });
 
 	await run("setfattr", ["-n", "user.lockfs.slots", "-v", "3", `${top}/slots`]);
 	held.push(await waiter);
 	assert.equal(held[2].slot, 3);
+	await held.pop().release();
+	await assert.rejects(slots.acquire({ timeout: 0 }), BusyError);
 	for (const lock of held) await lock.release();
 	await lockfs("run", "--slots", "3", `${top}/slots`, "true");
-	await assert.rejects(slots.acquire(), /it has 3 slots, not 2/);
-	assert.throws(() => new Slots(`${top}/slots`, 5), /it has 3 slots, not 5/);
+	await slots.using(() => {});
+	assert.equal(slotWarnings.length, 1);
 	assert.throws(() => new Slots(`${top}/slots`, 0), RangeError);
 	await assert.rejects(new Slots("/proc/no-mount", 1, { lazy: true }).acquire(), NotMountedError);
 });

@@ -474,7 +474,6 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
 
     def test_slots_are_those_of_the_command(self) -> None:
         slots = pickle.loads(pickle.dumps(self.make_slots(1)))
-        self.assertRaisesRegex(lockfs.SlotCountError, "has 1 slots, not 2", self.make_slots, 2)
         command = [os.environ["BIN"], "run", "--slots", "1", self.top / "slots", "true"]
         with slots.lock() as lock:
             job = self.pool.submit(subprocess.run, command, check=True, capture_output=True)
@@ -485,12 +484,13 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
 
     def test_waiter_gets_a_slot_that_is_added(self) -> None:
         slots = self.make_slots(1)
-        with slots.lock() as lock:
-            waiter = self.pool.submit(take, slots.lock)
+        with slots.lock() as lock, self.assertLogs("lockfs", "WARNING"):
+            waiter = self.pool.submit(take, self.make_slots(2).lock)
             lock.wanted.wait()
             os.setxattr(self.top / "slots", "user.lockfs.slots", b"2")
             self.assertEqual(waiter.result().slot, 2)
-        self.assertRaises(lockfs.SlotCountError, take, slots.lock)
+            self.assertRaises(lockfs.BusyError, slots.lock(timeout=0).acquire)
+        self.assertEqual(take(slots.lock).slot, 1)
 
     def test_watch_is_woken_by_a_shell(self) -> None:
         values = self.locks.watch("a")
