@@ -27,14 +27,27 @@ func openOrMakeSlot(path string) (int, error) {
 		if err := lockfile.CheckCreation(path); err != nil {
 			return -1, err
 		}
-		perm := uint32(0o666)
-		if dir, err := os.Stat(filepath.Dir(path)); err == nil {
-			perm &= uint32(dir.Mode().Perm())
-		}
-		if err := makeFile(path, perm); err != nil && !errors.Is(err, unix.EEXIST) {
+		if err := makeSlot(path); err != nil && !errors.Is(err, unix.EEXIST) {
 			return -1, pathError("create", path, err, nil)
 		}
 	}
+}
+
+// makeSlot creates a slot's file. Like an alias with the create option, it gives root's file to the
+// directory's owner, who could otherwise never take that slot.
+func makeSlot(path string) error {
+	var dir unix.Stat_t
+	if err := unix.Stat(filepath.Dir(path), &dir); err != nil {
+		return err
+	}
+	if err := makeFile(path, dir.Mode&0o666); err != nil {
+		return err
+	}
+	belongsToRoot := dir.Uid == 0 && dir.Gid == 0
+	if os.Geteuid() == 0 && !belongsToRoot && dir.Mode&unix.S_ISVTX == 0 {
+		_ = unix.Lchown(path, int(dir.Uid), int(dir.Gid)) // if that is refused, root can still use the slot
+	}
+	return nil
 }
 
 // makeFile creates a file with exactly the given permissions, ignoring the umask. Clearing the

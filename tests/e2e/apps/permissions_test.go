@@ -143,3 +143,10 @@ func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 		shell.MustRun(lock + "$M/kept shared 600 / /")
 	}
 }
+
+func TestSlotThatRootCreatesBelongsToTheDirectorysOwner(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock")
+	d.MustRunScript(t, "install -d -o nobody $M/partner; $BIN run --slots 1 $M/partner true")
+	d.Shell(t).MustRun(`test "$(stat -c %U $M/partner/1 $M/partner/.queue | uniq)" = nobody`)
+}
