@@ -31,6 +31,6 @@ func TestNodeServesABurstOfNewKeysWithFewerDescriptors(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "node")
 	const program = `const locks = new (require(process.argv[1]).Locks)(process.env.M + "/orders");
-for (let key = 0; key < 3000; key++) locks.using(key, () => {});`
+for (let key = 0; key < 3000; key++) locks.using(key, (lock) => lock.setValue("paid"));`
 	harness.Start(t, "lock").MustRunScript(t, "ulimit -n 1024; node -e '"+program+"' "+top+"/fs/node")
 }
