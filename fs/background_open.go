@@ -218,10 +218,23 @@ func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock b
 	if err := h.requestAsync(c, o.lockRequest(isTryLock)); err != nil {
 		return err
 	}
+	if h.hasMissedFile() {
+		return state.NotFound
+	}
 	if o.grace > 0 {
 		return h.fs.host.SetGrace(&h.lock, o.grace)
 	}
 	return nil
+}
+
+// hasMissedFile reports whether a request came just after the release that deletes its file. The
+// open must then start over while it still has its turn, or later opens would overtake it. A check
+// before the request would not do, because the release could come in between.
+func (h *handle) hasMissedFile() bool {
+	if h.lock.Mode() != queue.None {
+		return false
+	}
+	return h.fs.host.IsReleasingLazily(h.ino) || h.fs.node(h.ino) == nil
 }
 
 // replacePlaceholder makes the program's descriptor refer to h, or closes h if the program has given

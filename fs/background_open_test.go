@@ -31,7 +31,15 @@ func (r keyRig) request(key string, tag int, options string, want syscall.Errno)
 	return r.open(r.lock, r.lookup(r.lock, r.dir, name), syscall.O_RDWR, feedUser, fuse.Status(want))
 }
 
+// The first open is withdrawn, which deletes its file just as the second one finds it. The rounds
+// give that race a chance.
 func TestBackgroundOpensReturnBeforeTheCommitAndKeepTheirOrder(t *testing.T) {
+	for round := range 50 {
+		t.Run(fmt.Sprint(round), checkOrderOfBackgroundOpens)
+	}
+}
+
+func checkOrderOfBackgroundOpens(t *testing.T) {
 	r := newKeyRig(t)
 	r.member.SetDeliveryPaused(true)
 	var files []uint64
