@@ -17,10 +17,9 @@ const statusSuffix = "@nl,status"
 
 // A keyAlias is a name whose open creates a key's file and requests its lock, in one call.
 type keyAlias struct {
-	file         string
-	options      LockOptions
-	task         uint32
-	isBackground bool // the open should not wait for the creation of the file
+	file    string
+	options LockOptions
+	task    uint32
 }
 
 // open tries the options of each version, newest first, because a daemon rejects an option that it
@@ -71,9 +70,6 @@ func (a keyAlias) bareName() string {
 func (a keyAlias) optionsOf010() (options string) {
 	if wantsNotice(0, a.options.TTL) {
 		options += ",notice"
-	}
-	if a.isBackground {
-		options += ",background"
 	}
 	if a.options.InvalidateOnError {
 		options += ",ivclose"

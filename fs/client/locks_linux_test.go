@@ -114,7 +114,6 @@ func TestLockAllReportsALossDuringItsWait(t *testing.T) {
 	mustLockKey(t, locks, "a", client.LockOptions{Try: true})
 }
 
-// Once enough opens are waiting, the other requests create their files in the background.
 func TestCrowdOfNewKeysLeavesTheDirectoryEmpty(t *testing.T) {
 	dir, locks := openNewLocks(t, lockView, client.LocksOptions{})
 	var results []<-chan error
