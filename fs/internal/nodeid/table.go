@@ -115,9 +115,11 @@ const (
 	// example, an alias can specify a timeout, so a program that retries with a decreasing timeout
 	// creates a new alias each time.
 	maxNamesOfFile = 64
-	// dropsPerLookup is how many of the oldest cached names are considered for eviction from the
-	// kernel's cache after each LOOKUP.
-	dropsPerLookup = 4
+	// A full table evicts one of every dropRatio names in a batch. An eviction locks the name's
+	// directory and drops its cached attributes, so one after each LOOKUP would delay the next.
+	dropRatio = 256
+	// maxDropsPerLookup limits the work after many open files were closed.
+	maxDropsPerLookup = 512
 )
 
 // DropOldNames asks the kernel to evict its oldest directory entries for the table's nodes, if it
@@ -133,7 +135,11 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	}
 	t.surplusNames = nil
 
-	for i := 0; i < dropsPerLookup && len(t.names) > kept; i++ {
+	if len(t.names) <= kept {
+		return
+	}
+	target := kept - kept/dropRatio
+	for i := 0; i < maxDropsPerLookup && len(t.names) > target; i++ {
 		switch old, n := t.names[0], t.nodes[t.names[0].id]; {
 		case n == nil:
 		case n.opens > 0:

@@ -63,6 +63,34 @@ func TestOldNamesAreDroppedAfterBurstOfLookups(t *testing.T) {
 	})
 }
 
+func TestOldNamesAreDroppedInBatches(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		const kept, surplus = 10 * dropRatio, 100
+		table := Table[int]{Memory: memory.NewLedger(quota.Limit{Total: 1 << 30, PerUser: 8 * kept * nodeBytes})}
+		dropped, batches := 0, 0
+		q := invalidation.New(func(*invalidation.Invalidation) { dropped++ })
+		defer q.Close()
+		q.Start()
+		for lookups := 1; lookups <= kept+surplus; lookups++ {
+			if _, err := table.Add(AliasBit, lookups, &fuse.InHeader{}, strconv.Itoa(lookups)); err != nil {
+				t.Fatal(err)
+			}
+			droppedBefore := dropped
+			table.DropOldNames(q)
+			synctest.Wait()
+			if dropped > droppedBefore {
+				batches++
+			}
+			if cached := lookups - dropped; cached > kept {
+				t.Fatalf("%d names are cached, want at most %d", cached, kept)
+			}
+		}
+		if batches != 10 {
+			t.Errorf("%d lookups beyond the limit caused %d batches of evictions, want 10", surplus, batches)
+		}
+	})
+}
+
 func TestCachedNamesPerFileAreLimited(t *testing.T) {
 	faketime.Test(t, func(t *testing.T) {
 		const lookups = 500
