@@ -234,7 +234,9 @@ func (h *handle) hasMissedFile() bool {
 	if h.lock.Mode() != queue.None {
 		return false
 	}
-	return h.fs.host.IsReleasingLazily(h.ino) || h.fs.node(h.ino) == nil
+	isReleasing := h.fs.host.IsReleasingLazily(h.ino) // for a directory: one of its files
+	n := h.currentNode()
+	return n == nil || (isReleasing && !n.Dir)
 }
 
 // replacePlaceholder makes the program's descriptor refer to h, or closes h if the program has given

@@ -63,6 +63,20 @@ func checkOrderOfBackgroundOpens(t *testing.T) {
 	}
 }
 
+func TestBackgroundOpenOfADirectoryIgnoresTheDeletionOfItsKeys(t *testing.T) {
+	r := newKeyRig(t)
+	key := r.request("a", 1, "", 0)
+	r.wantFeedLines(r.feed, "granted tag=1 ")
+	r.member.SetDeliveryPaused(true)
+	r.release(r.lock, key)
+
+	file := r.openAliasAs(0, "keys@ex,create,async,background", 0)
+	if r.lock.handles.get(file).(*handle).isPlaceholder() {
+		t.Error("the request has not joined the directory's queue")
+	}
+	r.member.SetDeliveryPaused(false)
+}
+
 func TestBackgroundOpenTimesOutBehindAPatientOne(t *testing.T) {
 	r := newKeyRig(t)
 	r.member.SetDeliveryPaused(true)
