@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -146,6 +147,7 @@ func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 
 func TestSlotThatRootCreatesBelongsToTheDirectorysOwner(t *testing.T) {
 	t.Parallel()
+	fixture.NeedRoot(t)
 	d := harness.Start(t, "lock")
 	d.MustRunScript(t, "install -d -o nobody $M/partner; $BIN run --slots 1 $M/partner true")
 	d.Shell(t).MustRun(`test "$(stat -c %U $M/partner/1 $M/partner/.queue | uniq)" = nobody`)

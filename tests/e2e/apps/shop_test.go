@@ -3,8 +3,10 @@ package apps
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -64,7 +66,8 @@ func TestShop(t *testing.T) {
 	victim := workers[leader]
 	delete(workers, leader)
 	victim.shell.MustRun(fmt.Sprintf("echo '%s: is killed' >>%s; kill -KILL %s", leader, output.file, victim.pid))
-	awaitAll("the leader is " + output.await(`the leader is (\w+)\n`)[1])
+	survivors := strings.Join(slices.Collect(maps.Keys(workers)), "|")
+	awaitAll(output.await("the leader is (" + survivors + ")\n")[0])
 	output.skipToEnd()
 	for order := 1; order <= 5; order++ {
 		awaitAll(fmt.Sprint("order ", order))
