@@ -18,7 +18,10 @@ dir=$PWD/build/kernels
 
 # The Debian release that provides each kernel.
 declare -A release=([5.10]=bullseye [6.1]=bookworm [newest]=sid)
-flavour=cloud-amd64 modules='fuse loop'
+flavour=cloud-amd64
+# Without the diag modules, a daemon reads /proc/net/tcp to find the user behind each connection. In
+# the emulator, that can take longer than its peer waits, so that no cluster forms.
+modules='fuse loop inet_diag tcp_diag'
 
 main() {
 	local kernel failed=0
@@ -88,7 +91,7 @@ archive() { (cd "$1" && find . | cpio --quiet -o -H newc -R 0:0); }
 # that the tests need.
 unpack_kernel() {
 	local codename=$1 to=$2 options from packages module file
-	[ ! -e "$to/vmlinuz" ] || return 0
+	[ "$(cat "$to/module-names" 2>/dev/null)" != "$modules" ] || return 0
 	from=$(server) || { apt-get update -q && from=$(server); } || return 1
 	rm -rf "$to"
 	mkdir -p "$to"/{lists,cache,unpacked,modules} || return 1
@@ -109,7 +112,8 @@ unpack_kernel() {
 	done
 	file=$(find "$to/unpacked" -name 'vmlinuz*')
 	[ -f "$file" ] || { echo "no kernel in: $packages"; return 1; }
-	mv "$file" "$to/vmlinuz"
+	mv "$file" "$to/vmlinuz" || return 1
+	echo "$modules" >"$to/module-names"
 	rm -rf "$to"/{lists,cache,unpacked}
 }
 
@@ -124,10 +128,11 @@ test_kernel() {
 	fi
 	rm -f "$log"
 	{ cat "$dir/system.cpio" && archive "$dir/tests" && archive "$at/modules"; } >"$at/initrd" || return 1
-	# Run without a network, and without KVM, which can hang inside a virtual machine.
+	# Run without a network, and without KVM, which can hang inside a virtual machine. With
+	# norandmaps, the emulator need not translate a program again each time it starts.
 	timeout -k 10 "${LIMIT:-5400}" qemu-system-x86_64 -accel tcg,thread=multi -cpu max,la57=off -smp 2 -m 3G -nodefaults -nic none \
 		-no-reboot -display none -serial "file:$at/console.log" -serial "file:$log" -kernel "$at/vmlinuz" -initrd "$at/initrd" \
-		-append "console=ttyS0 panic=-1 mitigations=off" </dev/null >"$at/qemu.log" 2>&1
+		-append "console=ttyS0 panic=-1 mitigations=off norandmaps" </dev/null >"$at/qemu.log" 2>&1
 	rm -f "$at/initrd"
 
 	touch "$log"
