@@ -223,7 +223,7 @@ func isRefusedCreate(err error) bool {
 func fileError(path string, err error) error {
 	if isRefusedCreate(err) {
 		return &exit.Error{Op: "run", Path: path, What: "it does not exist, and this user may not create it",
-			Do: "ask a user with write permission for its directory to create it", Code: exit.NoCreate, Err: err}
+			Do: "ask a user with write permission for its directory to create it, and to give you access", Code: exit.NoCreate, Err: err}
 	}
 	if errors.Is(err, unix.EINVAL) && strings.Contains(filepath.Base(path), "@") {
 		return &exit.Error{Op: "run", Path: path, What: "a new file cannot have a name that looks like an alias",
