@@ -132,8 +132,8 @@ func (k *leadershipManager) watchLeadership() {
 // the expiry of all sessions, and submits entries to the local raft.
 func (k *leadershipManager) startLeading(term uint64) {
 	k.replica.hints.SetLeading(!k.config.noHints)
+	k.replica.router.SetLeading(true) // first, or it would refuse the expirer's pending renewals
 	k.replica.expirer.StartLeading(k.replica.machine.View)
-	k.replica.router.SetLeading(true)
 	l := &leadership{term: term, startedAt: time.Now(), done: make(chan struct{})}
 	k.replica.leadership.set(l)
 

@@ -186,3 +186,28 @@ func TestRelayedHostFollowsTheNextLeaderPromptly(t *testing.T) {
 		s.awaitCatchUp(s.promptly(2*maxLinkPause), h[3])
 	})
 }
+
+// A leader's renewal entry carries a reading of its clock. If the entry reached the log late, by way
+// of the next leader, a lock delay could start from that old reading and end early.
+func TestDeposedLeaderDoesNotForwardItsRenewalEntry(t *testing.T) {
+	simulateFault(t, 3, func(*simOptions) {}, func(s *simulation, h []*simHost) {
+		leader, _ := s.settle()
+		deposed := h[(slices.Index(h, leader)+1)%len(h)].node().replica
+		const stamp = 12345
+
+		// The router learns of a lost leadership before the expirer does.
+		deposed.expirer.StartLeading(deposed.machine.View)
+		for session := range deposed.view().Sessions() {
+			deposed.expirer.Renew(session.ID, stamp)
+		}
+		time.Sleep(s.options.ttl / 10)
+		deposed.expirer.StopLeading()
+		s.awaitCommit(commitLimit)
+
+		for session := range leader.node().replica.view().Sessions() {
+			if session.Stamp == stamp {
+				s.fail("the deposed leader's entry renewed session %d", session.ID)
+			}
+		}
+	})
+}

@@ -27,6 +27,8 @@
 //
 // The command that expires a session identifies the last renewal that the leader knew of. It has no
 // effect if a later renewal was applied, so a delayed command from a former leader is harmless.
+// A delayed renewal is harmless to leases too, but a lock delay could start from its old clock
+// reading and end early. A deposed leader must therefore drop its commands, not forward them.
 //
 // # Batches
 //

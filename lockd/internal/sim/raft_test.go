@@ -26,6 +26,7 @@ type raft struct {
 	view           *state.View
 	endedSessions  map[uint64]bool
 	lockDelayStart map[uint64]int64 // by inode number
+	hasStaleTime   bool             // an old version has forwarded a clock reading, which can shorten a lock delay
 
 	term          int
 	leader        *host // nil if there is none
@@ -254,6 +255,9 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 // new leader with a different clock took over in the meantime.
 func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
+	if r.hasStaleTime {
+		return
+	}
 	s.Delays++
 	if was, want := s.now-r.lockDelayStart[ino], time.Second; was < int64(want)*98/100 {
 		s.failf("the lock delay of inode %d lasted %v, want %v", ino, time.Duration(was), want)
@@ -368,8 +372,9 @@ func (h *host) proposeDue() {
 		}
 		entry := state.EncodeEntry(cmds)
 		h.appendEntry(entry)
-		// A deposed leader may forward the entry that it could not append.
-		if h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
+		// Up to version 0.9, a deposed leader may forward the entry that it could not append.
+		if h.s.hasOldVersions() && h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
+			h.s.raft.hasStaleTime = true
 			h.schedule(h.s.randomTime(300*ms), func() { h.send(func(to *host) { to.appendEntry(entry) }) })
 		}
 	}

@@ -10,10 +10,12 @@ import (
 // the others only some are. Each old host is upgraded at a random time, or never. The leader raises
 // the level at a random moment, once all hosts support the next one.
 
+func (s *sim) hasOldVersions() bool { return s.seed%4 >= 2 && !s.cfg.isOrderly }
+
 // startVersions either starts the cluster at the newest format level, or schedules the level to be
 // raised gradually during the run.
 func (s *sim) startVersions() {
-	if s.seed%4 < 2 || s.cfg.isOrderly {
+	if !s.hasOldVersions() {
 		s.raft.commitCommand(raiseCommand(state.NewestLevel))
 		return
 	}
