@@ -4,6 +4,9 @@
 // returned. A waiter in the daemon also costs a descriptor and counts toward max-waiters, so the tail
 // of a large crowd stays here until there is room.
 //
+// A TTL protects other processes if this one hangs. They would have to wait out the TTL of each of its
+// waiters in turn, so requests with a TTL are passed on one at a time.
+//
 // A request starts over if a release has just deleted its file. Later calls can then be granted
 // first, so they give the lock back, and ask again in their turn.
 "use strict";
@@ -14,10 +17,18 @@ const { areCompatible } = require("./modes.js");
 const { outagePause } = require("./waiting.js");
 
 /** @import { Mode } from "../index.js" */
-/** @import { Grant } from "./types.js" */
+/** @import { Grant, RequestOptions } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
 
-/** @typedef {{mode: Mode, stop: Cancellation, onFirst?: (result: void) => void}} Sent */
+/** @typedef {{hasTtl: boolean, start: (result: void) => void}} Unsent */
+
+/**
+ * @typedef {object} Sent
+ * @property {Mode} mode
+ * @property {boolean} hasTtl
+ * @property {Cancellation} stop
+ * @property {(result: void) => void} [onFirst]
+ */
 
 const maxWaitersPerKey = 256;
 
@@ -27,8 +38,10 @@ const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
 let waiterCount = 0;
 
 class Admission {
-	/** @type {Set<(result: void) => void>} starts each request that has not been sent yet */
+	/** @type {Set<Unsent>} the requests that have not been sent yet, oldest first */
 	#backlog = new Set();
+	/** @type {Set<Unsent>} those of them that have asked for deadlock detection */
+	#detectingBacklog = new Set();
 	/** @type {Set<Sent>} the requests that have been sent and have not ended, oldest first */
 	#sent = new Set();
 	#givingWayCount = 0;
@@ -45,13 +58,13 @@ class Admission {
 	/**
 	 * Makes a request in its turn. The next one starts when this one calls onQueued, or ends.
 	 * @param {(onQueued: () => void) => Promise<Grant>} request
-	 * @param {Mode} mode
+	 * @param {RequestOptions} options
 	 * @param {Cancellation} stop
 	 */
-	async run(request, mode, stop) {
+	async run(request, options, stop) {
 		if (this.#isIdle) this.#isOpening = true;
-		else await this.#awaitTurn(stop);
-		const sent = { mode, stop };
+		else await this.#awaitTurn(options, stop);
+		const sent = { mode: options.mode, hasTtl: hasOwnTtl(options), stop };
 		this.#sent.add(sent);
 		let isQueued = false;
 		const onQueued = () => {
@@ -127,15 +140,26 @@ class Admission {
 		}
 	}
 
-	/** @param {Cancellation} stop */
-	#awaitTurn(stop) {
+	/**
+	 * @param {RequestOptions} options
+	 * @param {Cancellation} stop
+	 */
+	#awaitTurn(options, stop) {
 		return new Promise((/** @type {(result: void) => void} */ start, reject) => {
-			this.#backlog.add(start);
+			const unsent = { hasTtl: hasOwnTtl(options), start };
+			this.#backlog.add(unsent);
+			if (options.detectDeadlocks) this.#detectingBacklog.add(unsent);
 			this.#startNext();
 			stop.onCancel((reason) => {
-				if (this.#backlog.delete(start)) reject(reason);
+				if (this.#leaveBacklog(unsent)) reject(reason);
 			});
 		});
+	}
+
+	/** @param {Unsent} unsent */
+	#leaveBacklog(unsent) {
+		this.#detectingBacklog.delete(unsent);
+		return this.#backlog.delete(unsent);
 	}
 
 	#awaitRoom() {
@@ -148,11 +172,17 @@ class Admission {
 		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && hasSpareDescriptor(waiterCount);
 		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
 		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
-		const [start] = this.#backlog;
-		if (!start) return;
-		this.#backlog.delete(start);
+		const [next] = this.#backlog;
+		if (!next || (next.hasTtl && !this.#hasRoomForTtl)) return;
+		this.#leaveBacklog(next);
 		this.#isOpening = true;
-		start();
+		next.start();
+	}
+
+	get #hasRoomForTtl() {
+		// The daemon can find a deadlock only among the requests that it has.
+		if (this.#detectingBacklog.size > 0) return true;
+		return ![...this.#sent].some((sent) => sent.hasTtl);
 	}
 
 	/** @param {1 | -1} change */
@@ -160,6 +190,14 @@ class Admission {
 		this.#waiterCount += change;
 		waiterCount += change;
 	}
+}
+
+/**
+ * The short TTL with which a semaphore starts each of its locks does not count.
+ * @param {RequestOptions} options
+ */
+function hasOwnTtl({ ttl, isForSlot }) {
+	return ttl < Infinity && !isForSlot;
 }
 
 module.exports = { Admission };

@@ -476,6 +476,22 @@ both("observe never shows a former leader's value", async ({ locks, keeper }) =>
 	}
 });
 
+mounted("requests with a TTL queue one at a time, except for deadlocks", async ({ keeper }) => {
+	const holder = await keeper.acquire("a");
+	const order = [];
+	const crowd = [1, 2, 3, 4].map((n) => keeper.using("a", { ttl: 60_000 }, () => order.push(n)));
+	await eventually(async () => (await keeper.status("a")).waiters > 0);
+	// Each of these requests would give the crowd time to queue one more.
+	for (let round = 0; round < crowd.length; round++) await keeper.using("b", () => {});
+	assert.equal((await keeper.status("a")).waiters, 1);
+
+	crowd.push(keeper.using("a", { detectDeadlocks: true }, () => order.push(5)));
+	await awaitWaiters(keeper, "a", 5);
+	await holder.release();
+	await Promise.all(crowd);
+	assert.deepEqual(order, [1, 2, 3, 4, 5]);
+});
+
 test("no descriptor stays open on the mount", () =>
 	eventually(async () => {
 		const { stdout } = await run("ls", ["-l", `/proc/${process.pid}/fd`]).catch((error) => error);
