@@ -30,6 +30,15 @@ class _Scope:
         self.members: set[TaskMember] = set()
         self.is_new = True  # It has never had a member.
 
+    def __reduce__(self) -> tuple[object, ...]:
+        """Let a program send its context variables to another process, where no lock is held."""
+        return _empty_scope, ()
+
+
+def _empty_scope() -> _Scope:
+    caller = _current_caller()
+    return _Scope(caller, caller)
+
 
 _scopes: ContextVar[tuple[_Scope, ...]] = ContextVar("lockfs_scopes", default=())
 

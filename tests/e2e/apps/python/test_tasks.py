@@ -3,6 +3,7 @@
 import asyncio
 import contextvars
 import os
+import pickle
 import subprocess
 import tempfile
 import threading
@@ -42,6 +43,13 @@ class Tasks(unittest.TestCase):
             self.assertTrue(asyncio.run(self.gets_order()))
             self.assertTrue(self.gets_order_in(contextvars.copy_context()))
             self.assertFalse(self.gets_order_in(contextvars.Context()))
+
+    def test_pickled_context_carries_no_task(self) -> None:
+        copy = contextvars.Context()
+        with self.tenants.lock("acme"):
+            for variable, value in contextvars.copy_context().items():
+                copy.run(variable.set, pickle.loads(pickle.dumps(value)))
+            self.assertFalse(self.gets_order_in(copy))
 
     def test_key_keeps_other_threads_from_the_directory(self) -> None:
         with self.orders.lock("1"):
