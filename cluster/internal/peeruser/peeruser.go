@@ -27,7 +27,8 @@ type UntrustedPeerError struct {
 // host's log; see MessageForPeer for the text to send to the peer.
 func (s *UntrustedPeerError) Error() string {
 	if s.IsRemote {
-		return "it is not on this machine, and this host has no certificates: " + remedy
+		return "it is not on this machine, and this host has no certificates: " +
+			"start this host with its --config file, --secret-file or certificates, or with --insecure if the other hosts use that"
 	}
 	return fmt.Sprintf("it runs as user %d, and a daemon without certificates talks only to its own user (%d) and root: %s",
 		s.UID, os.Geteuid(), remedy)
