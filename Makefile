@@ -179,7 +179,7 @@ test-dist: ## check the contents and reproducibility of make dist for this archi
 	@tests/system/packages/run.sh quick
 
 .PHONY: test-packages
-test-packages: ## do the same for both architectures, then install, upgrade and remove the packages on a fresh Debian system; needs root
+test-packages: ## do the same for both architectures, then install, upgrade and remove the packages on a fresh Debian system; needs root and podman
 	@tests/system/packages/run.sh
 
 .PHONY: test-containers
