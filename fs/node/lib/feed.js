@@ -111,10 +111,16 @@ class Feed {
 		throw new DisconnectedError(`${feature}: the daemon has exited, or no thread can start`);
 	}
 
-	/** For a feed that is not open, reports whether a new request would get one that is. */
-	async hasSuccessor() {
+	/**
+	 * For a feed that is not open, reports whether a new request would get one that is.
+	 * @param {{mustAsk: boolean}} options whether to ask a daemon that has recently refused a feed
+	 */
+	async hasSuccessor({ mustAsk }) {
 		this.retire();
 		try {
+			const latest = await Feed.of(this.#directory, this.mount);
+			if (latest.isOpen || !mustAsk) return latest.isOpen;
+			latest.retire();
 			return (await Feed.of(this.#directory, this.mount)).isOpen;
 		} catch {
 			return false; // The daemon is gone, which each lock finds out by itself.

@@ -160,6 +160,27 @@ func TestNodeLeaderOfRelease07CampaignsAgainAfterAnUpgrade(t *testing.T) {
 	leader.expect("ready", "leader", "deposed: the daemon was upgraded", "leader")
 }
 
+// The package remembers for a second that a daemon has no feeds. A new leader must not rely on that.
+func TestNodeLeaderHasAFeedRightAfterAnUpgrade(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
+	d.Start()
+	shell := d.Shell(t)
+	shell.MustRun("mkdir $M/kept && exec 9<$M/kept/a@ex,create")
+	leader := startNode(t, d, "lead $M/kept a")
+	shell.WaitUntil(`[ "$(getfattr --only-values -n user.lockfs.waiters $M/kept/a)" = 1 ]`)
+	time.Sleep(time.Second) // until the package has asked the old daemon again
+
+	d.SetProgram("")
+	d.TakeOver()
+	shell.MustRun("exec 9<&-")
+	leader.expect("ready", "leader")
+	time.Sleep(2 * time.Second) // A leader without a feed would step down by then.
+	shell.MustRun("$BIN revoke $M/kept/a")
+	leader.expect("ready", "leader", "deposed: the lock was lost", "leader")
+}
+
 // A container's mount of a subdirectory has no .lockfs.
 func TestNodeSeesHoldersThroughAMountOfASubdirectory(t *testing.T) {
 	t.Parallel()
