@@ -10,7 +10,8 @@ const [healthyMount, frozenMount, pid] = process.argv.slice(2);
 const healthy = new Locks(`${healthyMount}/orders`);
 const frozen = new Locks(`${frozenMount}/orders`);
 const keys = Array.from({ length: 40 }, (_, key) => key);
-const isStopped = (thread) => /\) T /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`));
+// A thread that emits an inotify event waits for the stopped daemon itself, in state D.
+const isStopped = (thread) => /\) [TD] /.test(readFileSync(`/proc/${pid}/task/${thread}/stat`));
 
 const held = await Promise.all(keys.map((key) => frozen.acquire(key)));
 const reader = await frozen.acquire("read", { shared: true });

@@ -165,12 +165,17 @@ def exit_inside_block(directory: str) -> Iterator[str]:
     return generator
 
 
+def is_stopped(status: str) -> bool:
+    """A thread that emits an inotify event waits for the stopped daemon itself, in state D."""
+    return "T (stopped)" in status or "D (disk sleep)" in status
+
+
 @contextmanager
 def frozen(pid: str) -> Iterator[None]:
     os.kill(int(pid), signal.SIGSTOP)
     try:
         threads = Path(f"/proc/{pid}/task")
-        while not all("stopped" in path.read_text() for path in threads.glob("*/status")):
+        while not all(is_stopped(path.read_text()) for path in threads.glob("*/status")):
             time.sleep(0.01)
         yield
     finally:
