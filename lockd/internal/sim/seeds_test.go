@@ -66,6 +66,10 @@ func TestRetreatsDoNotStallTheEarliestRequest(t *testing.T) {
 	}
 }
 
+func TestOldLevelRecoversOnceAnUnseenConversionIsCanceled(t *testing.T) {
+	runSim(t, newSim(1041766211))
+}
+
 // runSeed makes a run with faults, and for about a quarter of the seeds an orderly run too.
 func runSeed(t *testing.T, seed uint64, verbose bool, total *counts) {
 	runs := []*sim{newSim(seed)}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -76,6 +77,31 @@ func (s *sim) raiseLevel() {
 	if leader := s.raft.leader; leader != nil {
 		leader.appendEntry(state.EncodeEntry([]*statepb.Command{raiseCommand(next)}))
 	}
+}
+
+// cancelUnseenConversions cancels the waits that the deadlock search of an old format level cannot
+// follow, and reports whether there were any. These are conversions from NL that yield to a recall.
+// That search is frozen, so a run whose level was never raised can end in such a deadlock.
+func (s *sim) cancelUnseenConversions() (hasCanceled bool) {
+	if s.raft.view.SeesConversionsFromNL() {
+		return false
+	}
+	for _, h := range s.hosts {
+		for _, p := range h.procs {
+			k := p.waitingLock
+			if k == nil || k.Mode != queue.NL {
+				continue
+			}
+			if hostLock := h.table.HostLockOf(k.WaitsAt()); hostLock.Wanted != queue.None && k.WaitsForHostLock() {
+				s.tracef("format level %d cannot see what %v waits for", s.raft.view.Level(), k)
+				h.tickIfDue()
+				k.cancel()
+				h.flush()
+				hasCanceled = true
+			}
+		}
+	}
+	return hasCanceled
 }
 
 // checkLevel checks that the host has not applied a format level that its version does not support.
