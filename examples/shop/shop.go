@@ -148,11 +148,11 @@ func (s *shop) cacheCatalog(ctx context.Context) error {
 
 // migrate empties the tenant's orders while nobody else can lock any of them.
 func (s *shop) migrate(ctx context.Context) error {
-	return s.orders.DoDirectory(ctx, client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
+	return s.orders.DoTree(ctx, client.LockOptions{}, func(ctx context.Context, tenant *client.DirectoryLock) error {
 		s.say("started")
 		total := 0
 		for _, id := range orderIDs {
-			err := s.orders.Do(ctx, id, client.LockOptions{}, func(_ context.Context, order *client.KeyLock) error {
+			err := tenant.Do(ctx, id, client.LockOptions{}, func(_ context.Context, order *client.KeyLock) error {
 				items, err := countItems(order)
 				if err != nil {
 					return err

@@ -75,13 +75,13 @@ async function cacheCatalog() {
 	}
 }
 
-/** The lock on the tenant's directory pauses all of its orders, except for this callback. */
+/** The lock on the tenant's directory pauses all of its orders, except those locked through it. */
 function migrate() {
-	return orders.usingDirectory(async () => {
+	return orders.usingDirectory({ inherit: false }, async (directory) => {
 		say("started");
 		let total = 0;
 		for (const id of orderIds) {
-			await orders.using(id, async ({ value, setValue }) => {
+			await directory.using(id, async ({ value, setValue }) => {
 				total += Number(textOf(value));
 				await setValue("0");
 			});

@@ -72,11 +72,11 @@ class Shop:
 
     def migrate(self) -> None:
         """The directory's lock keeps everybody else from the tenant's orders."""
-        with self.orders.lock_directory():
+        with self.orders.lock_directory(inherit=False) as tenant:
             self.say("started")
             total = 0
             for order in ORDERS:
-                with self.orders.lock(order) as lock:
+                with tenant.lock(order) as lock:
                     total += int(lock.value or b"0")
                     lock.set_value(b"0")
             self.say(f"moved {total} items")

@@ -19,7 +19,7 @@
 // In an application, use [Locks] and [Slots]. They accept any string as a key, clean up their
 // files, have fakes for tests, and work like the Python and Node.js packages:
 //
-//   - [Locks.Do] locks one key, such as an order ID, [Locks.DoAll] several, and [Locks.DoDirectory]
+//   - [Locks.Do] locks one key, such as an order ID, [Locks.DoAll] several, and [Locks.DoTree]
 //     all of them.
 //   - [LockOptions] choose one of the six modes, a timeout, a TTL, deadlock detection, and whether
 //     unfinished work marks the value.
@@ -115,7 +115,8 @@
 // use the context that [LockReentrant] returned for the first lock. If either lock is a key of
 // [Locks], the context from [Locks.Do] or from the first lock's Context method works too, provided
 // that both paths spell the directory alike. Keys need a daemon of version 0.10 or later to exclude
-// other goroutines in this way.
+// other goroutines in this way. [Locks.DoTree] infers none of this: it admits only the requests that
+// are made through its [DirectoryLock], which is safer in a server.
 //
 // Deadlock detection sees only processes, not goroutines. If two processes wait for each other's
 // locks, one request fails with [ErrDeadlock] after 10 seconds (the daemon's --deadlock-wait), even

@@ -30,13 +30,13 @@ type fakeLock struct {
 }
 
 // newFakeLock must run on the application's goroutine, with owner.mu held.
-func newFakeLock(ctx context.Context, owner *FakeLocks, name string, o LockOptions) *fakeLock {
-	path := lockedPath(fmt.Sprintf("%p/%s", owner, name))
+func newFakeLock(ctx context.Context, owner *FakeLocks, name string, r keyRequest) *fakeLock {
+	path := fmt.Sprintf("%p/%s", owner, name)
 	l := &fakeLock{
 		owner:   owner,
 		file:    owner.table.ensureFile(name),
-		options: o,
-		member:  tasks.join(ctx, &taskMember{goroutine: goroutineID(), path: path, isKey: true}, nil),
+		options: r.LockOptions,
+		member:  tasks.join(ctx, newKeyMember(path, r), nil),
 		blocked: blockedSignal{channel: make(chan struct{}, 1)},
 	}
 	l.held, l.cancel = context.WithCancelCause(context.Background())
@@ -44,6 +44,12 @@ func newFakeLock(ctx context.Context, owner *FakeLocks, name string, o LockOptio
 }
 
 func (l *fakeLock) Slot() int { return l.slot }
+
+func (l *fakeLock) taskMember() *taskMember { return l.member }
+
+func (l *fakeLock) watchForLoss() {}
+
+func (l *fakeLock) knownEnd() error { return context.Cause(l.held) }
 
 func (l *fakeLock) Mode() Mode {
 	l.owner.mu.Lock()

@@ -37,7 +37,7 @@ func (f *FakeLocks) Revoke(key string) {
 	f.revoke(name)
 }
 
-// RevokeDirectory is like Revoke for the locks from [Locks.LockDirectory].
+// RevokeDirectory is like Revoke for the locks on the whole directory.
 func (f *FakeLocks) RevokeDirectory() { f.revoke(directoryName) }
 
 func (f *FakeLocks) revoke(name string) {
@@ -53,7 +53,7 @@ func (f *FakeLocks) revoke(name string) {
 
 func (f *FakeLocks) lock(ctx context.Context, name string, r keyRequest) (heldKey, error) {
 	f.mu.Lock()
-	l := newFakeLock(ctx, f, name, r.LockOptions)
+	l := newFakeLock(ctx, f, name, r)
 	granted, err := f.table.request(l, r.mode(), r.Try)
 	f.mu.Unlock()
 

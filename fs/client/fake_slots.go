@@ -69,7 +69,7 @@ func (f *FakeSlots) takeFreeSlot(ctx context.Context, o LockOptions) (heldKey, <
 		case reserved > 0:
 			reserved--
 		default:
-			l := newFakeLock(ctx, f.locks, file.name, o)
+			l := newFakeLock(ctx, f.locks, file.name, keyRequest{LockOptions: o})
 			l.slot = slot
 			_, err := table.request(l, EX, true)
 			return l, nil, err

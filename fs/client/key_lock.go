@@ -33,6 +33,11 @@ type heldKey interface {
 	// unlockUnlessFrozen is like Unlock, and returns false if it gave up waiting for the daemon.
 	unlockUnlessFrozen() bool
 	readValidity() bool
+	taskMember() *taskMember
+	// watchForLoss keeps the result of knownEnd up to date.
+	watchForLoss()
+	// knownEnd returns the reason for a loss, ErrUnlocked or nil, without asking the daemon.
+	knownEnd() error
 	// convertKey changes the mode to o.Mode. It waits for a frozen daemon.
 	convertKey(ctx context.Context, o LockOptions) error
 	// giveUp reports the lock as lost.
@@ -90,7 +95,7 @@ func (l *KeyLock) markUnfinished() {
 	}
 }
 
-// lockOrSet is a *KeyLock or a *LockSet.
+// lockOrSet is a *KeyLock, a *DirectoryLock or a *LockSet.
 type lockOrSet interface {
 	Context(context.Context) (context.Context, context.CancelFunc)
 	Unlock() error

@@ -21,6 +21,7 @@ type Locks struct {
 	dir         string
 	source      keySource
 	statusReads *atomic.Int32 // in progress for explainTimeout
+	parent      *KeyLock      // nil unless this is behind a Sublocks
 }
 
 func newLocks(dir string, source keySource) *Locks {
@@ -41,6 +42,9 @@ type keySource interface {
 type keyRequest struct {
 	LockOptions
 	isLeader bool // see HeldLock.startTerm
+
+	hasOwnTask bool        // see Locks.LockTree
+	parent     *taskMember // of a sublock
 }
 
 // LocksOptions configure [OpenLocks].
@@ -129,6 +133,13 @@ func (s *Locks) lockKey(ctx context.Context, key string, r keyRequest) (*KeyLock
 }
 
 func (s *Locks) lockFile(ctx context.Context, name string, r keyRequest) (*KeyLock, error) {
+	if s.parent != nil {
+		if err := s.parent.held.knownEnd(); err != nil {
+			return nil, s.parent.locks.keyError("lock a key under", "", err)
+		}
+		r.parent = s.parent.held.taskMember()
+	}
+
 	ctx, cancel := withTimeout(ctx, r.Timeout)
 	defer cancel()
 	if err := cmp.Or(r.validate(), ctx.Err()); err != nil {

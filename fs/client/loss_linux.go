@@ -59,6 +59,20 @@ func (l *HeldLock) Err() error {
 	return context.Cause(l.lostCtx)
 }
 
+// watchForLoss implements heldKey.
+func (l *HeldLock) watchForLoss() { l.Lost() }
+
+// knownEnd implements heldKey.
+func (l *HeldLock) knownEnd() error {
+	if err := context.Cause(l.lostCtx); err != nil {
+		return err
+	}
+	if l.unlockedCtx.Err() != nil {
+		return ErrUnlocked
+	}
+	return nil
+}
+
 // checkLoss asks the daemon whether the lock has been lost, and records the loss if so.
 func (l *HeldLock) checkLoss() {
 	// Unlike other calls, a lease query never waits in the daemon, even during a partition.

@@ -28,6 +28,22 @@ type taskMember struct {
 	path      string // absolute
 	isKey     bool   // requested through Locks
 	hasLeft   bool
+
+	// An explicit member has its parent's task, or else one of its own. It neither adopts the task of
+	// a goroutine or a context, nor passes its own on to them.
+	isExplicit bool
+	parent     *taskMember
+}
+
+// newKeyMember must run on the application's goroutine.
+func newKeyMember(file string, r keyRequest) *taskMember {
+	return &taskMember{
+		goroutine:  goroutineID(),
+		path:       lockedPath(file),
+		isKey:      true,
+		isExplicit: r.hasOwnTask || r.parent != nil,
+		parent:     r.parent,
+	}
 }
 
 func (m *taskMember) taskNumber() uint32 {
@@ -60,6 +76,9 @@ func lockedPath(file string) string { return strings.TrimSuffix(file, "/"+direct
 
 // join assigns m to a task. reentrant is the enclosing lock of LockReentrant, or nil.
 func (r *taskRegistry) join(ctx context.Context, m, reentrant *taskMember) *taskMember {
+	if m.isExplicit {
+		return r.joinExplicitly(m)
+	}
 	enclosing := enclosingLockOf(ctx)
 
 	r.mu.Lock()
@@ -89,6 +108,19 @@ func (r *taskRegistry) join(ctx context.Context, m, reentrant *taskMember) *task
 	return m
 }
 
+func (r *taskRegistry) joinExplicitly(m *taskMember) *taskMember {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// If the parent has just been released, its number may already be another task's.
+	if m.parent != nil && !m.parent.hasLeft {
+		m.task = m.parent.task
+	} else {
+		m.task = &task{number: r.takeNumber()}
+	}
+	m.task.members++
+	return m
+}
+
 func (r *taskRegistry) leave(m *taskMember) {
 	if m == nil {
 		return
@@ -97,6 +129,9 @@ func (r *taskRegistry) leave(m *taskMember) {
 	defer r.mu.Unlock()
 	m.hasLeft = true
 	r.dropMember(m.task)
+	if m.isExplicit {
+		return
+	}
 
 	own := r.byGoroutine[m.goroutine]
 	own.requests--
@@ -154,7 +189,7 @@ type enclosingLock struct {
 type enclosingLockKey struct{}
 
 func withEnclosingLock(ctx context.Context, m *taskMember) context.Context {
-	if m == nil {
+	if m == nil || m.isExplicit {
 		return ctx
 	}
 	return context.WithValue(ctx, enclosingLockKey{}, &enclosingLock{member: m, outer: enclosingLockOf(ctx)})

@@ -18,10 +18,13 @@ func lockAs(m *taskMember, lock func(task uint32) (*HeldLock, error)) (*HeldLock
 	return l, nil
 }
 
+// taskMember implements heldKey.
+func (l *HeldLock) taskMember() *taskMember { return l.task }
+
 // joinForKey and joinForPath assign a new request to a task, for use with lockAs. They must run on
 // the application's goroutine.
-func (r *taskRegistry) joinForKey(ctx context.Context, file string) *taskMember {
-	return r.joinOnMount(ctx, &taskMember{goroutine: goroutineID(), path: lockedPath(file), isKey: true})
+func (r *taskRegistry) joinForKey(ctx context.Context, file string, request keyRequest) *taskMember {
+	return r.joinOnMount(ctx, newKeyMember(file, request))
 }
 
 func (r *taskRegistry) joinForPath(ctx context.Context, path string) *taskMember {
@@ -41,7 +44,7 @@ func (r *taskRegistry) joinForSlot(ctx context.Context, dir string) *taskMember 
 // joinOnMount is like join, and also considers the locks of LockReentrant.
 func (r *taskRegistry) joinOnMount(ctx context.Context, m *taskMember) *taskMember {
 	reentrant := heldReentrantLock(ctx)
-	if reentrant == nil {
+	if reentrant == nil || m.isExplicit {
 		return r.join(ctx, m, nil)
 	}
 	if reentrant.task == nil {

@@ -43,6 +43,14 @@ export interface LockOptions extends SlotOptions {
 	mode?: ModeName | undefined;
 }
 
+export interface DirectoryOptions extends LockOptions {
+	/**
+	 * If false, only the DirectoryLock itself can take the directory's keys. If true or left out, so
+	 * can everything that its work starts, which includes other callers' jobs in a shared queue.
+	 */
+	inherit: boolean;
+}
+
 export type SlotsOptions = Pick<LocksOptions, "lazy">;
 
 export interface ConvertOptions {
@@ -110,13 +118,26 @@ export interface Lock {
 	convert(mode: ModeName, options?: ConvertOptions): Promise<void>;
 	/**
 	 * Calls `work` as part of this lock's task, as `using` does, and keeps the lock. If this is the
-	 * lock of a directory, only such work can take the keys below it.
+	 * lock of a directory, such work can take the keys below it, unless `inherit` was false.
 	 */
 	run<T>(work: () => T): T;
 	/** Releases the lock, and rejects with a LostError if it was lost. */
 	release(): Promise<void>;
 	/** For `await using`. Unlike release, it counts as an error for `invalidateOnError`. */
 	[Symbol.asyncDispose](): Promise<void>;
+}
+
+/**
+ * Takes keys under a DirectoryLock, from any callback. Two of its requests for a key exclude each
+ * other as usual. A new request fails with a LostError once the DirectoryLock is lost, and with a
+ * LockError once it is released.
+ */
+export type Sublocks = Pick<Locks, "using" | "acquire" | "usingAll" | "acquireAll">;
+
+/** The lock on a directory, which can itself take the directory's keys. */
+export interface DirectoryLock extends Lock, Sublocks {
+	/** Returns the same calls for the keys of a directory below this one. */
+	within(subdirectory: Locks): Sublocks;
 }
 
 /** One of a semaphore's slots. */
@@ -165,11 +186,16 @@ export class Locks {
 	 */
 	acquireAll(keys: Keys, options?: LockOptions): Promise<LockSet>;
 
-	/** Holds a lock on the whole directory while `work` runs, which can still take its keys. */
+	/** Holds a lock on the whole directory while `work` runs; see acquireDirectory. */
+	usingDirectory<T>(
+		options: DirectoryOptions,
+		work: (lock: DirectoryLock) => T | Promise<T>,
+	): Promise<T>;
 	usingDirectory<T>(work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	usingDirectory<T>(options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 
-	/** Takes a lock on the whole directory. To take keys under it, use the lock's `run`. */
+	/** Takes a lock on the whole directory. Pass `inherit: false`, and take keys through the lock. */
+	acquireDirectory(options: DirectoryOptions): Promise<DirectoryLock>;
 	acquireDirectory(options?: LockOptions): Promise<Lock>;
 
 	/**

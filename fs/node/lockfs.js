@@ -4,6 +4,7 @@
 //
 //   locks, slots    what applications create
 //   lock            what they hold
+//   sublocks        takes keys under the lock on their directory
 //   options, modes  check their arguments
 //   acquisition     takes locks under a timeout, and obstacles says what was in the way
 //   conversion      changes a lock's mode under a timeout

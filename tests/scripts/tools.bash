@@ -54,8 +54,11 @@ install_test_programs() {
 	install_basic_programs || return
 	apt_install make gcc libc6-dev git sqlite3 ocfs2-tools-dev comerr-dev libdlm-dev \
 		util-linux perl ruby dash busybox bindfs curl jq \
-		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet || return
+		python3-pip python3-setuptools python3-wheel python3-gevent python3-eventlet \
+		python3-fastapi python3-uvicorn || return
 	install_node || return
+	[ -d "$tools/job-queue/node_modules/p-queue" ] ||
+		npm install --prefix "$tools/job-queue" --loglevel=error --ignore-scripts --no-audit --no-fund p-queue@8.1.0 || return
 	unpack_prometheus || return
 	apt_install chromium
 }

@@ -2,8 +2,10 @@
 "use strict";
 
 const { explain, LostError } = require("./errors.js");
-const { abandon, interruption, Lock } = require("./lock.js");
+const { keyName, sortedNames } = require("./keys.js");
+const { abandon, interruption, Lock, LockSet } = require("./lock.js");
 const { explainFailure } = require("./obstacles.js");
+const { parseOptions } = require("./options.js");
 const { TaskMember } = require("./tasks.js");
 const {
 	Cancellation,
@@ -14,7 +16,7 @@ const {
 	within,
 } = require("./waiting.js");
 
-/** @import { LockSet } from "./lock.js" */
+/** @import * as api from "../index.js" */
 /** @import { Grant, Grantor, RequestOptions, TaskRequest } from "./types.js" */
 
 /**
@@ -22,13 +24,14 @@ const {
  * @param {Grantor} source
  * @param {string[]} paths at least one, all in the same directory
  * @param {RequestOptions} options
+ * @param {TaskMember[]} [parents] see TaskMember
  */
-async function takeLocks(source, paths, options) {
+async function takeLocks(source, paths, options, parents) {
 	const { signal } = options;
 	signal?.throwIfAborted();
 	/** @type {Lock[]} */
 	const locks = [];
-	const task = new TaskMember(source.path, paths);
+	const task = new TaskMember(source.path, paths, parents);
 	const stop = new Cancellation();
 	const cleanups = [onAbort(signal, () => stop.cancel(signal?.reason)), keepAlive()];
 	let path = source.path;
@@ -54,6 +57,30 @@ async function takeLocks(source, paths, options) {
 	} finally {
 		for (const cleanup of cleanups) cleanup();
 	}
+}
+
+/**
+ * @param {Grantor} source
+ * @param {api.Key} key
+ * @param {api.LockOptions} options
+ * @param {TaskMember[]} [parents]
+ */
+async function takeKey(source, key, options, parents) {
+	const path = `${source.path}/${keyName(key)}`;
+	const [lock] = await takeLocks(source, [path], parseOptions(options), parents);
+	return lock;
+}
+
+/**
+ * @param {Grantor} source
+ * @param {Iterable<api.Key>} keys
+ * @param {api.LockOptions} options
+ * @param {TaskMember[]} [parents]
+ */
+async function takeKeys(source, keys, options, parents) {
+	const names = sortedNames(keys);
+	const paths = names.map((name) => `${source.path}/${name}`);
+	return new LockSet(names, await takeLocks(source, paths, parseOptions(options), parents));
 }
 
 /**
@@ -116,4 +143,4 @@ async function runAndRelease(held, work) {
 	return result;
 }
 
-module.exports = { runAndRelease, takeLocks };
+module.exports = { runAndRelease, takeKey, takeKeys, takeLocks };

@@ -13,6 +13,7 @@ const { maxDelay } = require("./waiting.js");
 const leadOptionNames = ["signal", "detectDeadlocks", "invalidateOnError"];
 const slotOptionNames = ["timeout", "ttl", ...leadOptionNames];
 const lockOptionNames = ["shared", ...slotOptionNames, "mode"];
+const directoryOptionNames = [...lockOptionNames, "inherit"];
 
 /**
  * @param {api.LockOptions} options
@@ -92,6 +93,7 @@ function splitArguments(rest) {
 
 module.exports = {
 	checkOptionNames,
+	directoryOptionNames,
 	leadOptionNames,
 	parseOptions,
 	slotOptionNames,

@@ -2,6 +2,8 @@
 // keys below it, but makes different tasks exclude each other.
 //
 // A request starts a new task, unless it is made by work that runs under a lock that is still held.
+// An explicit request ignores that: it names its parent lock or has a task of its own, and passes no
+// task on.
 "use strict";
 
 const { AsyncLocalStorage } = require("node:async_hooks");
@@ -26,20 +28,23 @@ class TaskMember {
 	#directory;
 	#paths;
 	#heldCount = 0;
+	#isExplicit;
 
 	/**
 	 * @param {string} directory of the keys
 	 * @param {string[]} paths
+	 * @param {TaskMember[]} [parents] of an explicit request: one for a sublock, and otherwise none
 	 */
-	constructor(directory, paths) {
-		const enclosing = TaskMember.#enclosing();
+	constructor(directory, paths, parents) {
+		const enclosing = parents ?? TaskMember.#enclosing();
+		this.#isExplicit = parents !== undefined;
 		this.#directory = `${directory}/`;
 		this.#paths = paths;
 		this.#enclosingIds = enclosing.map((outer) => outer.#id);
 		/** @type {number} */
 		this.number = enclosing.at(-1)?.number ?? nextNumber();
 		/** @type {boolean} whether other tasks' requests for these keys may be waiting for this task */
-		this.mayBlockOthers = enclosing.some((outer) => this.#overlaps(outer));
+		this.mayBlockOthers = enclosing.some((outer) => this.#isExplicit || this.#overlaps(outer));
 	}
 
 	/** @param {TaskMember} outer */
@@ -62,6 +67,7 @@ class TaskMember {
 	 * @returns {T}
 	 */
 	run(work) {
+		if (this.#isExplicit) return work();
 		const others = TaskMember.#enclosing().filter((member) => member !== this);
 		return storage.run([...others, this], work);
 	}

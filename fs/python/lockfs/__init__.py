@@ -25,10 +25,13 @@ from ._locks import FakeLocks, Locks
 from ._requests import LockRequest, LockSetRequest
 from ._slots import FakeSlots, SlotLock, SlotRequest, Slots
 from ._status import Holder, Status
+from ._sublocks import DirectoryLock, DirectoryRequest, Sublocks
 
 __all__ = [
     "BusyError",
     "DeadlockError",
+    "DirectoryLock",
+    "DirectoryRequest",
     "DisconnectedError",
     "Event",
     "FakeLocks",
@@ -48,6 +51,7 @@ __all__ = [
     "SlotRequest",
     "Slots",
     "Status",
+    "Sublocks",
     "UnsupportedError",
     "key_name",
 ]

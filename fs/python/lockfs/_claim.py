@@ -20,7 +20,7 @@ from ._errors import DisconnectedError, LockError, LostError, from_errno, transl
 from ._event import Event
 from ._modes import WRITE_MODES
 from ._options import Options
-from ._tasks import TaskMember
+from ._tasks import InheritingMember, TaskMember
 from ._threads import Job, PerProcess, Pool, Turns, sleep, start_thread
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
@@ -78,7 +78,13 @@ def silence_error(path: str, timeout: float | None) -> LockError:
 class Claim:
     """The locks on a list of paths, which are taken in order, all or none."""
 
-    def __init__(self, source: LockSource, paths: list[str], options: Options) -> None:
+    def __init__(
+        self,
+        source: LockSource,
+        paths: list[str],
+        options: Options,
+        member: TaskMember | None = None,
+    ) -> None:
         self.answered = Event()  # All locks are granted, or the request has failed.
         self.lost = Event()
         self.closed = Event()
@@ -87,11 +93,11 @@ class Claim:
         self.grants: dict[str, Grant] = {}
         self.source = source
         self.options = options
+        self.member = member or InheritingMember()
         self.current_path = paths[0]  # the last one that was requested
         self.granted_path = ""  # the same once it is granted, but for a semaphore, the slot's
 
         self._paths = paths
-        self._task = TaskMember()
         self._pid = 0
         self._started_at = 0.0
         self._error: Exception | None = None
@@ -113,10 +119,10 @@ class Claim:
     def start(self) -> None:
         if sys.is_finalizing():
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
+        self.options.task = self.member.join()
         self._pools = pools.get()
         self._pid = self._pools.pid
         self._started_at = time.monotonic()
-        self.options.task = self._task.join()
         self._pools.requests.submit(self._run)
         if self.options.stop:
             start_thread(partial(self._watch_for_stop, self.options.stop))
@@ -129,6 +135,13 @@ class Claim:
 
     def is_ended(self) -> bool:
         return self._should_end
+
+    def check_held(self) -> None:
+        """Raise if the locks are known to be gone."""
+        if self.is_lost() or self._pid != os.getpid():
+            raise self.loss_error()
+        if self._should_end:
+            raise LockError(f"{self.current_path}: the lock was released; use it inside its block")
 
     def submit(self, operation: Operation) -> None:
         if self._pid != os.getpid() or sys.is_finalizing():
@@ -146,7 +159,7 @@ class Claim:
             self.closed.set()
         elif not self.closed.is_set():
             self._pools.releases.submit(self._run)
-        self._task.leave()
+        self.member.leave()
 
     def is_lost(self) -> bool:
         return self.lost.is_set() and not self._is_stopped

@@ -6,7 +6,7 @@ import asyncio
 import os
 import threading
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
 from functools import partial
 from typing import TypeVar, overload
 
@@ -16,20 +16,23 @@ from ._errors import DisconnectedError, LostError, NotMountedError, translate
 from ._fake import FakeDirectory
 from ._following import follow, follow_async
 from ._held import Lock
+from ._key_calls import KeyCalls
 from ._keys import Key, key_name
 from ._leader import Leader, read_leader
 from ._mount import MountedDirectory
 from ._options import Options, check_stop, checked_options
 from ._query import Query
-from ._requests import LockRequest, LockSetRequest
+from ._requests import LockRequest
 from ._status import Status
+from ._sublocks import DirectoryRequest
+from ._tasks import TaskMember
 
 _T = TypeVar("_T")
 
 _OUTAGE_ERRORS = (LostError, NotMountedError, DisconnectedError)
 
 
-class Locks:
+class Locks(KeyCalls):
     """A directory with one lock per key. Threads, greenlets and tasks can share an instance.
 
     The directory is created if it is missing. A key's file, and with it the value, is deleted with
@@ -50,53 +53,6 @@ class Locks:
             except OSError as error:
                 raise translate(error, mounted.path) from None
 
-    def lock(
-        self,
-        key: Key,
-        *,
-        shared: bool | None = None,
-        mode: str | None = None,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
-    ) -> LockRequest:
-        """Return a request that holds the key's lock during a `with` or `async with` block.
-
-        It waits for up to `timeout` seconds: 0 is a try-lock, and None waits indefinitely. With a
-        `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
-
-        `mode` is "nl", "cr", "cw", "pr" (the same as shared=True), "pw" or "ex" (the default).
-        With `detect_deadlocks`, a wait that is part of a deadlock can fail with DeadlockError.
-        With `invalidate_on_error`, the value is marked invalid unless the block ends normally.
-        """
-        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
-        return LockRequest(Claim(self._directory, [self._path_of(key)], options))
-
-    def lock_all(
-        self,
-        keys: Iterable[Key],
-        *,
-        shared: bool | None = None,
-        mode: str | None = None,
-        timeout: float | None = None,
-        ttl: float | None = None,
-        detect_deadlocks: bool = False,
-        invalidate_on_error: bool = False,
-    ) -> LockSetRequest:
-        """Like lock, for several keys: the block runs with all of their locks, or not at all.
-
-        Every caller takes the keys in the same order, so two such requests cannot deadlock. The
-        timeout covers them all, and a duplicate counts once.
-        """
-        if isinstance(keys, (str, bytes, bytearray)):
-            raise TypeError("lock_all takes a list of keys; use lock for a single one")
-        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
-        paths = sorted({self._path_of(key) for key in keys})
-        if not paths:
-            raise ValueError("lock_all needs at least one key")
-        return LockSetRequest(Claim(self._directory, paths, options))
-
     def lock_directory(
         self,
         *,
@@ -106,16 +62,21 @@ class Locks:
         ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
-    ) -> LockRequest:
+        inherit: bool = True,
+    ) -> DirectoryRequest:
         """Like lock, for the whole directory, with its keys and subdirectories.
 
         An exclusive lock keeps everybody else from all keys, and a shared one keeps out writers.
-        That includes this process's other threads and tasks, but the holder can still lock keys.
         Work on a single key needs no lock on the directory.
+
+        The resulting DirectoryLock can itself lock the keys, from any thread or task. With
+        inherit=False, nothing else can. Otherwise, so can the caller and the asyncio tasks that it
+        starts, even if they later work for others, as the workers of a shared queue do.
         """
         options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
         path = self._directory.prefix + DIRECTORY_LOCK
-        return LockRequest(Claim(self._directory, [path], options))
+        member = None if inherit else TaskMember(object())
+        return DirectoryRequest(Claim(self._directory, [path], options, member))
 
     def locked(self, key: Key) -> bool:
         """Report whether anybody holds the key's lock. Use it for display, as it can be stale."""
@@ -256,9 +217,6 @@ class Locks:
             invalidate_on_error=invalidate_on_error,
         )
         return LockRequest(Claim(self._directory, [self._path_of(key)], options))
-
-    def _path_of(self, key: Key) -> str:
-        return self._directory.prefix + key_name(key)
 
 
 class FakeLocks(Locks):

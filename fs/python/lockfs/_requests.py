@@ -90,6 +90,8 @@ class BaseRequest(ABC, Generic[_Held]):
     def __enter__(self) -> _Held:
         self._mark_used()
         self._guard_statement()
+        if self._statement_guard or sys.implementation.name != "cpython":
+            self._claim.member.enter_block(sys._getframe(1))
         return self._take()
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:

@@ -55,7 +55,7 @@ func app(name string, argument any) error {
 }
 const tenant, orderID, address = "a:b", "7", "web1"
 func ship(_ context.Context, id string) error { return app("ship", id) }
-func migrate(_ context.Context, tenant string) error { return app("migrate", tenant) }
+func migrate(_ context.Context, id string) error { return app("migrate", id) }
 func callPartner(_ context.Context, slot int) error { return app("call", slot) }
 func runJobsUntil(_ context.Context, token uint64) error { return app("jobs", token) }
 func connect(address string) { app("connect", address) }
@@ -80,9 +80,9 @@ type coordinationCheck struct {
 
 var coordinationChecks = map[string]coordinationCheck{
 	"Lock a tenant": {
-		app:    `if [ $1 = ship ]; then echo "$* $(mode orders/a%3Ab/7)"; else echo "$* $(mode orders/a%3Ab)"; fi`,
+		app:    `echo "$* $(mode orders/a%3Ab/7)"; [ $1 = ship ] || echo "tenant $(mode orders/a%3Ab)"`,
 		script: "example",
-		want:   "ship 7 EX\nmigrate a:b EX\n",
+		want:   "ship 7 EX\nmigrate 7 EX\ntenant EX\n",
 	},
 	"Limit concurrent calls": {
 		app:    `echo "$1 $(mode partner/$2)"`,

@@ -1,6 +1,8 @@
 package apps
 
 import (
+	"os"
+	"os/exec"
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/harness"
@@ -10,6 +12,25 @@ func TestPythonTasks(t *testing.T) {
 	t.Parallel()
 	needPrograms(t, "python3")
 	harness.Start(t, "lock").MustRunScript(t, python()+" -W error "+top+"/tests/e2e/apps/python/test_tasks.py")
+}
+
+func TestSublocksInFastAPI(t *testing.T) {
+	t.Parallel()
+	const interpreter = "/usr/bin/python3" // the one for which apt installs these modules
+	if err := exec.Command(interpreter, "-c", "import fastapi, uvicorn").Run(); err != nil {
+		t.Skip("needs python3-fastapi and python3-uvicorn")
+	}
+	harness.Start(t, "lock").MustRunScript(t, "PYTHONPATH="+top+"/fs/python "+interpreter+" -B "+top+"/tests/e2e/apps/python/fastapi_tenant.py")
+}
+
+func TestSublocksInANodeJobQueue(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	queue := top + "/build/tools/job-queue/node_modules/p-queue/dist/index.js"
+	if _, err := os.Stat(queue); err != nil {
+		t.Skip("needs p-queue, which make test-all installs")
+	}
+	harness.Start(t, "lock").MustRunScript(t, "node "+top+"/tests/e2e/apps/node/job-queue.mjs "+queue)
 }
 
 // TestTasksSurviveAReload reopens aliases through O_PATH descriptors, so that the new daemon gets no

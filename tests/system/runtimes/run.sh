@@ -26,13 +26,18 @@ provide() {
 	chmod +x "$bin/$1"
 }
 
-[ $# -gt 0 ] || set -- newest pypy-bun oldest-deno
+[ $# -gt 0 ] || set -- newest free-threaded pypy-bun oldest-deno
 for round; do
 	case $round in
 	newest)
 		provide python3 python=3.14 python3
 		provide node nodejs=26 node
 		provide js-test nodejs=26 node
+		;;
+	free-threaded)
+		provide python3 python-freethreading=3.14 python3
+		provide node nodejs=22 node
+		provide js-test nodejs=22 node
 		;;
 	pypy-bun)
 		provide python3 pypy3.9 pypy3
@@ -46,11 +51,11 @@ for round; do
 		provide js-test deno=2.8 deno test --allow-all --unstable-detect-cjs --no-check
 		;;
 	*)
-		echo "no round $round; there are: newest pypy-bun oldest-deno" >&2
+		echo "no round $round; there are: newest free-threaded pypy-bun oldest-deno" >&2
 		exit 2
 		;;
 	esac
 	echo "== $round"
 	PATH=$bin:$PATH LOCKFS_TEST_JS_RUNNER=js-test go test -count=1 -timeout 0 ./tests/e2e/apps \
-		-run '^Test(PythonSuite|PythonCoordination|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
+		-run '^Test(PythonSuite|PythonCoordination|PythonTasks|NodeSuite|NodeCoordination|NodeUsesAHealthyMountBesideAFrozenOne|NodeGetsALateFirstLock|Guarantees|DaemonRestart|DrainDeposesOnlyLeaders)$'
 done

@@ -89,6 +89,44 @@ function both(name, body) {
 
 // Directories
 
+both("an explicit directory admits only its sublocks", async ({ locks }) => {
+	let outsider;
+	const released = await locks.usingDirectory({ inherit: false }, async (directory) => {
+		assert.equal(await isFree(locks, "a"), false);
+		outsider = locks.using("a", () => {});
+		await aborted(directory.wanted);
+		await directory.usingAll(["a", "b"], async () => {
+			assert.equal(await isFree(directory, "b"), false);
+			assert.equal(await isFree(locks, "c"), false);
+		});
+		return directory;
+	});
+	await outsider;
+	await assert.rejects(released.acquire("a"), /was released/);
+});
+
+both("an explicit directory adopts no task", ({ locks }) =>
+	locks.using("a", () =>
+		assert.rejects(locks.acquireDirectory({ inherit: false, timeout: 0 }), BusyError),
+	),
+);
+
+both("a lost directory has no new sublocks", async ({ locks, revokeDirectory }) => {
+	const directory = await locks.acquireDirectory();
+	assert.ok(await isFree(directory, "a"));
+	await revokeDirectory();
+	await aborted(directory.signal);
+	await assert.rejects(directory.acquire("a"), LostError);
+	await assert.rejects(directory.release(), LostError);
+});
+
+mounted("sublocks reach a subdirectory", ({ top, locks }) =>
+	new Locks(top, { keepValues: true }).usingDirectory({ inherit: false }, async ({ within }) => {
+		assert.equal(await isFree(locks, "a"), false);
+		assert.ok(await isFree(within(locks), "a"));
+	}),
+);
+
 both("a directory excludes the keys of other tasks", async ({ locks }) => {
 	assert.ok(await locks.usingDirectory(() => isFree(locks, "a")));
 	const directory = await locks.acquireDirectory();

@@ -29,3 +29,7 @@ const partner: declared.Slots = new declared.FakeSlots(2);
 (await partner.using({ invalidateOnError: true }, ({ slot }) => slot)) satisfies number;
 // @ts-expect-error: a slot is always exclusive
 await partner.acquire({ shared: true });
+
+(await orders.usingDirectory({ inherit: false }, (directory) =>
+	directory.within(orders).using(7, ({ token }) => token),
+)) satisfies bigint;

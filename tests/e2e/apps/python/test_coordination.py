@@ -69,6 +69,31 @@ class Directories:
             own = take(self.locks.lock, "a")
         self.assertGreater(waiter.result().token, own.token)
 
+    async def test_explicit_directory_admits_only_its_sublocks(self) -> None:
+        async with self.locks.lock_directory(inherit=False) as directory:
+            self.assertFalse(is_free(self.locks, "a"))
+            self.assertFalse(await asyncio.to_thread(is_free, self.locks, "a"))
+            self.assertTrue(self.elsewhere(is_free, directory, "a"))
+            async with directory.lock_all(["a", "b"]):
+                self.assertFalse(is_free(directory, "b"))
+                self.assertFalse(is_free(self.locks, "c"))
+            late = directory.lock("a")
+        self.assertRaisesRegex(lockfs.LockError, "was released", late.acquire)
+
+    def test_explicit_directory_adopts_no_task(self) -> None:
+        with self.locks.lock("a"), self.assertRaises(lockfs.BusyError):
+            take(self.locks.lock_directory, inherit=False, timeout=0)
+
+    def test_inheriting_directory_has_sublocks_too(self) -> None:
+        with self.locks.lock_directory() as directory:
+            self.assertTrue(self.elsewhere(is_free, directory, "a"))
+
+    def test_lost_directory_has_no_new_sublocks(self) -> None:
+        with suppress(lockfs.LostError):
+            with self.locks.lock_directory(inherit=False, ttl=3) as directory:
+                directory.lost.wait()
+        self.assertRaises(lockfs.LostError, take, directory.lock, "a")
+
     async def test_shared_directory_excludes_only_writers(self) -> None:
         async with self.locks.lock_directory(shared=True):
             self.assertTrue(self.elsewhere(is_free, self.locks, "a", shared=True))

@@ -9,6 +9,7 @@ import tempfile
 import threading
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 
 import lockfs
 
@@ -43,6 +44,29 @@ class Tasks(unittest.TestCase):
             self.assertTrue(asyncio.run(self.gets_order()))
             self.assertTrue(self.gets_order_in(contextvars.copy_context()))
             self.assertFalse(self.gets_order_in(contextvars.Context()))
+
+    def test_thread_that_a_pool_lends_to_another_context_is_not_admitted(self) -> None:
+        @contextmanager
+        def whole_tenant():
+            with self.orders.lock_directory():
+                yield
+
+        for dependency in (whole_tenant(), self.orders.lock_directory()):
+            holder = contextvars.Context()
+            self.pool.submit(holder.run, dependency.__enter__).result()
+            self.assertFalse(self.gets_order_in(contextvars.Context()))
+            self.assertTrue(self.gets_order_in(holder))
+            dependency.__exit__(None, None, None)
+
+    def test_thread_that_starts_under_the_lock_is_not_admitted(self) -> None:
+        with self.orders.lock_directory():
+            self.assertFalse(self.pool.submit(is_free, self.orders, "1").result())
+            self.assertTrue(self.gets_order_in(contextvars.copy_context()))
+
+    def test_sublocks_reach_a_subdirectory(self) -> None:
+        with self.tenants.lock_directory(inherit=False) as directory:
+            self.assertFalse(is_free(self.orders, "1"))
+            self.assertTrue(self.pool.submit(is_free, directory.within(self.orders), "1").result())
 
     def test_pickled_context_carries_no_task(self) -> None:
         copy = contextvars.Context()

@@ -47,6 +47,12 @@ def migrate(orders: lockfs.Locks, partner: lockfs.Slots) -> int:
             return 0 if lock.wanted.is_set() else call.slot
 
 
+async def migrate_order(tenants: lockfs.Locks, orders: lockfs.Locks) -> int:
+    async with tenants.lock_directory(inherit=False) as directory:
+        async with directory.lock("a"), directory.within(orders).lock_all([7]) as locks:
+            return locks[7].token
+
+
 async def follow(locks: lockfs.Locks) -> str:
     for value in locks.watch("a"):
         value.decode()  # type: ignore[union-attr]

@@ -1,0 +1,34 @@
+package client
+
+import "context"
+
+// Sublocks locks the keys of one directory under a [DirectoryLock], from any goroutine and with any
+// context. Two of its requests for a key exclude each other as usual. A new request fails with
+// ErrLost once the DirectoryLock is lost, and with ErrUnlocked once it is released.
+type Sublocks struct{ keys Locks }
+
+func newSublocks(directory *Locks, parent *KeyLock) *Sublocks {
+	s := &Sublocks{keys: *directory}
+	s.keys.parent = parent
+	return s
+}
+
+// Lock is like [Locks.Lock].
+func (s *Sublocks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, error) {
+	return s.keys.Lock(ctx, key, o)
+}
+
+// Do is like [Locks.Do].
+func (s *Sublocks) Do(ctx context.Context, key string, o LockOptions, work func(context.Context, *KeyLock) error) error {
+	return s.keys.Do(ctx, key, o, work)
+}
+
+// LockAll is like [Locks.LockAll].
+func (s *Sublocks) LockAll(ctx context.Context, keys []string, o LockOptions) (*LockSet, error) {
+	return s.keys.LockAll(ctx, keys, o)
+}
+
+// DoAll is like [Locks.DoAll].
+func (s *Sublocks) DoAll(ctx context.Context, keys []string, o LockOptions, work func(context.Context, *LockSet) error) error {
+	return s.keys.DoAll(ctx, keys, o, work)
+}
