@@ -19,7 +19,7 @@ type ConvertOptions struct {
 var errUnknownMode = fmt.Errorf("%w: the daemon did not answer a conversion, so the mode is unknown", ErrLost)
 
 // Mode returns the mode of the lock.
-func (l *KeyLock) Mode() Mode { return l.held.Mode() }
+func (l *KeyLock) Mode() Mode { return Mode(l.mode.Load()) }
 
 // Convert changes the mode of the lock without releasing it. A weaker mode is granted immediately.
 // A stronger one may have to wait, but is served before new requests. Converting up to PW or EX
@@ -92,6 +92,7 @@ func (l *KeyLock) convert(ctx context.Context, mode Mode, isTry bool) error {
 	_, err := callUnlessFrozen(ctx, limit, convert, undo)
 	switch {
 	case err == nil:
+		l.mode.Store(uint32(mode))
 		endTurn()
 	case !isRefused.Load() && !isUpward:
 		l.held.giveUp(errUnknownMode)

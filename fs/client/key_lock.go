@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 )
 
 // A KeyLock is a lock held on a key of [Locks], on its whole directory, or on one of [Slots]. It is
@@ -13,10 +14,15 @@ type KeyLock struct {
 	options    LockOptions
 	held       heldKey
 	conversion chan struct{} // has a value while a conversion is in progress
+
+	// mode is what the application can rely on. The lock is stronger while a late upgrade is undone.
+	mode *atomic.Uint32
 }
 
 func newKeyLock(locks *Locks, name string, o LockOptions, held heldKey) *KeyLock {
-	return &KeyLock{locks: locks, name: name, options: o, held: held, conversion: make(chan struct{}, 1)}
+	l := &KeyLock{locks: locks, name: name, options: o, held: held, conversion: make(chan struct{}, 1), mode: new(atomic.Uint32)}
+	l.mode.Store(uint32(held.Mode()))
+	return l
 }
 
 // heldKey is the implementation behind a KeyLock: a *HeldLock, or a *fakeLock in tests.

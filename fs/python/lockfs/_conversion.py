@@ -2,16 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
-
 from ._backend import LOST, File, Grant
 from ._blockers import Blockers
 from ._claim import Claim, patience, silence_error
-from ._errors import LockError, LockTimeoutError
+from ._errors import BusyError, DeadlockError, DisconnectedError, LockError, LockTimeoutError
 from ._event import Event
 from ._modes import covers
 from ._wanted import WantedWatch
+
+_WITHDRAWAL_WAIT = 0.25  # seconds
 
 
 class Conversion:
@@ -21,6 +20,9 @@ class Conversion:
     relies on the old mode. So only the caller's thread shows the application a stronger mode, and
     a conversion that it has abandoned is undone. A downgrade cannot be undone, but never waits for
     another holder, so it has no timeout and always takes effect.
+
+    A conversion between CW and PR can wait, and cannot be undone either. Unless the daemon confirms
+    that it was withdrawn in time, the lock counts as lost.
     """
 
     def __init__(self, claim: Claim, wanted: WantedWatch, mode: str, timeout: float | None) -> None:
@@ -32,42 +34,58 @@ class Conversion:
         self._is_downgrade = covers(self._old_mode, mode)
         self._timeout = None if self._is_downgrade else timeout
         self._answered = Event()
+        self._settled = Event()
         self._outcome: Grant | Exception | None = None
         self._is_sent = False
         self._is_abandoned = False
 
     def run(self) -> None:
+        self._check_not_released()
         try:
-            with self._in_progress():
-                self._answered.wait(patience(self._timeout))
-        except LockTimeoutError as error:
-            if error is self._outcome:
-                self._blockers().explain(error)
-            raise
-
-    async def run_async(self) -> None:
-        try:
-            with self._in_progress():
-                await self._answered.wait_async(patience(self._timeout))
-        except LockTimeoutError as error:
-            if error is self._outcome:
-                await self._blockers().explain_async(error)
-            raise
-
-    @contextmanager
-    def _in_progress(self) -> Iterator[None]:
-        if self._claim.is_ended():
-            raise self._released_error()
-        self._claim.lost.subscribe(self._wake_if_lost)
-        try:
-            self._claim.submit(self)
-            yield
+            self._start()
+            self._answered.wait(patience(self._timeout))
             self._accept_outcome()
-        except BaseException:
-            self._abandon()
+        except BaseException as error:
+            try:
+                self._abandon()
+                if self._is_mode_in_doubt():
+                    self._settled.wait(_WITHDRAWAL_WAIT)
+            finally:
+                self._lose_if_in_doubt()
+            self._raise_if_lost(error)
+            if error is self._outcome and isinstance(error, LockTimeoutError):
+                self._blockers().explain(error)
             raise
         finally:
             self._claim.lost.unsubscribe(self._wake_if_lost)
+
+    async def run_async(self) -> None:
+        self._check_not_released()
+        try:
+            self._start()
+            await self._answered.wait_async(patience(self._timeout))
+            self._accept_outcome()
+        except BaseException as error:
+            try:
+                self._abandon()
+                if self._is_mode_in_doubt() and not isinstance(error, GeneratorExit):
+                    await self._settled.wait_async(_WITHDRAWAL_WAIT)
+            finally:
+                self._lose_if_in_doubt()
+            self._raise_if_lost(error)
+            if error is self._outcome and isinstance(error, LockTimeoutError):
+                await self._blockers().explain_async(error)
+            raise
+        finally:
+            self._claim.lost.unsubscribe(self._wake_if_lost)
+
+    def _check_not_released(self) -> None:
+        if self._claim.is_ended():
+            raise self._released_error()
+
+    def _start(self) -> None:
+        self._claim.lost.subscribe(self._wake_if_lost)
+        self._claim.submit(self)
 
     def _wake_if_lost(self) -> None:
         if self._claim.is_lost():
@@ -89,6 +107,22 @@ class Conversion:
         self._is_abandoned = True
         self._claim.submit(self)
 
+    def _is_mode_in_doubt(self) -> bool:
+        """Report whether the lock may admit holders that the mode it shows would exclude."""
+        if self._is_downgrade or covers(self._mode, self._old_mode):
+            return False
+        is_refused = isinstance(self._outcome, (BusyError, DeadlockError, LockTimeoutError))
+        return not (is_refused or self._settled.is_set() or self._claim.is_ended())
+
+    def _lose_if_in_doubt(self) -> None:
+        if self._is_mode_in_doubt():
+            self._claim.on_loss(self.path, f"{LOST}, because its conversion may have been granted")
+
+    def _raise_if_lost(self, error: BaseException) -> None:
+        """A caller that catches a timeout continues with the old mode."""
+        if self._claim.is_lost() and isinstance(error, (LockTimeoutError, DisconnectedError)):
+            raise self._claim.loss_error() from error
+
     def _show(self, grant: Grant) -> None:
         self._claim.grants[self.path] = grant
 
@@ -107,6 +141,7 @@ class Conversion:
             try:
                 if self._is_abandoned:
                     self._settle(file)
+                    self._settled.set()
                     return True
                 self._outcome = self._convert(file)
             except Exception as error:
@@ -133,6 +168,8 @@ class Conversion:
             self._claim.on_loss(self.path, f"{LOST}, because its conversion was canceled too late")
         elif actual != expected or self._is_downgrade:
             file.start_conversion(expected, None)
-            if grant := file.read_conversion():
+            grant = file.read_conversion()
+            # The application may have abandoned a further downgrade in the meantime.
+            if grant and self._claim.grants[self.path].mode == expected:
                 self._show(grant)
                 self._wanted.note_conversion(file)

@@ -42,7 +42,8 @@ class Event(threading.Event):
             subscriber()
 
     def unsubscribe(self, subscriber: Job) -> None:
-        self._subscribers.remove(subscriber)
+        with suppress(ValueError):  # A signal has interrupted the subscription.
+            self._subscribers.remove(subscriber)
 
     def wait(self, timeout: float | None = None) -> bool:
         if self._flag:

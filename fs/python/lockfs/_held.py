@@ -79,8 +79,9 @@ class Lock:
     def convert(self, mode: str, *, timeout: float | None = None) -> None:
         """Change the mode without releasing the lock, and refresh value, valid and token.
 
-        If the conversion fails, or is interrupted while it waits, the lock keeps its old mode. Of
-        two holders that wait for each other to convert, one gets a DeadlockError.
+        If the conversion fails, or is interrupted while it waits, the lock keeps its old mode, or
+        is reported as lost if that is uncertain. Of two holders that wait for each other to
+        convert, one gets a DeadlockError.
         """
         with self._converting(mode, timeout) as conversion:
             conversion.run()

@@ -33,13 +33,13 @@ func TestGoExitMarksTheValueOnlyIfAsked(t *testing.T) {
 	}
 }
 
-// convertInGo locks the keys "up" and "down" in PR. Once the file START exists, it converts them to
-// EX and NL with a timeout. Once END exists, it prints whether "up" was lost.
+// convertInGo locks the keys "up", "down" and "across" in PR. Once the file START exists, it
+// converts them to EX, NL and CW with a timeout. Once END exists, it prints whether "up" was lost.
 //
 // Arguments: START END
 func convertInGo(locks *client.Locks, args []string) error {
 	ctx := context.Background()
-	set, err := locks.LockAll(ctx, []string{"up", "down"}, client.LockOptions{Shared: true})
+	set, err := locks.LockAll(ctx, []string{"up", "down", "across"}, client.LockOptions{Shared: true})
 	if err != nil {
 		return err
 	}
@@ -52,6 +52,7 @@ func convertInGo(locks *client.Locks, args []string) error {
 	}
 	convert("up", client.EX)
 	convert("down", client.NL)
+	convert("across", client.CW)
 	waitForFile(ctx, args[1])
 	fmt.Println(set.Get("up").Err())
 	return nil
@@ -69,7 +70,7 @@ func TestGoConversionGivesUpOnAFrozenDaemon(t *testing.T) {
 	d.Pause(t)
 	defer d.Continue()
 	writeFile(t, dir+"/frozen", "")
-	want := []string{"ready", "held", "timeout=true lost=false", "timeout=true lost=true"}
+	want := []string{"ready", "held", "timeout=true lost=false", "timeout=true lost=true", "timeout=true lost=true"}
 	program.expect(want...)
 
 	d.Continue()

@@ -2,6 +2,7 @@ package apps
 
 import (
 	"cmp"
+	"fmt"
 	"os"
 	"testing"
 
@@ -17,6 +18,25 @@ func TestNodeCoordination(t *testing.T) {
 	d.Start()
 	runner := cmp.Or(os.Getenv("LOCKFS_TEST_JS_RUNNER"), "node") // see tests/system/runtimes
 	d.MustRunScript(t, runner+" "+top+"/tests/e2e/apps/node/coordination.test.mjs")
+}
+
+func TestNodeConversionGivesUpOnAFrozenDaemon(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Args: []string{"--session-ttl", "5m"}})
+	d.Start()
+	dir := t.TempDir()
+	program := clients{t: t, logs: map[string]string{"node": dir + "/log"}}
+	d.Shell(t).MustRun(fmt.Sprintf(": >%s/log; FROZEN=%[1]s/frozen node %s/tests/e2e/apps/node/peer.mjs abandon $M/kept >>%[1]s/log 2>&1 &", dir, top))
+	program.expect("held")
+
+	d.Pause(t)
+	defer d.Continue()
+	writeFile(t, dir+"/frozen", "")
+	want := []string{"held", "LockTimeoutError", "LostError", "LostError"}
+	program.expect(want...)
+	d.Continue()
+	program.expect(append(want, "LostError")...)
 }
 
 func TestNodeNamesTheVersionThatACallNeeds(t *testing.T) {

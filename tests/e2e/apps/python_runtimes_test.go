@@ -55,6 +55,7 @@ func TestPythonConversionExpiresWhileDaemonIsFrozen(t *testing.T) {
 	needPrograms(t, "python3")
 	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, TTL: 5 * time.Minute}).Hosts[0]
 	runPythonScenario(t, d, "python3", fmt.Sprintf("frozen_conversion $M/orders %d", d.PID()))
+	runPythonScenario(t, d, "python3", fmt.Sprintf("abandoned_conversion $M/orders %d", d.PID()))
 }
 
 func TestPythonNamesTheVersionThatACallNeeds(t *testing.T) {

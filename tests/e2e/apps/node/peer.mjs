@@ -1,5 +1,7 @@
 // Another process, or another user, for the tests of the newer calls: peer.mjs COMMAND DIR.
 import assert from "node:assert/strict";
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Locks, Slots } from "../../../../fs/node/lockfs.js";
 
@@ -28,6 +30,19 @@ const commands = {
 				{ code: "EACCES" },
 			);
 		}),
+
+	/** The daemon is frozen once the file $FROZEN exists. It may have granted any conversion. */
+	async abandon() {
+		const held = await locks.acquireAll(["up", "timeout", "signal"], { mode: "cw" });
+		console.log("held");
+		while (!existsSync(process.env.FROZEN)) await sleep(10);
+		const report = ({ name }) => console.log(name);
+		await held.get("up").convert("ex", { timeout: 100 }).catch(report);
+		await held.get("timeout").convert("pr", { timeout: 100 }).catch(report);
+		const signal = AbortSignal.timeout(100);
+		await held.get("signal").convert("pr", { signal }).catch(report);
+		await held.release().catch(report);
+	},
 
 	async "old-daemon"() {
 		for (const [name, call] of Object.entries({

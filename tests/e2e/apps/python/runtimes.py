@@ -206,6 +206,34 @@ def frozen_conversion(directory: str, pid: str) -> None:
     print("ok")
 
 
+def abandoned_conversion(directory: str, pid: str) -> None:
+    """The daemon may have granted PR, so the holder must not continue under CW."""
+    import asyncio
+
+    import lockfs
+
+    def time_out(lock):
+        check.assertRaises(lockfs.LostError, lock.convert, "pr", timeout=0.1)
+
+    def cancel(lock):
+        with check.assertRaises(asyncio.TimeoutError):
+            asyncio.run(asyncio.wait_for(lock.aconvert("pr"), 1))
+
+    def interrupt(lock):
+        signal.signal(signal.SIGALRM, signal.default_int_handler)
+        signal.alarm(1)
+        check.assertRaises(KeyboardInterrupt, lock.convert, "pr")
+
+    for abandon in (time_out, cancel, interrupt):
+        request = lockfs.Locks(directory).lock("a", mode="cw")
+        lock = request.acquire()
+        with frozen(pid):
+            abandon(lock)
+            check.assertTrue(lock.lost.is_set(), abandon)
+        check.assertRaises(lockfs.LostError, request.release)
+    print("ok")
+
+
 def older_daemon(directory: str) -> None:
     """With lockfs 0.9, each call either works or names the version that it needs."""
     import lockfs
