@@ -3,7 +3,7 @@
 
 const { explain, LostError } = require("./errors.js");
 const { keyName, sortedNames } = require("./keys.js");
-const { abandon, interruption, Lock, LockSet } = require("./lock.js");
+const { interruption, Lock, LockSet, markUnfinished } = require("./lock.js");
 const { explainFailure } = require("./obstacles.js");
 const { parseOptions } = require("./options.js");
 const { TaskMember } = require("./tasks.js");
@@ -134,7 +134,8 @@ async function runAndRelease(held, work) {
 	try {
 		result = await (held.run ? held.run(() => work(held)) : work(held));
 	} catch (cause) {
-		await (held[abandon]?.() ?? held.release()).catch((loss) => {
+		held[markUnfinished]?.();
+		await held.release().catch((loss) => {
 			throw new LostError(loss.message, { cause });
 		});
 		throw cause;

@@ -27,6 +27,7 @@ class Lock:
         self._claim = claim
         self._path = path
         self._wanted_watches: list[WantedWatch] = []
+        self._replaced_tokens: list[int] = []
         self._conversions: list[object] = []  # the calls that are under way
 
     @property
@@ -37,6 +38,15 @@ class Lock:
     @token.setter
     def token(self, token: int) -> None:
         """A unit test may set a token, to see what its storage does with a stale one."""
+        self._replaced_tokens.append(self.token)
+        self._set_token(token)
+
+    @token.deleter
+    def token(self) -> None:
+        """This is how mock.patch.object takes its token back."""
+        self._set_token(self._replaced_tokens.pop())
+
+    def _set_token(self, token: int) -> None:
         self._claim.grants[self._path] = self._claim.grants[self._path]._replace(token=token)
 
     @property

@@ -87,6 +87,18 @@ function both(name, body) {
 	mounted(name, body);
 }
 
+both("failed work ends with the release of a wrapper", async ({ keeper }) => {
+	const acquire = keeper.acquire.bind(keeper);
+	let releaseCount = 0;
+	keeper.acquire = async (...args) => {
+		const lock = await acquire(...args);
+		return { ...lock, release: () => lock.release().then(() => releaseCount++) };
+	};
+	await assert.rejects(keeper.using("a", { invalidateOnError: true }, fail), URIError);
+	assert.equal(releaseCount, 1);
+	assert.equal(await isValid(keeper, "a"), false);
+});
+
 // Directories
 
 both("an explicit directory admits only its sublocks", async ({ locks }) => {

@@ -439,6 +439,13 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
     make_locks = lockfs.FakeLocks
     make_slots = lockfs.FakeSlots
 
+    def test_token_can_be_mocked(self) -> None:
+        with self.locks.lock("a") as lock:
+            token = lock.token
+            with mock.patch.object(lock, "token", 0):
+                self.assertEqual(lock.token, 0)
+            self.assertEqual(lock.token, token)
+
     def test_directory_and_slot_can_be_revoked(self) -> None:
         with self.assertRaises(lockfs.LostError), self.locks.lock_directory():
             self.locks.revoke_directory()
