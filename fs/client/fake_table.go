@@ -194,6 +194,15 @@ func (t *fakeTable) conflicts(waiter, other *fakeLock, mode Mode) bool {
 	}
 }
 
+// staysBehind reports whether a new request must wait for an earlier one. On one file, only NL passes
+// an earlier request, even if their modes are compatible.
+func (t *fakeTable) staysBehind(l, earlier *fakeLock) bool {
+	if l.file == earlier.file {
+		return l.wait.mode != NL
+	}
+	return t.conflicts(l, earlier, earlier.wait.mode)
+}
+
 // blockers yields the holders, conversions and earlier requests that a waiter has to wait for.
 func (t *fakeTable) blockers(l *fakeLock) iter.Seq[*fakeLock] {
 	// The queue may be waiting for this very task, through a lock on the directory.
@@ -212,7 +221,7 @@ func (t *fakeTable) blockers(l *fakeLock) iter.Seq[*fakeLock] {
 			}
 			for _, other := range file.waiters {
 				isAhead := other.mode != 0 || other.wait.arrival < l.wait.arrival
-				if isAhead && t.conflicts(l, other, other.wait.mode) && !yield(other) {
+				if isAhead && t.staysBehind(l, other) && !yield(other) {
 					return
 				}
 			}

@@ -8,7 +8,7 @@ const { areCompatible, intents } = require("./modes.js");
 
 class FakeQueues {
 	#directoryLock;
-	/** @type {Map<string, FakeFile[]>} each file's holders and waiters, oldest first */
+	/** @type {Map<string, FakeFile[]>} each file's holders, and then its waiters in order */
 	#queues = new Map();
 	/** @type {Set<FakeFile>} those of all files, oldest first */
 	#all = new Set();
@@ -39,14 +39,15 @@ class FakeQueues {
 	 */
 	enter(file, isTry) {
 		if (!file.isHeld) {
-			this.#queues.set(file.path, [...this.filesOf(file.path), file]);
+			if (!this.#queues.has(file.path)) this.#queues.set(file.path, []);
+			this.filesOf(file.path).push(file);
 			this.#all.add(file);
 		}
 		if (this.#isBlocked(file)) {
 			if (isTry) return "EAGAIN";
 			if (this.#isDeadlocked(file)) return "EDEADLK";
 		} else {
-			file.pending?.grant();
+			this.#grant(file);
 		}
 		this.update(file);
 		return undefined;
@@ -60,13 +61,35 @@ class FakeQueues {
 		if (!changed.isHeld && !changed.pending) this.#remove(changed);
 		const concernsAll = changed.path === this.#directoryLock || this.#isDirectoryInUse;
 		const files = concernsAll ? [...this.#all] : this.filesOf(changed.path);
-		while (concernsAll || !files.some((file) => file.mode === "ex")) {
-			const next = files.find((file) => file.pending && !this.#isBlocked(file));
-			if (!next) break;
-			next.pending?.grant();
+		for (;;) {
+			// On one file, nobody can pass the first new request.
+			const candidates = concernsAll ? files : files.slice(0, countHolders(files) + 1);
+			const next = candidates.find((file) => file.pending && !this.#isBlocked(file));
+			if (!next) {
+				if (candidates.some((file) => file.pending)) this.#tellHolders(candidates, files);
+				return;
+			}
+			this.#grant(next);
 		}
-		const waiters = files.filter((file) => file.pending);
-		for (const holder of files.filter((file) => file.isHeld)) {
+	}
+
+	/** @param {FakeFile} file */
+	#grant(file) {
+		const files = this.filesOf(file.path);
+		const place = countHolders(files);
+		if (!file.isHeld && files[place] !== file) {
+			files.splice(files.indexOf(file), 1);
+			files.splice(place, 0, file);
+		}
+		file.pending?.grant();
+	}
+
+	/**
+	 * @param {FakeFile[]} holders may include waiters
+	 * @param {FakeFile[]} waiters may include holders
+	 */
+	#tellHolders(holders, waiters) {
+		for (const holder of holders.filter((file) => file.mode !== "nl" && !file.isWanted)) {
 			if (waiters.some((waiter) => this.#conflicts(waiter, holder, holder.mode)))
 				holder.noteBlocking();
 		}
@@ -78,10 +101,10 @@ class FakeQueues {
 
 	/** @param {FakeFile} file */
 	#remove(file) {
-		this.#all.delete(file);
-		const others = this.filesOf(file.path).filter((other) => other !== file);
-		if (others.length > 0) this.#queues.set(file.path, others);
-		else this.#queues.delete(file.path);
+		if (!this.#all.delete(file)) return;
+		const files = this.filesOf(file.path);
+		files.splice(files.indexOf(file), 1);
+		if (files.length === 0) this.#queues.delete(file.path);
 	}
 
 	/** @param {FakeFile} waiter */
@@ -102,11 +125,22 @@ class FakeQueues {
 		let isEarlier = true;
 		for (const other of files) {
 			if (other === waiter) isEarlier = false;
+			if (!isEarlier && !other.isHeld && !this.#isDirectoryInUse) return; // Holders come first.
 			const isAhead = !skipsQueue && (isEarlier || other.isHeld);
-			const modeAhead = (isAhead && other.pending?.mode) || "nl";
-			if (this.#conflicts(waiter, other, other.mode) || this.#conflicts(waiter, other, modeAhead))
-				yield other;
+			const isInTheWay = this.#conflicts(waiter, other, other.mode);
+			if (isInTheWay || (isAhead && this.#staysBehind(waiter, other))) yield other;
 		}
+	}
+
+	/**
+	 * On one file, only NL passes an earlier request, even if their modes are compatible.
+	 * @param {FakeFile} waiter
+	 * @param {FakeFile} earlier
+	 */
+	#staysBehind(waiter, earlier) {
+		if (!earlier.pending) return false;
+		if (earlier.path === waiter.path) return waiter.pending?.mode !== "nl";
+		return this.#conflicts(waiter, earlier, earlier.pending.mode);
 	}
 
 	/**
@@ -142,6 +176,12 @@ class FakeQueues {
 		}
 		return false;
 	}
+}
+
+/** @param {FakeFile[]} queue */
+function countHolders(queue) {
+	const firstWaiter = queue.findIndex((file) => !file.isHeld);
+	return firstWaiter < 0 ? queue.length : firstWaiter;
 }
 
 /**

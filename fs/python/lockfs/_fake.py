@@ -21,7 +21,7 @@ class FakeDirectory:
         self._keep_values = keep_values
 
         self.mutex = new_mutex()  # also guards the files
-        self.queues: dict[str, list[FakeFile]] = {}  # holders and waiters, in order of arrival
+        self.queues: dict[str, list[FakeFile]] = {}  # the holders, and then the waiters in order
         self.values: dict[str, bytes] = {}
         self.invalid_paths: set[str] = set()
         self.subscriptions: set[_FakeSubscription] = set()
@@ -90,9 +90,7 @@ class FakeDirectory:
         paths = [*self.queues, path] if affects_all else [path]
         while any(self._grant_next(path) for path in paths):
             pass
-        for waiter in self._one_waiter_of_each_kind(paths):
-            for holder in self._holders_in_the_way(waiter):
-                holder.note_wanted()
+        self._tell_holders(paths)
         for subscription in self.subscriptions:
             if subscription.path in paths:
                 subscription.on_change()
@@ -100,6 +98,10 @@ class FakeDirectory:
     def try_grant(self, file: FakeFile) -> bool:
         if any(self._blockers(file)):
             return False
+        if not file.mode:
+            queue = self.queues[file.path]
+            queue.remove(file)
+            queue.insert(len(self._holders(file.path)), file)
         file.grant()
         return True
 
@@ -127,18 +129,20 @@ class FakeDirectory:
         return False
 
     def _grant_next(self, path: str) -> bool:
-        waiters = [file for file in self.queues.get(path, []) if file.wanted_mode]
+        candidates = self.queues.get(path, [])
         if DIRECTORY_LOCK not in self.queues:  # Then nobody can pass the first new request.
-            waiters = [file for file in waiters if file.mode] or waiters[:1]
-        return any(self.try_grant(file) for file in waiters)
+            candidates = candidates[: len(self._holders(path)) + 1]
+        return any(self.try_grant(file) for file in candidates if file.wanted_mode)
 
-    def _one_waiter_of_each_kind(self, paths: list[str]) -> list[FakeFile]:
-        """Leave out those that the same holders block, so that a long queue stays fast."""
-        files = [file for path in paths for file in self.queues.get(path, []) if file.wanted_mode]
-        if DIRECTORY_LOCK in self.queues:
-            return files
-        kinds = {(file.path, file.wanted_mode, file.token): file for file in files}
-        return list(kinds.values())
+    def _tell_holders(self, paths: list[str]) -> None:
+        """Stop once all are told, so that a long queue stays fast."""
+        holders = (holder for path in paths for holder in self._holders(path))
+        untold = {holder for holder in holders if holder.mode != "nl" and not holder.is_wanted()}
+        waiters = (file for path in paths for file in self.queues.get(path, []) if file.wanted_mode)
+        while untold and (waiter := next(waiters, None)):
+            for holder in self._holders_in_the_way(waiter):
+                holder.note_wanted()
+                untold.discard(holder)
 
     def _blockers(self, file: FakeFile) -> Iterator[FakeFile]:
         yield from self._holders_in_the_way(file)
@@ -146,14 +150,13 @@ class FakeDirectory:
             yield from self._waiters_ahead(file)
 
     def _holders_in_the_way(self, file: FakeFile) -> Iterator[FakeFile]:
-        for other in self._related_files(file):
-            if other.mode and _excludes(other, other.mode, file):
+        for other in self._files_ahead(file, arrival=0):
+            if _excludes(other, other.mode, file):
                 yield other
 
     def _waiters_ahead(self, file: FakeFile) -> Iterator[FakeFile]:
-        for other in self._related_files(file):
-            is_ahead = other.wanted_mode and (other.mode or other.arrival < file.arrival)
-            if not is_ahead:
+        for other in self._files_ahead(file, file.arrival):
+            if not other.wanted_mode:
                 continue
             if other.path == file.path:
                 if not self._waits_for_directory_of(other, file.task):
@@ -178,12 +181,18 @@ class FakeDirectory:
         files = itertools.chain(*self.queues.values())
         return any(file.mode and file.task == task for file in files)
 
-    def _related_files(self, file: FakeFile) -> Iterator[FakeFile]:
+    def _files_ahead(self, file: FakeFile, arrival: int) -> Iterator[FakeFile]:
+        """Yield the holders that could conflict with a file, and the waiters before an arrival."""
         paths = list(self.queues) if file.path == DIRECTORY_LOCK else [file.path, DIRECTORY_LOCK]
-        return (other for path in paths for other in self.queues.get(path, []) if other is not file)
+        for path in paths:
+            for other in self.queues.get(path, []):
+                if not other.mode and other.arrival >= arrival:
+                    break
+                if other is not file:
+                    yield other
 
     def _holders(self, path: str) -> list[FakeFile]:
-        return [file for file in self.queues.get(path, []) if file.mode]
+        return list(itertools.takewhile(lambda file: file.mode, self.queues.get(path, [])))
 
     def _describe_holders(self, path: str) -> list[Holder]:
         return [file.describe() for file in self._holders(path) if file.mode != "nl"]
