@@ -65,7 +65,7 @@ func TestFailedConversionKeepsTheMode(t *testing.T) {
 
 		must(t, l.Convert(t.Context(), 0, client.ConvertOptions{}), fs.ErrInvalid)
 		must(t, l.Convert(t.Context(), client.EX, client.ConvertOptions{Try: true}), client.ErrBusy)
-		mustExplainTimeout(t, ": it is held CR by ", func(o client.LockOptions) error {
+		mustExplainTimeout(t, "; it is held in CR by ", func(o client.LockOptions) error {
 			return l.Convert(t.Context(), client.EX, client.ConvertOptions{Timeout: o.Timeout})
 		})
 		mustHaveMode(t, l, client.PR)

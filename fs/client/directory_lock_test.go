@@ -79,12 +79,12 @@ func TestTimeoutSaysWhatWasInTheWay(t *testing.T) {
 		lockDirectory := func(o client.LockOptions) error { return locks.DoDirectory(t.Context(), o, doNothing) }
 
 		l := mustLockKey(t, locks, "k", client.LockOptions{})
-		mustExplainTimeout(t, "not granted in time (context deadline exceeded): it is held EX by ", lockKey)
-		mustExplainTimeout(t, "k is held EX by ", lockDirectory)
+		mustExplainTimeout(t, "not granted in time (context deadline exceeded); it is held in EX by ", lockKey)
+		mustExplainTimeout(t, "k is held in EX by ", lockDirectory)
 		must(t, l.Unlock(), nil)
 
 		must(t, locks.DoDirectory(t.Context(), client.LockOptions{Shared: true}, func(context.Context, *client.KeyLock) error {
-			mustExplainTimeout(t, " is held PR by ", lockKey)
+			mustExplainTimeout(t, " is held in PR by ", lockKey)
 			return nil
 		}), nil)
 	})

@@ -126,7 +126,7 @@ func (f *FakeLocks) statusOf(name string) fileStatus {
 	}
 	status := fileStatus{exists: true, isValid: !file.isInvalid, waiters: len(file.waiters), held: file.listHolders("")}
 	if file != f.table.directory {
-		status.above = f.table.directory.listHolders("the directory")
+		status.above = f.table.directory.listHolders(".")
 		return status
 	}
 	for _, key := range slices.Sorted(maps.Keys(f.table.files)) {

@@ -50,7 +50,7 @@ func TestWaiterGetsTheSlotThatIsFreed(t *testing.T) {
 			})
 		})
 		<-second.Blocked()
-		mustExplainTimeout(t, "2 is held EX by ", request)
+		mustExplainTimeout(t, "2 is held in EX by ", request)
 		must(t, errors.Join(second.Unlock(), <-waiter, first.Unlock()), nil)
 	})
 }

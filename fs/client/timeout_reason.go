@@ -35,7 +35,7 @@ func (s *Locks) waitError(ctx context.Context, w failedWait, err error) error {
 	err = s.keyError(w.op, w.name, err)
 	if e, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, ErrTimeout) {
 		if reason := s.explainTimeout(ctx, w); reason != "" {
-			e.Err = fmt.Errorf("%w: %s", e.Err, reason)
+			e.Err = fmt.Errorf("%w; %s", e.Err, reason)
 		}
 	}
 	return err
@@ -74,7 +74,7 @@ func (s *Locks) readSurroundings(ctx context.Context, name string) fileStatus {
 	}
 	directory, _ := s.source.readStatus(ctx, directoryName)
 	for _, l := range directory.held {
-		l.path = cmp.Or(s.dir, "the directory")
+		l.path = cmp.Or(s.dir, ".")
 		status.above = append(status.above, l)
 	}
 	status.above = append(status.above, directory.above...)
@@ -89,12 +89,12 @@ func (w failedWait) explain(status fileStatus) string {
 
 	var parts []string
 	for _, l := range blockers[:min(len(blockers), maxNamedLocks)] {
-		parts = append(parts, fmt.Sprintf("%s is held %v by %s:%d (%s)", cmp.Or(l.path, "it"), l.Mode, l.Host, l.PID, l.Command))
+		parts = append(parts, fmt.Sprintf("%s is held in %v by %s:%d/%s", cmp.Or(l.path, "it"), l.Mode, l.Host, l.PID, l.Command))
 	}
 	if more := len(blockers) - len(parts); more > 0 {
 		parts = append(parts, fmt.Sprintf("and %d more", more))
 	}
-	return strings.Join(parts, ", ")
+	return strings.Join(parts, "; ")
 }
 
 func (w failedWait) findBlockers(status fileStatus) (blockers []listedLock) {
@@ -106,6 +106,7 @@ func (w failedWait) findBlockers(status fileStatus) (blockers []listedLock) {
 	}
 	for _, l := range status.above {
 		if l.Mode.excludes(w.mode.intent()) {
+			l.path = "the directory " + l.path
 			blockers = append(blockers, l)
 		}
 	}

@@ -2,7 +2,7 @@
 "use strict";
 
 const { codeOf, explain, LockTimeoutError } = require("./errors.js");
-const { isDirectoryLock, queueName } = require("./keys.js");
+const { queueName } = require("./keys.js");
 const { areCompatible, intents } = require("./modes.js");
 const { within } = require("./waiting.js");
 
@@ -19,33 +19,46 @@ const maxNamedLocks = 3;
  * @param {Grantor} source
  * @param {string} path
  * @param {Mode} mode
+ * @param {Mode} [ownMode] the old mode of a conversion
  */
-async function explainFailure(error, source, path, mode) {
+async function explainFailure(error, source, path, mode, ownMode) {
 	const explained = /** @type {Error} */ (explain(error, path));
 	if (codeOf(error) !== "ETIMEDOUT") return explained;
 	const status = await source.quickStatus(path);
 	if (!status) return explained;
 
-	const obstacles = [
-		...status.held,
-		...status.above.filter((lock) => !areCompatible(lock.mode, intents[mode])),
-		...status.below.filter(
-			(lock) => !areCompatible(mode, intents[lock.mode]) && !lock.path.endsWith(`/${queueName}`),
-		),
-	];
-	const subject = isDirectoryLock(path) ? "the directory" : "it";
-	const parts = obstacles.slice(0, maxNamedLocks).map((lock) => describe(lock, subject));
+	const obstacles = describeObstacles(status, mode, ownMode);
+	const parts = obstacles.slice(0, maxNamedLocks);
 	if (obstacles.length > parts.length) parts.push(`and ${obstacles.length - parts.length} more`);
+	if (parts.length === 0 && status.waiters > 0) parts.push("other requests are waiting for it");
 	return new LockTimeoutError([explained.message, ...parts].join("; "));
 }
 
 /**
- * @param {ListedLock} lock
- * @param {string} subject what to call the requested file itself
+ * @param {FileStatus} status
+ * @param {Mode} mode
+ * @param {Mode | undefined} ownMode
  */
-function describe({ path, mode, command, pid, host }, subject) {
-	const holder = pid > 0 ? `${command} (pid ${pid} on ${host})` : `host ${host}`;
-	return `${path || subject} is held in ${mode.toUpperCase()} by ${holder}`;
+function describeObstacles(status, mode, ownMode) {
+	const own = status.held.find((lock) => lock.mode === ownMode && lock.pid === process.pid);
+	const held = status.held.filter((lock) => lock !== own && !areCompatible(lock.mode, mode));
+	const above = status.above.filter((lock) => !areCompatible(lock.mode, intents[mode]));
+	const below = status.below.filter(
+		(lock) => !areCompatible(mode, intents[lock.mode]) && !lock.path.endsWith(`/${queueName}`),
+	);
+	return [
+		...held.map((lock) => describe("it", lock)),
+		...above.map((lock) => describe(`the directory ${lock.path}`, lock)),
+		...below.map((lock) => describe(lock.path, lock)),
+	];
+}
+
+/**
+ * @param {string} subject
+ * @param {ListedLock} lock
+ */
+function describe(subject, { mode, host, pid, command }) {
+	return `${subject} is held in ${mode.toUpperCase()} by ${host}:${pid}/${command}`;
 }
 
 /** Bounds the time and the number of the status reads that one mount's timeouts cause. */

@@ -65,6 +65,8 @@ class Blockers:
         for path, holder in report.below:
             if conflicts(self._mode, intent_of(holder.mode)):
                 blockers.append(_describe(path, holder))
+        if not blockers and report.waiters:
+            return ["other requests are waiting for it"]
         return blockers
 
 

@@ -198,11 +198,11 @@ both("a timeout says what was in the way", async ({ locks }) => {
 			return true;
 		});
 	const directory = await locks.acquireDirectory({ shared: true });
-	await timesOutWith(/; \/\S* is held in PR by/, (options) => locks.acquire("b", options));
+	await timesOutWith(/; the directory \S+ is held in PR by/, (options) => locks.acquire("b", options));
 	await directory.release();
 
 	const key = await locks.acquire("a");
-	await timesOutWith(RegExp(`; it is held in EX by .*pid ${process.pid} `), (options) =>
+	await timesOutWith(RegExp(`; it is held in EX by .*:${process.pid}/`), (options) =>
 		locks.acquire("a", options),
 	);
 	await timesOutWith(/\/a is held in EX by/, (options) => locks.acquireDirectory(options));
