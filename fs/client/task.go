@@ -4,11 +4,8 @@ package client
 // and the files below it, but makes different tasks exclude each other.
 
 import (
-	"bytes"
 	"context"
 	"path/filepath"
-	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 )
@@ -208,15 +205,4 @@ func (e *enclosingLock) findTask(matches func(*taskMember) bool) *task {
 		}
 	}
 	return nil
-}
-
-// goroutineID is needed because nothing in Lock's arguments reveals whether a call is nested or
-// comes from another goroutine. Go exposes the ID only in the first line of a stack trace:
-// "goroutine 7 [running]:".
-func goroutineID() uint64 {
-	var stack [32]byte
-	text := bytes.TrimPrefix(stack[:runtime.Stack(stack[:], false)], []byte("goroutine "))
-	number, _, _ := bytes.Cut(text, []byte(" "))
-	id, _ := strconv.ParseUint(string(number), 10, 64) // on failure, all goroutines are one task
-	return id
 }
