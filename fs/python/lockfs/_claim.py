@@ -15,6 +15,7 @@ import time
 from functools import partial
 from typing import NoReturn, Protocol
 
+from ._arrivals import Arrivals
 from ._backend import LOST, File, Grant, LockSource, Request
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
 from ._event import Event
@@ -40,6 +41,7 @@ class _Pools:
     def __init__(self) -> None:
         self.pid = os.getpid()
         self.requests = Pool(64)
+        self.arrivals = Arrivals(self.requests)
         self.holders = Pool(32)
         self.releases = Pool(8)
 
@@ -107,6 +109,7 @@ class Claim:
         self._is_stopped = False  # lost is set only because the application has asked to stop
 
         self._turns = Turns()
+        self._has_turn = False  # see Arrivals
         self._request: Request | None = None
         self._files: dict[str, File] = {}
         self._opens = 0  # of the current path
@@ -116,14 +119,18 @@ class Claim:
 
     # The application's thread calls these methods. None of them blocks.
 
-    def start(self) -> None:
+    def start(self, *, keeps_order: bool = False) -> None:
+        """keeps_order is for a thread that can start several requests without waiting."""
         if sys.is_finalizing():
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
         self.options.task = self.member.join()
         self._pools = pools.get()
         self._pid = self._pools.pid
         self._started_at = time.monotonic()
-        self._pools.requests.submit(self._run)
+        if keeps_order and self.options.timeout != 0:
+            self._pools.arrivals.submit(self._paths[0], self._run_in_turn)
+        else:
+            self._pools.requests.submit(self._run)
         if self.options.stop:
             start_thread(partial(self._watch_for_stop, self.options.stop))
 
@@ -200,6 +207,15 @@ class Claim:
         self.on_loss(file.path, LOST)
         return self.loss_error()
 
+    def _run_in_turn(self) -> None:
+        self._has_turn = True
+        self._run()
+
+    def _pass_turn(self) -> None:
+        if self._has_turn:
+            self._has_turn = False
+            self._pools.arrivals.pass_turn(self._paths[0])
+
     def _run(self) -> None:
         self._turns.run(self._do_what_is_due)
 
@@ -242,6 +258,7 @@ class Claim:
         except OSError as error:
             self._retry_or_raise(path, error)
             return False
+        self._pass_turn()
         if answer is None:
             return False
         self._request = None
@@ -283,6 +300,7 @@ class Claim:
             self._request = None
 
     def _release_all(self) -> None:
+        self._pass_turn()
         self._withdraw_request()
         for path, file in reversed(self._files.items()):
             if self.is_work_unfinished and self.grants[path].mode in WRITE_MODES:

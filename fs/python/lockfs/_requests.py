@@ -72,7 +72,7 @@ class BaseRequest(ABC, Generic[_Held]):
         self._mark_used()
         claim = self._claim
         try:
-            claim.start()
+            claim.start(keeps_order=True)
             await claim.answered.wait_async(patience(claim.options.timeout))
             return self._accept_grant()
         except BaseException as error:

@@ -416,7 +416,20 @@ class Following:
             self.assertLess(abs(datetime.now(timezone.utc) - holder.since), timedelta(hours=1))
 
 
-class Contract(Directories, Modes, Wanted, Deadlocks, Marks, Semaphores, Following):
+class Order:
+    async def test_tasks_are_served_in_the_order_of_their_requests(self) -> None:
+        async def handle(request: Any, number: int, served: list[int]) -> None:
+            async with request:
+                served.append(number)
+
+        slots = self.make_slots(1)
+        for create_request in (lambda: self.locks.lock("a"), slots.lock):
+            served: list[int] = []
+            await asyncio.gather(*(handle(create_request(), n, served) for n in range(30)))
+            self.assertEqual(served, list(range(30)))
+
+
+class Contract(Directories, Order, Modes, Wanted, Deadlocks, Marks, Semaphores, Following):
     def setUp(self) -> None:
         self.locks = self.make_locks(keep_values=True)
         self.pool = ThreadPoolExecutor(4)
