@@ -48,11 +48,12 @@ var stepEdits = map[released.Version][]released.Edit{
 			func (s *State) SpentSteps() [3]int { return [3]int{commandSteps, s.stepsPerEntry - s.workSteps, maxSteps - s.searchSteps} }
 			// spend counts`},
 	},
-	released.V05: {exportSpentSteps},
-	released.V06: {exportSpentSteps},
-	released.V07: {exportSpentSteps},
-	released.V08: {exportSpentSteps},
-	released.V09: {exportSpentSteps},
+	released.V05:  {exportSpentSteps},
+	released.V06:  {exportSpentSteps},
+	released.V07:  {exportSpentSteps},
+	released.V08:  {exportSpentSteps},
+	released.V09:  {exportSpentSteps},
+	released.V010: {exportSpentSteps},
 }
 
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `

@@ -30,7 +30,7 @@ type entryPoint struct {
 	language, name     string
 	isLeader           bool
 	file               string // if not empty, NAME is a directory, and this is the locked file in it
-	needsCurrentDaemon bool
+	needsCurrentDaemon bool   // 0.10 or later
 }
 
 var entryPoints = []entryPoint{
@@ -122,6 +122,15 @@ var situations = map[string]situation{
 	},
 	"upgrade": {
 		release: &released.Last,
+		play: func(s *stage) {
+			s.hold("plain")
+			s.upgrade()
+			s.finishAfter(2 * time.Second)
+		},
+		holder: "ended:ok", leader: "ended:ok",
+	},
+	"upgrade from 0.9": { // which has no tasks
+		release: &released.V09,
 		play: func(s *stage) {
 			s.hold("plain")
 			s.upgrade()
@@ -235,7 +244,7 @@ func newStage(t *testing.T, situation situation) *stage {
 	harness.NeedMounts(t)
 	s := &stage{t: t, logs: t.TempDir()}
 	for _, e := range entryPoints {
-		if situation.release == nil || !e.needsCurrentDaemon {
+		if situation.release == nil || *situation.release == released.Last || !e.needsCurrentDaemon {
 			s.entryPoints = append(s.entryPoints, e)
 		}
 	}

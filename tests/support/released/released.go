@@ -25,17 +25,18 @@ type Version struct {
 
 // The past releases of lockfs.
 var (
-	V01 = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
-	V02 = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
-	V03 = Version{Name: "0.3", Level: 3, commit: "35918027f20fb16d475dd489ffb05072b082993d"}
-	V04 = Version{Name: "0.4", Level: 4, commit: "80f718877719d4d1b2131cff6c7704f2ebb705d2"}
-	V05 = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
-	V06 = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
-	V07 = Version{Name: "0.7", Level: 5, commit: "6a6dc58c30b97217fd43f7591b47f191bb613ce2"}
-	V08 = Version{Name: "0.8", Level: 5, commit: "608a6e70c28e846697c757faaf0ec5aafd3cb4f3"}
-	V09 = Version{Name: "0.9", Level: 5, commit: "cd6fb67118fd27e7791957553c11b697baeae5a6"}
+	V01  = Version{Name: "0.1", Level: 1, commit: "2620714c47979eda3e4e92de91129873a85f590c"}
+	V02  = Version{Name: "0.2", Level: 2, commit: "3864c2886658f17d4468662775d0788e85595e9c"}
+	V03  = Version{Name: "0.3", Level: 3, commit: "35918027f20fb16d475dd489ffb05072b082993d"}
+	V04  = Version{Name: "0.4", Level: 4, commit: "80f718877719d4d1b2131cff6c7704f2ebb705d2"}
+	V05  = Version{Name: "0.5", Level: 4, commit: "245904e47c793e033d9377ac04b28e32c9c4de81"}
+	V06  = Version{Name: "0.6", Level: 5, commit: "aa91b6bde01d48a64b10196aa298e08ac41adf94"}
+	V07  = Version{Name: "0.7", Level: 5, commit: "6a6dc58c30b97217fd43f7591b47f191bb613ce2"}
+	V08  = Version{Name: "0.8", Level: 5, commit: "608a6e70c28e846697c757faaf0ec5aafd3cb4f3"}
+	V09  = Version{Name: "0.9", Level: 5, commit: "cd6fb67118fd27e7791957553c11b697baeae5a6"}
+	V010 = Version{Name: "0.10", Level: 5, commit: "1725b5fd0bf967cea867a2c447853bc3d9dc63d5"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09} // oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010} // oldest first
 	Last = All[len(All)-1]
 )
 

@@ -13,6 +13,7 @@ func TestReleasedVersionsBuild(t *testing.T) {
 	builds := map[string]func(testing.TB) string{"faulty": BuildFaulty}
 	builds[V06.Name] = V06.BuildProgram // the last release without the alias option create
 	builds[V07.Name] = V07.BuildProgram // the last release without the alias option held
+	builds[V09.Name] = V09.BuildProgram // the last release without tasks
 	for _, v := range Tested {
 		builds[v.Name] = v.BuildProgram
 	}
