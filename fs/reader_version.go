@@ -34,7 +34,8 @@ func (h *handle) cursorRead(in *fuse.ReadIn) readcursor.Read {
 		Offset:         in.Offset,
 		Size:           uint64(in.Size),
 		IsPage:         isPageRead(in),
-		IsLinearizable: h.flags&openedSync != 0 || h.fs.options.Linearizable,
+		IsSync:         h.flags&openedSync != 0,
+		IsLinearizable: h.fs.options.Linearizable,
 	}
 }
 
@@ -125,12 +126,24 @@ func (h *handle) endVersionIfSynced(in *fuse.ReadIn) {
 		return
 	}
 	h.fs.park(&in.InHeader)
-	pid := process.Tgid(in.Pid)
-	if pid != 0 && (h.fs.hostMounts.syncTimes.lastOf(pid) > readAt || h.fs.holdsLockGrantedAfter(pid, readAt)) {
+	if h.fs.hasAskedForLatest(in.Pid, readAt) {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		h.endVersion()
 	}
+}
+
+// hasAskedForLatest reports whether a reading thread has asked for the latest state since the given
+// time. On a linearizable mount, pread(2) does so, because it is not how a shell reads its next line.
+func (f *FS) hasAskedForLatest(tid uint32, since time.Duration) bool {
+	pid := process.Tgid(tid)
+	if pid == 0 {
+		return false
+	}
+	if f.options.Linearizable && process.IsReadingAtOffset(tid) {
+		return true
+	}
+	return f.hostMounts.syncTimes.lastOf(pid) > since || f.holdsLockGrantedAfter(pid, since)
 }
 
 // mayReadOutdated reports whether a READ seeks back or follows EOF, and would not get the latest

@@ -20,8 +20,11 @@ type Read struct {
 	Size   uint64
 	// IsPage is set if the kernel is filling its page cache, and not passing on a program's read.
 	IsPage bool
-	// IsLinearizable is set if the program has asked for the latest value in every read. Only a read
-	// that continues before EOF then stays on its version.
+	// IsSync is set if the program has asked for the latest value in every read, with O_SYNC. Only a
+	// read that continues before EOF then stays on its version.
+	IsSync bool
+	// IsLinearizable is set on a linearizable mount. That is like IsSync, except that a read which
+	// seeks back stays on its version too, because the mount also serves ordinary shell loops.
 	IsLinearizable bool
 }
 
@@ -50,6 +53,14 @@ type Cursor struct {
 // Version returns the value that the cursor keeps in memory, or nil.
 func (c Cursor) Version() []byte { return c.version }
 
+// IsReplacedBy reports whether the reader has seen a version that is not the start of latest.
+func (c Cursor) IsReplacedBy(latest []byte) bool {
+	if c.isAtEOF {
+		return !c.lastSeen.isStartOf(latest)
+	}
+	return !bytes.HasPrefix(latest, c.version)
+}
+
 // RelationOf classifies a read.
 func (c Cursor) RelationOf(r Read) Relation {
 	switch {
@@ -57,9 +68,9 @@ func (c Cursor) RelationOf(r Read) Relation {
 		return Unrelated
 	case r.Offset == c.next && !c.isAtEOF:
 		return Continues
-	case r.IsPage || r.IsLinearizable:
+	case r.IsPage || r.IsSync:
 		return Unrelated
-	case r.Offset == c.next:
+	case r.Offset == c.next && !r.IsLinearizable:
 		return FollowsEOF
 	case c.isRestartOfLine(r):
 		return SeeksBack
@@ -130,5 +141,9 @@ func fingerprintOf(value []byte) fingerprint {
 
 // isExtendedBy reports whether a value is longer than the fingerprint's, and starts with it.
 func (f fingerprint) isExtendedBy(value []byte) bool {
-	return uint64(len(value)) > f.length && fingerprintOf(value[:f.length]) == f
+	return uint64(len(value)) > f.length && f.isStartOf(value)
+}
+
+func (f fingerprint) isStartOf(value []byte) bool {
+	return uint64(len(value)) >= f.length && fingerprintOf(value[:f.length]) == f
 }

@@ -47,9 +47,12 @@ func TestVersions(t *testing.T) {
 		"a line after EOF is the latest":        {whole, eof, {newList, at(4, block), "t\nsecond\n"}},
 		"an offset beyond the end is retried":   {{oldList, at(9, block), ""}, {newList, at(9, block), "ond\n"}},
 		"an end that was sought is the latest":  {eof, {newList, at(8, block), "cond\n"}},
-		"a linearizable read never seeks back":  {whole, {newList, Read{Offset: 4, Size: block, IsLinearizable: true}, "t\nsecond\n"}},
-		"nor does it stay at EOF":               {whole, eof, {newList, Read{Offset: 8, Size: block, IsLinearizable: true}, "cond\n"}},
+		"a read with O_SYNC never seeks back":   {whole, {newList, Read{Offset: 4, Size: block, IsSync: true}, "t\nsecond\n"}},
+		"nor does it stay at EOF":               {whole, eof, {newList, Read{Offset: 8, Size: block, IsSync: true}, "cond\n"}},
 		"a page is not cut short by a past EOF": {whole, eof, {newList, Read{Offset: 8, Size: block, IsPage: true}, "cond\n"}},
+
+		"a linearizable mount seeks back": {whole, {newList, Read{Offset: 4, Size: block, IsLinearizable: true}, "two\n"}},
+		"but does not stay at EOF":        {whole, eof, {newList, Read{Offset: 8, Size: block, IsLinearizable: true}, "cond\n"}},
 	} {
 		var cursor Cursor
 		for i, s := range steps {

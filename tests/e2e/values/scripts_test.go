@@ -15,10 +15,13 @@ type script struct{ name, text, want string }
 // runScripts runs each script in a new directory of the lock view, whose file f contains
 // "old=value". $POSIX is the same directory in the posix view, and $TMP is on a local disk.
 func runScripts(t *testing.T, scripts []script) {
+	runScriptsOn(t, harness.Start(t, "lock", "posix"), scripts)
+}
+
+func runScriptsOn(t *testing.T, d *harness.Daemon, scripts []script) {
 	const setUp = `export LC_ALL=C POSIX=$P/%[1]d TMP=$T/%[1]d; mkdir $M/%[1]d $TMP; cd $M/%[1]d; echo old=value >f
 		valid() { echo valid=$(getfattr --only-values -n user.lockfs.valid $1); }
 		fails() { if "$@"; then echo "succeeded: $*"; fi; }`
-	d := harness.Start(t, "lock", "posix")
 	for i, s := range scripts {
 		t.Run(s.name, func(t *testing.T) {
 			fixture.NeedProgramsOf(t, setUp+"\n"+s.text)

@@ -77,6 +77,46 @@ os.sendfile(os.pipe()[1], os.open("f@events", os.O_RDONLY | os.O_DIRECT), None, 
 	})
 }
 
+func TestSpliceThatHasBegun(t *testing.T) {
+	// begin copies the first bytes of descriptor 7. finish appends a line, and copies the rest
+	// without a fallback.
+	const setUp = `begin() { python3 -c 'import os, sys; os.sendfile(1, 7, None, int(sys.argv[1]))' $1 | cat; }
+		finish() { python3 -c 'import os
+with open("f", "a") as log: print("more", file=log)
+while os.sendfile(1, 7, None, 1 << 20): pass' | cat; return ${PIPESTATUS[0]}; }
+		`
+	runScripts(t, []script{
+		{"short log", setUp + `exec 7<f; begin 4; finish`, "old=value more"},
+		{"long log", setUp + `seq 40000 >f; exec 7<f; { begin 20000; finish; } >$TMP/copy; cmp f $TMP/copy`, ""},
+		{"from the pages of another reader",
+			setUp + `exec 7<f; begin 99 7<f; begin 4; finish`, "old=value old=value more"},
+		{"replaced value", setUp + `exec 7<f; begin 99; python3 -c 'import os
+with open("f", "w") as writer: writer.write("a much longer value")
+try: print(os.sendfile(os.pipe()[1], 7, None, 99))
+except OSError: print(len(os.read(7, 99)))'`, "old=value 0"},
+	})
+}
+
+func TestReadersOnALinearizableMount(t *testing.T) {
+	args := func(int, string) []string { return []string{"--linearizable"} }
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Views: []string{"lock", "posix"}, Args: args})
+	const setUp = `printf '1\n2\n3\n' >f; `
+	reread := func(flags, read string) string {
+		return setUp + `python3 -c 'import os
+fd = os.open("f", ` + flags + `)
+os.read(fd, 99)
+with open("f", "w") as writer: writer.write("4\n5\n6\n")
+os.lseek(fd, 2, os.SEEK_SET)
+print(` + read + `.decode())'`
+	}
+	runScriptsOn(t, c.Hosts[0], []script{
+		{"loop during commits", setUp + `while read -r line; do echo $line; echo something else >f; done <f`, "1 2 3"},
+		{"loop over a list that grows", setUp + `while read -r line; do echo $line; [ $line != 1 ] || echo 4 >>f; done <f`, "1 2 3 4"},
+		{"line by its offset", reread("os.O_RDONLY", "os.pread(fd, 99, 2)"), "5 6"},
+		{"O_SYNC", reread("os.O_SYNC", "os.read(fd, 99)"), "5 6"},
+	})
+}
+
 func splicesUseThePageCache(t *testing.T) bool {
 	release, err := os.ReadFile("/proc/sys/kernel/osrelease")
 	fixture.Must(t, err)
