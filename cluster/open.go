@@ -164,7 +164,8 @@ func (c Config) checkStage(id *storage.Identity) error {
 	case id.Stage() == storage.Removed:
 		return errNoLongerMember(*id)
 	case id.Stage() == storage.Waiting && !c.awaitsCluster():
-		return errors.New("its host is waiting to join a cluster: start it with --join as before, or with --reset to create a cluster of its own")
+		return errors.New("its host is waiting to join a cluster: start it with --config or --join as before, " +
+			"or with --reset to create a cluster of its own")
 	case c.Handover != nil: // CheckReload has done the rest; failing now would lose all locks
 		return nil
 	}

@@ -15,7 +15,7 @@
 //
 // # On-disk layout
 //
-//	lock         flocked by the running daemon; contains its PID
+//	lock         flocked by the running daemon; contains its PID, or a join mark (WriteJoinMark)
 //	lockfs.db    the host's identity, raft's term and vote, the list of log segments, the last
 //	             daemon's mounts, other hosts' addresses, whether the log is in memory, the
 //	             snapshot that last replaced the log, and the AppliedMark

@@ -111,9 +111,10 @@ func (d *LockedDirectory) MoveAside() (to string, err error) {
 	return to, err
 }
 
-// Create initializes a new data directory for a host with the given identity.
+// Create initializes a new data directory for a host with the given identity. It leaves the lock
+// file to Open, so that a crash cannot remove a join mark before the identity is stored.
 func (d *LockedDirectory) Create(id Identity) error {
-	if err := errors.Join(d.lock.writePID(), makeDirs(d.Path)); err != nil {
+	if err := makeDirs(d.Path); err != nil {
 		return err
 	}
 	if err := createStore(d.Path, id, nil); err != nil {

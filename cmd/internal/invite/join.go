@@ -267,7 +267,7 @@ func (j *joiner) reportChanges() {
 }
 
 // store stops the service, writes the secret and the settings, and moves any data from another
-// cluster aside.
+// cluster aside. It marks the emptied data directory, so that no daemon creates a cluster there.
 func (j *joiner) store() error {
 	if j.service.isRunning {
 		if err := controlService("stop", "--job-mode=replace-irreversibly"); err != nil {
@@ -297,6 +297,12 @@ func (j *joiner) store() error {
 		report = "moved the old data to " + former
 	}
 	j.changes.add(report, func() error { return storage.UndoSetAside(dir, former) })
+
+	undoMark, err := storage.WriteJoinMark(dir, j.setup.ConfigFile)
+	if err != nil {
+		return &exit.Error{Path: dir, What: err.Error(), Code: exit.NoInput, Err: err}
+	}
+	j.changes.add("", undoMark)
 	return nil
 }
 
