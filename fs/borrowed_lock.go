@@ -34,15 +34,12 @@ type loan struct {
 }
 
 // borrowOwnLock makes h, which is being opened, a borrower of the calling process's lock.
-func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
+func (h *handle) borrowOwnLock(c *lockd.Call, o openRequest, try bool) syscall.Errno {
 	if !h.permissions.Includes(permission.Write) {
 		return syscall.EACCES
 	}
-	c.ParkOnce() // ownLock reads from /proc
-	lender, errno := h.fs.ownLock(c, h.ino)
-	if errno == syscall.EINVAL {
-		return syscall.ENOLCK
-	}
+	c.ParkOnce() // findLender may read from /proc
+	lender, errno := h.fs.findLender(c, o)
 	if errno != 0 {
 		return errno
 	}
@@ -71,6 +68,19 @@ func (h *handle) borrowOwnLock(c *lockd.Call, try bool) syscall.Errno {
 		return syscall.ENOLCK
 	}
 	return 0
+}
+
+// findLender returns the handle that the alias names by its feed and tag, or else the one with the
+// calling process's lock.
+func (f *FS) findLender(c *lockd.Call, o openRequest) (*handle, syscall.Errno) {
+	if o.feedID != 0 {
+		return f.findFeedMember(c.UID, o)
+	}
+	lender, errno := f.ownLock(c, o.ino)
+	if errno == syscall.EINVAL {
+		return nil, syscall.ENOLCK
+	}
+	return lender, errno
 }
 
 // wouldOverwriteJob reports whether a borrower that is opened with the given flags could destroy the

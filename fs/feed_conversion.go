@@ -7,7 +7,6 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/lockfs/lockfs/fs/internal/alias"
-	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/virtualfile"
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/lockd"
@@ -37,19 +36,16 @@ func (c *feedConversion) noteNotice(n *notice.Notice) (isOutcome bool) {
 // openConversion handles the OPEN of an alias with the convert= or cancel option. The descriptor
 // that it returns is an empty file.
 func (f *FS) openConversion(c *lockd.Call, in *fuse.OpenIn, a aliasNode, out *fuse.OpenOut) fuse.Status {
-	var h *handle
-	if file := f.findFeed(in.Uid, a.FeedID); file != nil {
-		h, _ = file.Find(a.Tag).(*handle)
-	}
-	if h == nil || h.ino != nodeid.Resource(a.node) {
-		return fuse.Status(syscall.ENXIO)
+	h, errno := f.findFeedMember(in.Uid, a.openRequest())
+	if errno != 0 {
+		return fuse.Status(errno)
 	}
 
 	// Add the descriptor first, because the OPEN must not fail once the lock has changed.
 	if st := f.replyVirtual(in, &virtualfile.Text{}, out); st != fuse.OK {
 		return st
 	}
-	errno := h.changeByAlias(c, a)
+	errno = h.changeByAlias(c, a)
 	if errno != 0 {
 		f.handles.remove(out.Fh)
 	}

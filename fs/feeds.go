@@ -57,6 +57,20 @@ func (f *FS) findFeed(uid uint32, id uint64) *feed.Feed {
 	return f.feeds.Find(feed.Key{UID: uid, ID: id})
 }
 
+// findFeedMember returns the handle that an alias names by its feed and tag. It must be a handle of
+// the alias's own file.
+func (f *FS) findFeedMember(uid uint32, o openRequest) (*handle, syscall.Errno) {
+	file := f.findFeed(uid, o.feedID)
+	if file == nil {
+		return nil, syscall.ENXIO
+	}
+	h, ok := file.Find(o.tag).(*handle)
+	if !ok || h.ino != o.ino {
+		return nil, syscall.ENXIO
+	}
+	return h, 0
+}
+
 // joinFeed adds the handle to a feed of the user who opened it. It returns nil if there is no such
 // feed, or if the handle has been closed.
 func (h *handle) joinFeed(id, tag uint64, reportsBlocking bool) *feed.Member {

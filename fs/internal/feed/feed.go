@@ -16,6 +16,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/internal/conn"
 	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/quota"
 )
 
 const (
@@ -37,6 +38,8 @@ type Feed struct {
 	table *Table
 	key   Key
 	wake  chan struct{} // receives a value when a member changes
+
+	waitLimit *quota.Limit // nil unless max-user-waiters applies to the user
 
 	mu      sync.Mutex
 	changed list.List          // of *Member, oldest first
@@ -120,6 +123,9 @@ func (f *Feed) appendLease(text []byte) []byte {
 		host.LeaseLeft().Milliseconds(), host.SessionTTL().Milliseconds(), draining)
 	if f.table.IsLinearizable {
 		text = append(text, " linearizable=1"...)
+	}
+	if f.waitLimit != nil {
+		text = fmt.Appendf(text, " spare=%d", f.countSpareWaiters())
 	}
 	return append(text, '\n')
 }

@@ -38,6 +38,7 @@ func (t *Table) Open(key Key) (*Feed, syscall.Errno) {
 		t.feeds = make(map[Key]*Feed)
 	}
 	f := &Feed{table: t, key: key, wake: make(chan struct{}, 1), members: make(map[uint64]*Member)}
+	f.waitLimit = waitLimitOf(t.Host, key.UID)
 	t.feeds[key] = f
 	return f, 0
 }
