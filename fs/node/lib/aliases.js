@@ -14,10 +14,10 @@ const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait
  * @param {string} path
  * @param {TaskRequest} options
  * @param {string} address the options that name a feed and a tag, or "" without a feed
- * @param {boolean} isBackground
+ * @param {{isBackground: boolean, isWritable: boolean}} how
  * @returns {OpenCall}
  */
-function openCall(path, options, address, isBackground) {
+function openCall(path, options, address, { isBackground, isWritable }) {
 	const { mode, timeout, ttl, isLeader, isForSlot, task } = options;
 	let alias = `${path}@${mode},create,async${options.detectDeadlocks ? "" : ",nodlckwt"}${address}`;
 	// In a partition, an open without `background` lasts for all of wait=, and the process cannot exit
@@ -36,8 +36,7 @@ function openCall(path, options, address, isBackground) {
 		previous += ",grace=1000ns";
 	}
 
-	// From version 0.10 on, any lock can be converted, and may then have to write.
-	const flags = options.isReadOnly ? "r" : "r+";
+	const flags = isWritable ? "r+" : "r";
 	if (options.feature) return ["open", alias, [current], flags];
 	return ["open", alias, [current, previous, ""], flags, canWrite(mode) ? flags : "r"];
 }

@@ -11,6 +11,8 @@ const mounts = new Map();
 class Mount {
 	/** Whether the daemon had version 0.10 or later at its last answer. A reload can change that. */
 	isCurrent = false;
+	/** Whether a second descriptor can write under a lock that it names, as from version 0.11 on. */
+	canLend = false;
 	/** Whether each look-up of a name waits for the cluster. */
 	isLinearizable = false;
 	inquiries = new Inquiries();

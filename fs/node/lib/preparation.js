@@ -109,7 +109,7 @@ class Preparation {
 	}
 
 	/** @param {Prepared} result */
-	#notePrepared({ device, isCurrent, pilesUp, slotCount }) {
+	#notePrepared({ device, isCurrent, canLend, pilesUp, slotCount }) {
 		this.slotCount = slotCount;
 		if (pilesUp && !warnedDirectories.has(this.path)) {
 			warnedDirectories.add(this.path);
@@ -117,6 +117,7 @@ class Preparation {
 		}
 		this.mount = Mount.of(device);
 		this.mount.isCurrent = isCurrent;
+		this.mount.canLend = canLend;
 		return this.mount;
 	}
 

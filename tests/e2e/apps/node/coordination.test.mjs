@@ -99,6 +99,22 @@ both("failed work ends with the release of a wrapper", async ({ keeper }) => {
 	assert.equal(await isValid(keeper, "a"), false);
 });
 
+mounted("a reader has no writable descriptor, but can write after a conversion", async ({ top, keeper }) => {
+	const bystander = await keeper.acquire("a", { mode: "nl" });
+	await keeper.using("a", { shared: true }, async (lock) => {
+		// The permissions of such a link show how its descriptor was opened.
+		const find = `find /proc/${process.pid}/fd -lname '${top}/kept/a@pr*' -printf %m; true`;
+		assert.equal((await run("sh", ["-c", find])).stdout, "500");
+
+		await lock.convert("ex");
+		for (const value of ["a long value", "short", "", "last"]) {
+			await lock.setValue(value);
+			assert.equal(String(await keeper.readValue("a")), value);
+		}
+	});
+	await bystander.release();
+});
+
 // Directories
 
 both("an explicit directory admits only its sublocks", async ({ locks }) => {
