@@ -31,6 +31,7 @@ const { outagePause } = require("./waiting.js");
  */
 
 const maxWaitersPerKey = 256;
+const shareOfSpareWaiters = 1 / 16; // The user's other processes need the rest.
 
 /** The errors that can mean that there is no room for another waiter. */
 const limitCodes = ["ENOLCK", "ENOMEM", "EMFILE", "ENFILE"];
@@ -48,10 +49,16 @@ class Admission {
 	#isOpening = false;
 	#waiterCount = 0;
 	#onWaiterGone = () => {};
+	#spareWaiters;
 	#onIdle;
 
-	/** @param {() => void} onIdle called when the last request has ended */
-	constructor(onIdle) {
+	/**
+	 * @param {object} owner
+	 * @param {() => number} owner.spareWaiters see Mount
+	 * @param {() => void} owner.onIdle called when the last request has ended
+	 */
+	constructor({ spareWaiters, onIdle }) {
+		this.#spareWaiters = spareWaiters;
 		this.#onIdle = onIdle;
 	}
 
@@ -170,7 +177,8 @@ class Admission {
 
 	#startNext() {
 		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && hasSpareDescriptor(waiterCount);
-		const hasRoom = this.#waiterCount === 0 || isBelowLimits;
+		const isWithinShare = waiterCount < this.#spareWaiters() * shareOfSpareWaiters;
+		const hasRoom = this.#waiterCount === 0 || (isBelowLimits && isWithinShare);
 		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
 		const [next] = this.#backlog;
 		if (!next || (next.hasTtl && !this.#hasRoomForTtl)) return;

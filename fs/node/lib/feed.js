@@ -277,6 +277,7 @@ class Feed {
 		this.#leaderDeadline.extend(deadline - grace, ttl * timeToAnswer);
 		this.#deadline.extend(deadline, ttl * timeToAnswer);
 		this.mount.isLinearizable = fields.linearizable === "1";
+		this.mount.spareWaiters = Number(fields.spare ?? Infinity);
 		if (fields.draining === "1") this.#deposeLeaders("the daemon is shutting down");
 	}
 

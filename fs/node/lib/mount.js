@@ -15,6 +15,8 @@ class Mount {
 	canLend = false;
 	/** Whether each look-up of a name waits for the cluster. */
 	isLinearizable = false;
+	/** How many more requests max-user-waiters allowed this user at the last report. */
+	spareWaiters = Infinity;
 	inquiries = new Inquiries();
 
 	/** Checks and closes need only the local daemon. */

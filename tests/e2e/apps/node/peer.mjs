@@ -44,6 +44,17 @@ const commands = {
 		await held.release().catch(report);
 	},
 
+	/** The user may have 10 waiters. */
+	async burst() {
+		const held = await locks.acquireAll(["hot", "other"]);
+		const crowd = Array.from({ length: 50 }, () => locks.using("hot", () => {}));
+		// Each of these takes longer than it takes to queue one of the crowd.
+		for (const key of crowd.keys()) await locks.using(key, () => {});
+		await assert.rejects(locks.acquire("other", { timeout: 500 }), { name: "LockTimeoutError" });
+		await held.release();
+		await Promise.all(crowd);
+	},
+
 	async "old-daemon"() {
 		for (const [name, call] of Object.entries({
 			usingDirectory: () => locks.usingDirectory(() => {}),
