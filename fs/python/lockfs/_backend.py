@@ -39,6 +39,9 @@ class Request(Protocol):
     def read_grant(self) -> tuple[File, Grant] | None:
         """Return the lock, which ends the request, or return None and call on_answer later."""
 
+    def is_stale(self) -> bool:
+        """Report whether its file was deleted. Any thread may ask."""
+
     def withdraw(self) -> None: ...
 
 

@@ -15,7 +15,7 @@ import time
 from functools import partial
 from typing import NoReturn, Protocol
 
-from ._arrivals import Arrivals
+from ._arrivals import Arrivals, Place
 from ._backend import LOST, File, Grant, LockSource, Request
 from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
 from ._event import Event
@@ -109,7 +109,7 @@ class Claim:
         self._is_stopped = False  # lost is set only because the application has asked to stop
 
         self._turns = Turns()
-        self._has_turn = False  # see Arrivals
+        self._place: Place | None = None  # until the first path is granted
         self._request: Request | None = None
         self._files: dict[str, File] = {}
         self._opens = 0  # of the current path
@@ -128,7 +128,8 @@ class Claim:
         self._pid = self._pools.pid
         self._started_at = time.monotonic()
         if keeps_order and self.options.timeout != 0:
-            self._pools.arrivals.submit(self._paths[0], self._run_in_turn)
+            self._place = Place(self._pools.arrivals, self._paths[0], self._run)
+            self._pools.arrivals.submit(self._place)
         else:
             self._pools.requests.submit(self._run)
         if self.options.stop:
@@ -207,15 +208,6 @@ class Claim:
         self.on_loss(file.path, LOST)
         return self.loss_error()
 
-    def _run_in_turn(self) -> None:
-        self._has_turn = True
-        self._run()
-
-    def _pass_turn(self) -> None:
-        if self._has_turn:
-            self._has_turn = False
-            self._pools.arrivals.pass_turn(self._paths[0])
-
     def _run(self) -> None:
         self._turns.run(self._do_what_is_due)
 
@@ -252,20 +244,39 @@ class Claim:
         """Report whether the lock is granted. If not, _run will be called again."""
         self.current_path = path
         try:
+            if self._place and not self._send_in_turn(self._place):
+                return False
             if self._request is None:
                 self._request = self._open(path)
             answer = self._request.read_grant()
         except OSError as error:
             self._retry_or_raise(path, error)
             return False
-        self._pass_turn()
         if answer is None:
             return False
+        self._leave_line()
         self._request = None
         self._files[path], self.grants[path] = answer
         self.granted_path = self._files[path].path
         self._opens = 0
         return True
+
+    def _send_in_turn(self, place: Place) -> bool:
+        """Report whether the request is in the daemon's queue."""
+        if place.is_sent():
+            return True
+        self._withdraw_request()  # It may have to start over.
+        if place.has_turn():
+            self._request = self._open(place.path)
+            if place.note_sent(self._request):
+                return True
+            self._withdraw_request()
+        return False
+
+    def _leave_line(self) -> None:
+        if self._place:
+            self._place.leave()
+            self._place = None
 
     def _open(self, path: str) -> Request:
         wait = self.options.timeout
@@ -278,6 +289,8 @@ class Claim:
         return self.source.open(path, self.options, wait, self)
 
     def _retry_or_raise(self, path: str, error: OSError) -> None:
+        if self._place and error.errno == errno.ESTALE:
+            self._place.note_stale()
         self._withdraw_request()
         is_try_lock = self.options.timeout == 0
         if error.errno == errno.ESTALE:  # The last holder's release has deleted the file.
@@ -300,7 +313,7 @@ class Claim:
             self._request = None
 
     def _release_all(self) -> None:
-        self._pass_turn()
+        self._leave_line()
         self._withdraw_request()
         for path, file in reversed(self._files.items()):
             if self.is_work_unfinished and self.grants[path].mode in WRITE_MODES:

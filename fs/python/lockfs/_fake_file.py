@@ -51,6 +51,9 @@ class FakeFile:
             grant = self._read_outcome()
         return (self, grant) if grant else None
 
+    def is_stale(self) -> bool:
+        return False
+
     def withdraw(self) -> None:
         self.release()
         self.close()

@@ -134,6 +134,15 @@ class MountedFile:
     def _describe(self, token: int, value: bytes, valid: int) -> Grant:
         return Grant(self._mode, token if self._mode in WRITE_MODES else 0, value, bool(valid))
 
+    def is_stale(self) -> bool:
+        with self._mutex:
+            try:
+                if not self._is_closed:
+                    _ioctl.read_info(self._fd)  # This fails sooner than the request does.
+            except OSError as error:
+                return error.errno == errno.ESTALE
+        return False
+
     def withdraw(self) -> None:
         self.release()
         self.close()

@@ -157,6 +157,9 @@ class _Search:
             self._start_ticker()
         return answer
 
+    def is_stale(self) -> bool:
+        return False
+
     def withdraw(self) -> None:
         if self._ticker_stop:
             self._ticker_stop.ring()

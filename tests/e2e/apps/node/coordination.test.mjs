@@ -99,21 +99,24 @@ both("failed work ends with the release of a wrapper", async ({ keeper }) => {
 	assert.equal(await isValid(keeper, "a"), false);
 });
 
-mounted("a reader has no writable descriptor, but can write after a conversion", async ({ top, keeper }) => {
-	const bystander = await keeper.acquire("a", { mode: "nl" });
-	await keeper.using("a", { shared: true }, async (lock) => {
-		// The permissions of such a link show how its descriptor was opened.
-		const find = `find /proc/${process.pid}/fd -lname '${top}/kept/a@pr*' -printf %m; true`;
-		assert.equal((await run("sh", ["-c", find])).stdout, "500");
+mounted(
+	"a reader has no writable descriptor, but can write after a conversion",
+	async ({ top, keeper }) => {
+		const bystander = await keeper.acquire("a", { mode: "nl" });
+		await keeper.using("a", { shared: true }, async (lock) => {
+			// The permissions of such a link show how its descriptor was opened.
+			const find = `find /proc/${process.pid}/fd -lname '${top}/kept/a@pr*' -printf %m; true`;
+			assert.equal((await run("sh", ["-c", find])).stdout, "500");
 
-		await lock.convert("ex");
-		for (const value of ["a long value", "short", "", "last"]) {
-			await lock.setValue(value);
-			assert.equal(String(await keeper.readValue("a")), value);
-		}
-	});
-	await bystander.release();
-});
+			await lock.convert("ex");
+			for (const value of ["a long value", "short", "", "last"]) {
+				await lock.setValue(value);
+				assert.equal(String(await keeper.readValue("a")), value);
+			}
+		});
+		await bystander.release();
+	},
+);
 
 // Directories
 
@@ -214,7 +217,9 @@ both("a timeout says what was in the way", async ({ locks }) => {
 			return true;
 		});
 	const directory = await locks.acquireDirectory({ shared: true });
-	await timesOutWith(/; the directory \S+ is held in PR by/, (options) => locks.acquire("b", options));
+	await timesOutWith(/; the directory \S+ is held in PR by/, (options) =>
+		locks.acquire("b", options),
+	);
 	await directory.release();
 
 	const key = await locks.acquire("a");

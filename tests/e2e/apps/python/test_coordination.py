@@ -423,7 +423,8 @@ class Order:
                 served.append(number)
 
         slots = self.make_slots(1)
-        for create_request in (lambda: self.locks.lock("a"), slots.lock):
+        locks = self.make_locks(keep_values=False)  # A release can delete the key's file.
+        for create_request in [lambda: locks.lock("a")] * 10 + [slots.lock]:
             served: list[int] = []
             await asyncio.gather(*(handle(create_request(), n, served) for n in range(30)))
             self.assertEqual(served, list(range(30)))
