@@ -179,31 +179,16 @@ func (f *ownLockFinder) findNewConflicts(l *Lock, mode queue.Mode, by *requester
 // mayBeOwn reports whether it matters who owns a conflicting lock. The result is false if that lock
 // would block l's request even within one process.
 func (f *ownLockFinder) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
-	return !waitsForSameResource(&l.entry, &rival.entry) && !rival.hasOutlivedDescriptor() && !f.areConflictingTasks(l, mode, rival)
+	if waitsForSameResource(&l.entry, &rival.entry) || rival.hasOutlivedDescriptor() {
+		return false
+	}
+	return !f.table.AreConflictingTasks(&l.entry, mode, &rival.entry)
 }
 
 // hasOutlivedDescriptor reports whether l is becoming an orphan, or is being kept while its holder
 // is terminated. No process can release such a lock, so it never counts as a requester's own.
 func (l *Lock) hasOutlivedDescriptor() bool {
 	return l.entry.IsBecomingOrphan() || l.termination() != nil
-}
-
-// areConflictingTasks reports whether two locks of one process exclude each other because they
-// belong to different tasks, such as goroutines (see Request.Task). That is the case if one lock is
-// on a directory, the other is below it, and their held or requested modes conflict.
-//
-// Otherwise the tasks count as one owner. The task that holds a lock might be waiting for the other
-// task, so blocking that one could cause a deadlock.
-func (f *ownLockFinder) areConflictingTasks(l *Lock, mode queue.Mode, rival *Lock) bool {
-	areDifferentTasks := l.entry.Task != 0 && rival.entry.Task != 0 && l.entry.Task != rival.entry.Task
-	if !areDifferentTasks || l.tgid != rival.tgid {
-		return false
-	}
-	other := queue.Join(rival.entry.Mode, rival.entry.Wanted)
-	if isAbove(f.View(), rival.entry.Ino, l.entry.Ino) && !queue.Compatible(other, mode.Intent()) {
-		return true
-	}
-	return isAbove(f.View(), l.entry.Ino, rival.entry.Ino) && !queue.Compatible(mode, other.Intent())
 }
 
 // waitsForSameResource reports whether rival is a new request that is queued on the resource that l

@@ -3,6 +3,7 @@ package lockd_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd"
@@ -70,4 +71,28 @@ func TestTasksExcludeEachOtherThroughADirectory(t *testing.T) {
 			try(1, "/db/new", nil)
 		})
 	}
+}
+
+func TestConvertedKeyExcludesAnotherTasksRequestForTheDirectory(t *testing.T) {
+	hosts(t, 1, func(m *many) {
+		key := m.request(1, lockd.Request{Ino: m.make("/db/key"), Mode: queue.PR, Task: 1}).mustEnd(nil).l
+		stranger := m.lock(m.make("/db/other"), queue.EX, 2)
+		backup := m.request(1, lockd.Request{Ino: m.make("/db/"), Mode: queue.PR, Task: 2}).mustWait()
+		m.convertFrom(0, 1, key, queue.EX).mustEnd(nil)
+		m.h.Release(stranger)
+		m.stands(backup)
+		m.h.Release(key)
+		backup.mustEnd(nil)
+	})
+}
+
+func TestAdoptedDirectoryExcludesOtherTasks(t *testing.T) {
+	bubble(t, func(r *rig) {
+		dir, key := r.make("/db/"), r.make("/db/key")
+		r.h.Release(r.request(1, persistent(dir)).mustEnd(nil).l)
+		synctest.Wait()
+		r.must(r.h.Adopt(call(1), new(lockd.Lock), lockd.Adoption{Request: lockd.Request{Ino: dir, Mode: queue.EX, Task: 1}}))
+		r.request(1, lockd.Request{Ino: key, Mode: queue.EX, Flags: queue.NoQueue, Task: 2}).mustEnd(lockd.ErrBusy)
+		r.request(1, lockd.Request{Ino: key, Mode: queue.EX, Flags: queue.NoQueue, Task: 1}).mustEnd(nil)
+	})
 }

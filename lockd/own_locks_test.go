@@ -13,7 +13,7 @@ func TestDirectoryLockIsOwnUnlessAnotherTaskOfTheProcessHasIt(t *testing.T) {
 	c := newTestCore()
 	dir := c.create(t, &statepb.Make{Parent: state.Root, Name: []byte("dir"), Dir: true})
 	file := c.create(t, &statepb.Make{Parent: dir, Name: []byte("file")})
-	finder := &ownLockFinder{core: c.core}
+	finder := &ownLockFinder{core: c.core, table: table.New(table.Config{Tree: viewTree{c.core}})}
 
 	for name, test := range map[string]struct {
 		dirTask, fileTask uint32

@@ -52,6 +52,8 @@ type Config struct {
 	// IsReserved reports whether another host is about to request an ephemeral file. Its host lock
 	// is then cached for ShortIdleTimeout, so that the file still exists when the request arrives.
 	IsReserved func(ino uint64) bool
+	// ProcessOf returns the process to which a lock's Task belongs. The default is Lock.PID.
+	ProcessOf func(*Lock) uint32
 }
 
 // LockLimit returns the limit on held and waiting locks combined.
@@ -92,6 +94,9 @@ func (c Config) withDefaults() Config {
 	orTime(&c.TryLockTimeout, time.Second)
 	if c.IsReserved == nil {
 		c.IsReserved = func(uint64) bool { return false }
+	}
+	if c.ProcessOf == nil {
+		c.ProcessOf = func(l *Lock) uint32 { return l.PID }
 	}
 	return c
 }

@@ -47,6 +47,10 @@ func (t *Table) TryConvert(l *Lock, mode queue.Mode, flags queue.Flags) bool {
 		return true
 	}
 
+	if len(t.conflictingTaskWaits(l, mode)) > 0 {
+		return false // their exemptions must be withdrawn first, which Convert does
+	}
+
 	// A stronger mode may need stronger intents on the ancestors.
 	r := l.resource
 	old := l.Mode.Intent()

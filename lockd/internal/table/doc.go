@@ -96,6 +96,8 @@
 //   - If the owner already holds something on the resource, its request counts as a conversion, and
 //     goes ahead of new requests.
 //   - The owner's other locks on the same resource do block its request. That is a [Deadlock].
+//   - A lock on a directory and one below it do conflict if they name different tasks; see
+//     task_locks.go.
 //
 // # Duties of the caller
 //

@@ -91,6 +91,7 @@ func (t *Table) startRequest(l *Lock, mode queue.Mode, flags queue.Flags, own Ow
 // fallback (see queue.AltPR). If try is true, the attempt is a try-lock.
 func (t *Table) startAttempt(l *Lock, mode queue.Mode, try bool) {
 	l.Wanted, l.waiting.isTryLock = mode, try
+	t.withdrawTaskExemptions(l)
 	if try {
 		l.waiting.tryLockDeadline = t.now + int64(t.cfg.TryLockTimeout)
 	}

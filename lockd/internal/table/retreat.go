@@ -28,7 +28,7 @@ import (
 //   - The request converts a lock that already has an intent on r.
 //   - The request's process already holds a lock on r, or a lock with an intent on r.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
-	if request == conversion || (conversion != nil && t.listsAsOwn(conversion, request)) {
+	if request == conversion || (conversion != nil && t.countsAsOwn(conversion, request)) {
 		return false
 	}
 	return !t.convertsAt(request, r)

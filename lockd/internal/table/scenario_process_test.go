@@ -147,12 +147,16 @@ func (k *lock) isListedEverywhere() bool {
 	return k.isWaitReported && !slices.ContainsFunc(k.proc.hosts, func(h *host) bool { return h.View().Report(key) == nil })
 }
 
+// ownLocks finds the locks and requests of k's process, which include those of its other tasks.
 func (k *lock) ownLocks() table.OwnLocks {
-	if len(k.proc.locks) == 0 {
+	if len(k.proc.locks) == 0 && !k.proc.isTask {
 		return table.OwnLocks{}
 	}
 	t := k.proc.table
-	isStranger := func(l *table.Lock) bool { return l.User.(*lock).proc != k.proc }
+	isStranger := func(l *table.Lock) bool {
+		waitsForSameResource := l.Ino == k.Ino && l.WaitsAt() == k.Ino && !l.IsHeld()
+		return l.PID != k.PID || waitsForSameResource || t.AreConflictingTasks(&k.Lock, k.wanted, l)
+	}
 	return table.OwnLocks{Locks: slices.DeleteFunc(t.PotentialConflicts(&k.Lock, k.wanted, t.AllLocks()), isStranger)}
 }
 

@@ -16,14 +16,20 @@ import (
 // TestScenarios runs many small random scenarios. Each uses a random subset of the features. The
 // first failure of each kind is shrunk and traced.
 //
-// LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed.
+// LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed. A fifth as many
+// more are about the tasks of one process.
 func TestScenarios(t *testing.T) {
-	first := numberFromEnv("LOCKFS_SCENARIOS_FROM", 0)
 	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
+	t.Run("mixed", func(t *testing.T) { runScenarios(t, randomScenario, count) })
+	t.Run("tasks", func(t *testing.T) { runScenarios(t, randomTaskScenario, (count+4)/5) })
+}
+
+func runScenarios(t *testing.T, generate func(seed uint64) *scenario, count uint64) {
+	first := numberFromEnv("LOCKFS_SCENARIOS_FROM", 0)
 	failedSeeds := make(map[string][]uint64)
 	var entries, grants int
 	for seed := first; seed < first+count; seed++ {
-		w := newWorld(randomScenario(seed), seed)
+		w := newWorld(generate(seed), seed)
 		w.run()
 		entries += len(w.log)
 		grants += w.grants
@@ -35,7 +41,7 @@ func TestScenarios(t *testing.T) {
 	t.Logf("%d scenarios from seed %d: %d log entries, %d grants", count, first, entries, grants)
 	for _, kind := range slices.Sorted(maps.Keys(failedSeeds)) {
 		seeds := failedSeeds[kind]
-		t.Errorf("%d failures, as with the seeds %v\n%s", len(seeds), seeds[:min(8, len(seeds))], explain(randomScenario(seeds[0]), seeds[0], kind))
+		t.Errorf("%d failures, as with the seeds %v\n%s", len(seeds), seeds[:min(8, len(seeds))], explain(generate(seeds[0]), seeds[0], kind))
 	}
 }
 
@@ -142,6 +148,35 @@ func randomScenario(seed uint64) *scenario {
 				u.keeps = true
 				p.uses = append(p.uses, u)
 				u = inner
+			}
+			p.uses = append(p.uses, u)
+		}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomTaskScenario has the tasks of one server convert their locks on directories and keys, while a
+// few other processes make them wait. randomScenario rarely combines all of that.
+func randomTaskScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 2))
+	modes := pick(rng, []queue.Mode{queue.PR, queue.PR, queue.EX}, []queue.Mode{queue.NL, queue.CR, queue.CW, queue.PR, queue.PW, queue.EX})
+	nodes := pick(rng, []int{1, 5, 6}, []int{1, 2, 3, 5})
+	s := &scenario{latency: []int64{ms, ms}, checksTables: rng.IntN(10) == 0}
+	if rng.IntN(10) == 0 {
+		s.reloadEvery = 300 * ms
+	}
+
+	const otherProcesses = 2
+	for i := range otherProcesses + 2 + rng.IntN(3) {
+		p := program{isTask: i >= otherProcesses}
+		if !p.isTask {
+			p.host = rng.IntN(len(s.latency))
+		}
+		for range 3 {
+			u := use{pause: rng.Int64N(100) * ms, node: pick(rng, nodes...), mode: pick(rng, modes...), hold: rng.Int64N(200) * ms}
+			if p.isTask && rng.IntN(2) == 0 {
+				u.then = pick(rng, modes...)
 			}
 			p.uses = append(p.uses, u)
 		}

@@ -623,6 +623,9 @@ func (w *world) lock(args []string, outlivesName bool) {
 	h := w.host(args[0])
 	mode, flags := w.flags(args[3:])
 	n := &namedLock{name: args[1], host: h, Lock: Lock{Ino: w.ino(args[2]), OutlivesName: outlivesName}}
+	if _, task, hasTask := strings.Cut(n.name, "#"); hasTask { // P.x#2 belongs to task 2 of P
+		w.parseNumber(task, &n.Task)
+	}
 	w.locks[args[1]] = n
 	l := &n.Lock
 	if h.table.TryRequest(l, mode, flags) {
