@@ -1,6 +1,7 @@
 package lockd_test
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 	"time"
@@ -138,4 +139,31 @@ func TestNewStreamHearsOfARequestAtAnotherHostsGate(t *testing.T) {
 			t.Errorf("first notice = %+v, want a blocking notice about process 4", n)
 		}
 	})
+}
+
+func TestBackupPassesWritersThatAnOrphanLockBlocks(t *testing.T) {
+	for _, writerHosts := range [][]int{{1}, {1, 2, 1}} {
+		t.Run(fmt.Sprint(writerHosts), func(t *testing.T) {
+			hosts(t, 3, func(m *many) {
+				dir, x := m.make("/d/"), m.make("/d/x")
+				m.h.Release(m.requestFrom(0, 1, lockd.Request{Ino: x, Mode: queue.PR, Flags: queue.Persistent}).mustEnd(nil).l)
+				var writers []*pendingCall
+				for i, host := range writerHosts {
+					writers = append(writers, m.lineUp(host, uint32(10+i), x, queue.EX))
+				}
+				for range 2 {
+					backup := m.requestFrom(0, 2, lockd.Request{Ino: dir, Mode: queue.PR, Wait: 2 * time.Second})
+					m.h.Release(backup.mustEnd(nil).l)
+					m.stands(writers...)
+				}
+
+				var adopted lockd.Lock
+				m.must(m.h.Adopt(call(1), &adopted, lockd.Adoption{Request: lockd.Request{Ino: x, Mode: queue.PR}}))
+				m.h.Release(&adopted)
+				for i, host := range writerHosts {
+					m.hosts[host].Release(writers[i].mustEnd(nil).l)
+				}
+			})
+		})
+	}
 }

@@ -89,7 +89,7 @@ func (k *lock) checkOrder() {
 		case earlier == nil || report == nil:
 			s.InOrder++
 		case !k.conflictsWith(report):
-		case k.isBelowSharedDirectory(), k.isOwnerAwaited():
+		case k.isBelowSharedDirectory(), k.isOwnerAwaited(), k.isAboveWaitForOrphan(report):
 			s.OutOfOrder++
 		default:
 			s.traceLocks(h.view.Ancestors(nil, k.Ino))
@@ -124,6 +124,19 @@ func (k *lock) isBelowSharedDirectory() bool {
 		}
 	}
 	return false
+}
+
+// isAboveWaitForOrphan reports whether k locks a directory above a wait that an orphan lock blocks.
+func (k *lock) isAboveWaitForOrphan(w *state.Report) bool {
+	h := k.proc.h
+	if w.Ino == k.Ino || !h.isWithin(w.Ino, k.Ino) {
+		return false
+	}
+	blocks := func(ino uint64, mode queue.Mode) bool {
+		return !queue.Compatible(h.view.HostLock(ino, state.OrphanHolder), mode)
+	}
+	blocksIntent := func(dir uint64) bool { return blocks(dir, w.Mode.Intent()) }
+	return blocks(w.Ino, w.Mode) || slices.ContainsFunc(h.view.Ancestors(nil, w.Ino), blocksIntent)
 }
 
 // isOwnerAwaited reports whether k's process has another lock that somebody waits for, or that is

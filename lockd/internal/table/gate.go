@@ -98,7 +98,7 @@ func (g *gate) findObstacle(l *Lock, c claim) obstacle {
 	}
 	own := g.arrivalOf(l)
 	for first := range g.conflictingFirsts(c) {
-		if g.arrivalOf(first.lock).isBefore(own) && !g.passesBlockedWriter(c, first.lock.Ino) {
+		if g.arrivalOf(first.lock).isBefore(own) && !g.mayPass(c, first.lock.Ino, first.lock.Wanted) {
 			return obstacle{local: first}
 		}
 	}
@@ -106,7 +106,7 @@ func (g *gate) findObstacle(l *Lock, c claim) obstacle {
 	var found obstacle
 	contender := state.Contender{Ino: c.ino, Mode: c.mode, Session: g.session, FirstIndex: own.firstIndex}
 	for w := range g.reports.View().EarlierWaits(contender) {
-		if g.passesBlockedWriter(c, w.Ino) {
+		if g.mayPass(c, w.Ino, w.Mode) {
 			continue
 		}
 		if found.remote == nil {
@@ -120,6 +120,37 @@ func (g *gate) findObstacle(l *Lock, c claim) obstacle {
 		}
 	}
 	return found
+}
+
+// mayPass reports whether an earlier request for the given resource and mode is no obstacle to c,
+// although they conflict.
+func (g *gate) mayPass(c claim, ino uint64, mode queue.Mode) bool {
+	return g.passesBlockedWriter(c, ino) || g.passesWaitForOrphan(c, ino, mode)
+}
+
+// passesWaitForOrphan reports whether c is for a directory, and an orphan lock blocks an earlier
+// request below it, but not c. A hold can last for days, and one waiting writer would otherwise
+// prevent all backups for that long.
+func (g *gate) passesWaitForOrphan(c claim, ino uint64, mode queue.Mode) bool {
+	v := g.reports.View()
+	if ino == c.ino {
+		return false
+	}
+	orphanMode := v.HostLock(c.ino, state.OrphanHolder) // includes the intents of those below
+	if orphanMode == queue.None || !queue.Compatible(orphanMode, c.mode) {
+		return false
+	}
+
+	isBlocked := false
+	needed := mode
+	for n := v.Node(ino); n != nil; n = v.Node(n.Parent) {
+		isBlocked = isBlocked || !queue.Compatible(v.HostLock(n.Ino, state.OrphanHolder), needed)
+		if n.Ino == c.ino {
+			return isBlocked
+		}
+		needed = mode.Intent()
+	}
+	return false
 }
 
 // passesBlockedWriter reports whether c is a reader's, and a directory above both it and a writer's
