@@ -293,7 +293,7 @@ type localCyclePart struct {
 	// isSearching is set while the host is still looking for a waiting process's own locks. Finding
 	// one may let that process jump the queue, which can resolve the suspected deadlock. The host
 	// delays its reply until then, because a denial would give every host the work of finding other
-	// cycles.
+	// cycles. The search for a paused key is still to come; see keyPause.
 	isSearching bool
 }
 
@@ -317,7 +317,8 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 					previous := (i + len(x.Links) - 1) % len(x.Links)
 					p.timedLinks = append(p.timedLinks, previous)
 				}
-				p.isSearching, p.isSelfDeadlock = p.isSearching || w.stopSearch != nil, w.selfDeadlockSince != 0 && len(x.Links) == 1
+				p.isSearching = p.isSearching || w.stopSearch != nil || w.isKeyPaused
+				p.isSelfDeadlock = w.selfDeadlockSince != 0 && len(x.Links) == 1
 			} else if waits.wait != nil {
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
 			}

@@ -11,6 +11,11 @@ const (
 	firstKeyPause   = 250 * time.Millisecond
 	longestKeyPause = time.Minute
 	keyPauseTick    = 250 * time.Millisecond
+
+	// shortestPatientBreak is the first break in which patient keys are served. It starts after 2.5 s.
+	shortestPatientBreak = time.Second
+	// shortestPatientTimeout lets a key wait for that break.
+	shortestPatientTimeout = 2750 * time.Millisecond
 )
 
 // A keyPause lets the keys in a directory drain while a request for the directory is waiting.
@@ -18,17 +23,33 @@ const (
 //
 // The other keys cannot wait forever, because a holder may be waiting for one of them: it may have
 // asked another task to take it, or its package may not name tasks. So if the directory is still in
-// use when the pause ends, keys are served for as long as they were paused, and the next pause is
+// use when the pause ends, keys are served during a break of the same length, and the next pause is
 // twice as long.
+//
+// Keys that are held for a second or two cannot drain in the first pauses, so patient keys (see
+// isPatientKey) wait through the first two breaks.
 type keyPause struct {
 	isActive bool
 	length   time.Duration
-	endsAt   int64     // when isActive changes
-	requests []*waiter // the paused requests
+	endsAt   int64 // when isActive changes
+
+	// the paused requests, in order of arrival
+	requests []pausedKey
 
 	// nested has the keys that have passed this pause. They entitle their task to no further keys,
 	// or one task with overlapping locks, such as a leader's workers, would starve the directory.
 	nested map[taskID]map[*Lock]bool
+}
+
+type pausedKey struct {
+	wait      *waiter
+	isPatient bool
+}
+
+// isPatientKey reports whether a request can afford a longer first pause. It must name its task, or
+// it may well be nested in a key that the directory's request is waiting for.
+func isPatientKey(r *Request) bool {
+	return r.Task != 0 && (r.Wait == 0 || r.Wait >= shortestPatientTimeout)
 }
 
 type taskID struct{ process, task uint32 }
@@ -44,8 +65,9 @@ func newKeyPause(now int64) *keyPause {
 
 // holdBack pauses l's request if it has to wait, and reports whether it did. The request's task
 // holds taskLockCount locks in the directory.
-func (p *keyPause) holdBack(l *Lock, taskLockCount int) bool {
-	if !p.isActive {
+func (p *keyPause) holdBack(l *Lock, taskLockCount int, isPatient bool) bool {
+	key := pausedKey{l.wait, isPatient}
+	if !p.appliesTo(key) {
 		return false
 	}
 	id := taskID{l.tgid, l.entry.Task}
@@ -56,9 +78,13 @@ func (p *keyPause) holdBack(l *Lock, taskLockCount int) bool {
 		p.nested[id][l] = true
 		return false
 	}
-	p.requests = append(p.requests, l.wait)
+	p.requests = append(p.requests, key)
 	l.wait.isKeyPaused = true
 	return true
+}
+
+func (p *keyPause) appliesTo(key pausedKey) bool {
+	return p.isActive || (key.isPatient && p.length < shortestPatientBreak)
 }
 
 // hasOuterLock reports whether a task holds more than the keys that have passed this pause.
@@ -84,7 +110,9 @@ func (p *keyPause) advance(now int64) (resumed []*waiter) {
 		return nil
 	}
 	if p.isActive {
-		resumed = p.resume()
+		p.isActive = false
+		clear(p.nested)
+		resumed = p.resumeUnless(p.appliesTo)
 	} else {
 		p.isActive = true
 		p.length = min(2*p.length, longestKeyPause)
@@ -93,19 +121,26 @@ func (p *keyPause) advance(now int64) (resumed []*waiter) {
 	return resumed
 }
 
-// resume ends the pause, and returns the requests that it has held back.
-func (p *keyPause) resume() []*waiter {
+// end returns all requests that are still paused. p must not be used afterward.
+func (p *keyPause) end() []*waiter {
 	p.dropFinished()
-	resumed := p.requests
-	for _, w := range resumed {
-		w.isKeyPaused = false
+	return p.resumeUnless(func(pausedKey) bool { return false })
+}
+
+func (p *keyPause) resumeUnless(staysPaused func(pausedKey) bool) (resumed []*waiter) {
+	var remaining []pausedKey
+	for _, key := range p.requests {
+		if staysPaused(key) {
+			remaining = append(remaining, key)
+		} else {
+			key.wait.isKeyPaused = false
+			resumed = append(resumed, key.wait)
+		}
 	}
-	p.isActive = false
-	p.requests = nil
-	clear(p.nested)
+	p.requests = remaining
 	return resumed
 }
 
 func (p *keyPause) dropFinished() {
-	p.requests = slices.DeleteFunc(p.requests, func(w *waiter) bool { return w.finished })
+	p.requests = slices.DeleteFunc(p.requests, func(key pausedKey) bool { return key.wait.finished })
 }

@@ -15,6 +15,11 @@ func (m *many) keyOfTask(task uint32, path string, wait time.Duration) lockd.Req
 	return lockd.Request{Ino: m.make(path), Mode: queue.EX, Flags: queue.NoDlckWt, HasAliasTask: true, Task: task, Wait: wait}
 }
 
+// watchedKey is like keyOfTask, but asks for deadlock detection.
+func (m *many) watchedKey(task uint32, path string, mode queue.Mode) lockd.Request {
+	return lockd.Request{Ino: m.make(path), Mode: mode, HasAliasTask: true, Task: task}
+}
+
 func TestOnlyATaskThatHoldsAKeyIsNotPaused(t *testing.T) {
 	const lessThanAPause = 100 * time.Millisecond
 	for _, otherKeys := range []int{0, 200} { // many locks are indexed instead of listed
@@ -64,5 +69,66 @@ func TestTasksDoNotStarveTheirDirectory(t *testing.T) {
 				m.hosts[host].Release(dir.mustEnd(nil).l)
 			})
 		}
+	}
+}
+
+// serveKeys has a new task of process 1 take a key every 100 ms, and hold it for 1.5 s. It returns
+// when the first keys have been released. The returned function waits for the server to finish.
+func (m *many) serveKeys(flags queue.Flags, wait time.Duration) (awaitEnd func()) {
+	var server sync.WaitGroup
+	for i := range uint32(80) {
+		key := m.keyOfTask(i+1, fmt.Sprint("/d/", i), wait)
+		key.Flags = flags
+		server.Go(func() {
+			time.Sleep(time.Duration(i) * 100 * time.Millisecond)
+			var l lockd.Lock
+			if err := m.h.Lock(call(1), &l, key); err != nil {
+				m.Errorf("key %d: %v", i, err)
+			}
+			time.Sleep(1500 * time.Millisecond)
+			m.h.Release(&l)
+		})
+	}
+	time.Sleep(2 * time.Second)
+	return server.Wait
+}
+
+func TestShortKeysDrainInOnePause(t *testing.T) {
+	for _, flags := range []queue.Flags{queue.NoDlckWt, 0} {
+		for _, wait := range []time.Duration{0, 3 * time.Second} {
+			for host := range 2 {
+				hosts(t, 2, func(m *many) {
+					awaitEnd := m.serveKeys(flags, wait)
+					defer awaitEnd()
+					dir := m.requestFrom(host, 2, lockd.Request{Ino: m.make("/d/"), Mode: queue.EX, Wait: 2 * time.Second})
+					m.hosts[host].Release(dir.mustEnd(nil).l)
+				})
+			}
+		}
+	}
+}
+
+func TestKeyOfAHoldersHelperSurvivesTheFirstPause(t *testing.T) {
+	for _, wait := range []time.Duration{300 * time.Millisecond, 2500 * time.Millisecond, 2750 * time.Millisecond} {
+		hosts(t, 2, func(m *many) {
+			m.requestFrom(0, 1, m.keyOfTask(1, "/d/outer", 0)).mustEnd(nil)
+			m.lineUp(1, 2, m.make("/d/"), queue.EX)
+			m.requestFrom(0, 1, m.keyOfTask(2, "/d/inner", wait)).mustEnd(nil)
+		})
+	}
+}
+
+// A paused key waits for the directory's request, which waits for the key's process.
+func TestPausedKeyIsNotADeadlock(t *testing.T) {
+	for host := range 2 {
+		hosts(t, 2, func(m *many) {
+			m.requestFrom(0, 1, m.watchedKey(1, "/d/outer", queue.EX)).mustEnd(nil)
+			dir := m.lineUp(host, 2, m.make("/d/"), queue.EX)
+			for range 30 { // until the pauses are longer than Config.DeadlockWait
+				m.h.Release(m.requestFrom(0, 1, m.watchedKey(2, "/d/other", queue.EX)).mustEnd(nil).l)
+				time.Sleep(time.Second)
+			}
+			dir.mustWait()
+		})
 	}
 }
