@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 const (
@@ -15,9 +16,19 @@ const (
 )
 
 // overdueTaskWaits holds the requests that have waited for Config.DeadlockWait, by task. It has only
-// those whose alias names a task and lacks nodlckwt.
+// those for which takesPartInTaskCycles is true.
 type overdueTaskWaits struct {
 	byTask map[taskID]map[*Lock]bool
+}
+
+// takesPartInTaskCycles reports whether a new request's alias names a task, or a conversion's lock has
+// one, and the request has not opted out of deadlock detection.
+func takesPartInTaskCycles(l *Lock, w *waiter, hasAliasTask bool) bool {
+	if w.flags&queue.NoDlckWt != 0 {
+		return false
+	}
+	isConversionOfTask := w.isConversion && l.entry.Task != 0 && !w.ignoresDeadlockWait
+	return hasAliasTask || isConversionOfTask
 }
 
 func taskOf(l *Lock) taskID { return taskID{l.tgid, l.entry.Task} }
@@ -39,43 +50,85 @@ func (o *overdueTaskWaits) remove(task taskID, l *Lock) {
 	}
 }
 
-// findCycle returns a lock of l's own task for which l waits, directly or through other tasks of its
-// process. It follows only older waits, so that only the youngest of a cycle finds it.
+// findCycle returns a lock of l's own task for which l waits, directly or through other requests of
+// its process. That is l itself if one of those is queued behind it. The search follows only older
+// waits, so that only the youngest of a cycle finds it.
 func (o *overdueTaskWaits) findCycle(t *table.Table, l *Lock) *Lock {
-	waits := []*Lock{l}
-	visited := make(map[taskID]bool)
+	s := taskCycleSearch{overdue: o, start: l, seenTasks: make(map[taskID]bool), seenWaits: make(map[*Lock]bool)}
 	looks := 0
-	for i := 0; i < len(waits); i++ {
-		for b := range t.Blockers(&waits[i].entry, maxTaskCycleLooks) {
+	for wait := l; wait != nil; wait = s.nextWait() {
+		if wait.wait.isKeyPaused {
+			continue // it passes its blockers when the pause ends
+		}
+		for b := range t.Blockers(&wait.entry, maxTaskCycleLooks) {
 			looks++
 			if looks > maxTaskCycleLooks {
 				return nil
 			}
-			if b.Lock == nil || b.Waiting || !b.Lock.IsHeld() || !t.IsBlockedBy(&waits[i].entry, b.Lock) {
+			if b.Lock == nil || !t.IsBlockedBy(&wait.entry, b.Lock) {
 				continue
 			}
 
-			holder := b.Lock.User.(*Lock)
-			task := taskOf(holder)
-			if task == taskOf(l) {
-				return holder
-			}
-			if task.process == l.tgid && !visited[task] {
-				visited[task] = true
-				waits = o.appendOlder(waits, task, l)
+			blocker := b.Lock.User.(*Lock)
+			switch {
+			case blocker == l:
+				return l
+			case blocker.tgid != l.tgid:
+			case b.Waiting || !b.Lock.IsHeld():
+				s.addRequestAhead(blocker)
+			case wait.wait.isConversion && taskOf(blocker) == taskOf(wait):
+				// A program need not ask for detection to convert, so presume nothing about the workers
+				// of one task. watchSelfDeadlock checks whether any of them can still run.
+			case taskOf(blocker) == taskOf(l):
+				return blocker
+			default:
+				s.addWaitsOf(taskOf(blocker))
 			}
 		}
 	}
 	return nil
 }
 
-func (o *overdueTaskWaits) appendOlder(waits []*Lock, task taskID, than *Lock) []*Lock {
-	for l := range o.byTask[task] {
-		if l.wait.order < than.wait.order {
-			waits = append(waits, l)
+// A taskCycleSearch holds the waits that findCycle has yet to examine.
+type taskCycleSearch struct {
+	overdue   *overdueTaskWaits
+	start     *Lock
+	seenTasks map[taskID]bool
+	seenWaits map[*Lock]bool
+
+	holdersWaits  []*Lock
+	requestsAhead []*Lock // examined last, because a long queue can use up maxTaskCycleLooks
+}
+
+func (s *taskCycleSearch) addWaitsOf(task taskID) {
+	if s.seenTasks[task] {
+		return
+	}
+	s.seenTasks[task] = true
+	for l := range s.overdue.byTask[task] {
+		s.holdersWaits = append(s.holdersWaits, l)
+	}
+}
+
+func (s *taskCycleSearch) addRequestAhead(l *Lock) {
+	if s.overdue.byTask[taskOf(l)][l] {
+		s.requestsAhead = append(s.requestsAhead, l)
+	}
+}
+
+// nextWait returns each wait that is older than the search's own once, and then nil.
+func (s *taskCycleSearch) nextWait() *Lock {
+	for _, list := range []*[]*Lock{&s.holdersWaits, &s.requestsAhead} {
+		for len(*list) > 0 {
+			l := (*list)[0]
+			*list = (*list)[1:]
+			if !s.seenWaits[l] && l.wait.order < s.start.wait.order {
+				s.seenWaits[l] = true
+				return l
+			}
 		}
 	}
-	return waits
+	return nil
 }
 
 // taskWatch schedules the searches from one waiting request.
@@ -104,6 +157,10 @@ func (d *deadlockDetector) checkTaskWait(l *Lock, w *waiter) {
 	}
 	d.taskWaits.add(w.taskWatch.task, l)
 	w.taskWatch.timer.Reset(taskCycleInterval)
+
+	if own, _ := d.findSelfDeadlock(l); own != nil && w.isConversion && isBreakableConversionCycle(l, own) {
+		return // watchSelfDeadlock has the state break this one, so that it is listed
+	}
 
 	// Workers of one task that merely take turns are not stuck.
 	own := d.taskWaits.findCycle(d.table, l)

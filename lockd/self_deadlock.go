@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/notice"
@@ -206,12 +207,12 @@ func youngerWait(l, own *Lock) *Lock {
 }
 
 // failYoungerWait breaks a self-deadlock between two Locks by failing the younger request with
-// ErrDeadlock. The listeners of both Locks get a Deadlock notice.
+// ErrDeadlock. The listeners of both Locks get a Deadlock notice. They may be the same Lock.
 func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
 	by := d.identityOf(victim)
 	wanted := victim.wait.mode
-	for _, x := range []*Lock{l, own} {
+	for _, x := range slices.Compact([]*Lock{l, own}) {
 		n := d.lockNotice(notice.Deadlock, x)
 		n.By = by
 		n.Wanted = wanted
