@@ -6,6 +6,7 @@ package client
 import (
 	"context"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -16,6 +17,15 @@ type task struct {
 	number    uint32 // see ioc.Request.Task
 	members   int
 	isRetired bool // a lock may have outlived its HeldLock, so the number must not be reused
+
+	directories []ownDirectory
+}
+
+// An ownDirectory is a task's lock on a directory of a mount; see own_directories_linux.go.
+type ownDirectory struct {
+	member   *taskMember
+	mode     func() Mode
+	isUnseen func() bool // reports whether the daemon cannot see this process
 }
 
 // A taskMember is a request, and then its lock. A nil *taskMember belongs to the whole process.
@@ -125,6 +135,7 @@ func (r *taskRegistry) leave(m *taskMember) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m.hasLeft = true
+	m.task.directories = slices.DeleteFunc(m.task.directories, func(d ownDirectory) bool { return d.member == m })
 	r.dropMember(m.task)
 	if m.isExplicit {
 		return

@@ -11,6 +11,8 @@ const { randomInt } = require("node:crypto");
 
 const { isDirectoryLock } = require("./keys.js");
 
+/** @import { Grant } from "./types.js" */
+
 const maxNumber = 2 ** 32 - 1;
 
 // Each Worker, and each copy of this package, counts for itself in the same process.
@@ -45,6 +47,8 @@ class TaskMember {
 		this.number = enclosing.at(-1)?.number ?? nextNumber();
 		/** @type {boolean} whether other tasks' requests for these keys may be waiting for this task */
 		this.mayBlockOthers = enclosing.some((outer) => this.#isExplicit || this.#overlaps(outer));
+		/** @type {Grant[]} its own lock on a directory, and those under which it was requested */
+		this.directoryLocks = enclosing.at(-1)?.directoryLocks.filter((lock) => lock.isHeld) ?? [];
 	}
 
 	/** @param {TaskMember} outer */
@@ -52,7 +56,9 @@ class TaskMember {
 		return this.#enclosingIds.includes(outer.#id);
 	}
 
-	noteGrant() {
+	/** @param {Grant} grant */
+	noteGrant(grant) {
+		if (isDirectoryLock(grant.path)) this.directoryLocks.push(grant);
 		this.#heldCount++;
 	}
 

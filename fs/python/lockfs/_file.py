@@ -10,12 +10,13 @@ from typing import Protocol
 
 from . import _ioctl
 from ._alias import current_alias, older_aliases
-from ._backend import LOST, Grant, Listener
+from ._backend import DIRECTORY_LOCK, LOST, Grant, Listener
 from ._errors import DisconnectedError, LostError
 from ._forks import open_files
 from ._modes import WRITE_MODES
 from ._notices import Notices
 from ._options import Options
+from ._own_directories import OwnDirectory, own_directories
 from ._threads import new_mutex, unpatched
 from ._watcher import TICK, watcher
 
@@ -91,6 +92,8 @@ class MountedFile:
             raise DisconnectedError(f"{self.path}: {reason}")
         self._is_granted = True
         self._watcher.add_held(self)
+        if self.path.endswith(f"/{DIRECTORY_LOCK}"):
+            own_directories[self] = OwnDirectory(self.path, self._options.task, self._mode)
         return self, grant
 
     def peek_grant(self) -> Grant | None:
@@ -197,6 +200,8 @@ class MountedFile:
         if info.state not in (_ioctl.STATE_HELD, _ioctl.STATE_CONVERTING):
             raise _os_error(errno.EIO)
         self._mode = _ioctl.mode_name(info.mode)
+        if directory := own_directories.get(self):
+            directory.mode = self._mode
         if self._notices:
             self._notices.blocking_modes &= {self._mode}
         return info.state == _ioctl.STATE_CONVERTING
@@ -240,6 +245,7 @@ class MountedFile:
         return True
 
     def close(self) -> None:
+        own_directories.pop(self, None)
         with self._mutex:
             self._is_closed = True
         self._watcher.forget(self, self._fd)

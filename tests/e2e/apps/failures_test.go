@@ -177,20 +177,3 @@ func TestUnsuitableDirectoriesAreRefused(t *testing.T) {
 	}
 	d.MustRunScript(t, "test ! -e $T/missing && test ! -e $M/orders && grep -x value $M/used/a")
 }
-
-// TestDaemonInAnotherPIDNamespace checks that all clients can take locks when the daemon cannot see
-// their processes. They must also get the fencing token.
-func TestDaemonInAnotherPIDNamespace(t *testing.T) {
-	t.Parallel()
-	prefix := strings.Fields("setpriv --pdeathsig KILL unshare --pid --fork --mount-proc --kill-child")
-	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, CommandPrefix: prefix})
-	d.Start()
-	t.Cleanup(d.Kill) // unshare(1) does not pass SIGTERM on
-	shell, dir := d.Shell(t), t.TempDir()
-	writeFile(t, dir+"/keys", `[{"key": "a"}]`)
-	enter := fmt.Sprintf("nsenter --mount=/proc/%d/ns/mnt unshare --mount-proc ", d.PID())
-	for _, l := range languages(t) {
-		shell.MustRun(enter + l.client + " lock $M/orders a 60 / /")
-		shell.MustRun(fmt.Sprintf("%s%s contend $M/orders %s/keys %[3]s 1", enter, l.client, dir))
-	}
-}

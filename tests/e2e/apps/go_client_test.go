@@ -18,7 +18,7 @@ import (
 // contend commands; see [language]. Its other commands are described at their functions.
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{
-		"lock": lockInGo, "lead": leadInGo, "contend": contendInGo,
+		"lock": lockInGo, "lead": leadInGo, "contend": contendInGo, "nest": nestInGo,
 		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
 	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
