@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"strconv"
-	"strings"
 	"sync/atomic"
 	"time"
 
@@ -135,21 +134,11 @@ func Umask(tid uint32) (umask uint32, known bool) {
 // returns the name of the process instead. Go reuses threads, so one that has requested a lock may
 // later get that special name, which should not be shown as the holder's.
 func Comm(tid uint32) string {
-	comm := readComm(tid)
+	comm := recentCommFiles.readName(tid)
 	if comm == WatcherThread {
-		return readComm(Tgid(tid))
+		return recentCommFiles.readName(Tgid(tid))
 	}
 	return comm
-}
-
-func readComm(tid uint32) string {
-	var path pathBuffer
-	var buf [64]byte
-	n, err := readFile(path.format(tid, "/comm"), buf[:])
-	if err != nil {
-		return ""
-	}
-	return strings.TrimSuffix(string(buf[:n]), "\n")
 }
 
 // Cmdline returns a process's arguments, joined by spaces and truncated to 4096 bytes. It returns
