@@ -1,5 +1,5 @@
 // Command services benchmarks lockfs against other lock services, on one machine and in a single
-// run. Start it with make bench-peers. It has four parts, of which the first is "loopback":
+// run. Start it with make bench-peers. It has five parts, of which the first is "loopback":
 //
 //	services ─► three lockfs daemons (real mounts), etcd, ZooKeeper, Redis, Consul if installed:
 //	            on loopback, with fsync
@@ -10,13 +10,16 @@
 // The "packages" part compares the Go, Python and Node.js packages with the bare alias, and with
 // redis-py, kazoo, redlock and etcd3. It writes packages.md.
 //
-// The other two parts add latency, using proxies between the servers of lockfs, etcd and ZooKeeper:
+// Two parts add latency, using proxies between the servers of lockfs, etcd and ZooKeeper:
 //
 //	trips    counts the round trips of the operations in package trips, with 3 and 5 voters
 //	         ─► round-trips.md
 //	network  runs W3, W6 and W8 with 1 ms added to each round trip and each fsync; it also
 //	         covers Redis with fsync, whose clients connect through a proxy
 //	         ─► network/table.md
+//
+// The "network-packages" part repeats the new keys of "packages" with the delays of "network". One of
+// Redlock's three servers is local to its client. It writes network/packages.md.
 //
 // This is a separate Go module, so that lockfs does not depend on the other services' libraries.
 //

@@ -33,6 +33,8 @@ type options struct {
 	warmUpTime      time.Duration
 }
 
+const allParts = "loopback,packages,trips,network,network-packages"
+
 // allWorkloads ends with W5, because the servers that it restarts are not warmed up again.
 const allWorkloads = "W2,W1,W3,W6,W7,W8,W9,flock,kept,sure,mixed,W4,W5"
 
@@ -73,7 +75,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", ".", "`DIR` for the servers' data, on a real disk; a directory is made there and removed")
 	flag.StringVar(&o.out, "out", ".", "`DIR` for the results")
 	flag.StringVar(&o.only, "only", "", "measure these `SERVICES`, separated by commas")
-	flag.StringVar(&o.parts, "parts", "loopback,packages,trips,network", "measure these `PARTS`, separated by commas")
+	flag.StringVar(&o.parts, "parts", allParts, "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
 	flag.StringVar(&o.workloads, "workloads", allWorkloads, "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
@@ -116,21 +118,19 @@ func findProgram(program, of string) (string, error) {
 	return path, nil
 }
 
-// The "network" part of the benchmark runs these workloads, and adds this delay to each round trip
-// and each fsync.
+// The "network" part of the benchmark runs these workloads. Like "network-packages", it adds this
+// delay to each round trip and each fsync.
 const (
 	networkWorkloads = "W3,W6,W8"
 	networkDelay     = time.Millisecond
 )
 
-// measureParts runs the parts of the benchmark that -parts selects. The "network" part must run
-// last, because it delays the fsync calls of all servers started afterward, and that cannot be
-// undone.
+// measureParts runs the parts of the benchmark that -parts selects.
 func (o options) measureParts(ctx context.Context) (err error) {
 	parts := strings.Split(o.parts, ",")
 	for _, part := range parts {
-		if !slices.Contains([]string{"loopback", "packages", "trips", "network"}, part) {
-			return fmt.Errorf("%q is no part: there are loopback, packages, trips and network", part)
+		if !slices.Contains(strings.Split(allParts, ","), part) {
+			return fmt.Errorf("%q is no part: there are %s", part, allParts)
 		}
 	}
 
@@ -138,29 +138,41 @@ func (o options) measureParts(ctx context.Context) (err error) {
 		err = o.measureWorkloads(ctx, services(o.bin))
 	}
 	if err == nil && slices.Contains(parts, "packages") {
-		err = o.measurePackages(ctx)
+		err = o.measurePackages(ctx, topology{voters: nodeCount}, packageWorkloads)
 	}
 	if err == nil && slices.Contains(parts, "trips") {
 		err = o.measureRoundTrips(ctx)
 	}
-	if err != nil || !slices.Contains(parts, "network") {
-		return err
+	if err == nil && (slices.Contains(parts, "network") || slices.Contains(parts, "network-packages")) {
+		err = o.measureNetworkParts(ctx, parts)
 	}
+	return err
+}
 
+// measureNetworkParts must run last, because it delays the fsync calls of all servers started
+// afterward, and that cannot be undone.
+func (o options) measureNetworkParts(ctx context.Context, parts []string) (err error) {
 	if err := delaySyncs(networkDelay); err != nil {
 		return err
 	}
+	o.out = filepath.Join(o.out, "network")
+	if err := os.MkdirAll(o.out, 0o755); err != nil {
+		return err
+	}
+	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
+	slow := topology{voters: nodeCount, roundTrip: networkDelay}
+
 	wanted := slices.DeleteFunc(strings.Split(o.workloads, ","), func(name string) bool {
 		return !slices.Contains(strings.Split(networkWorkloads, ","), strings.ToUpper(name))
 	})
-	if len(wanted) == 0 {
-		return nil
+	if slices.Contains(parts, "network") && len(wanted) > 0 {
+		o.workloads = strings.Join(wanted, ",")
+		err = o.measureWorkloads(ctx, append(replicatedServices(o.bin, slow), redisDurable(slow)))
 	}
-
-	o.workloads, o.out = strings.Join(wanted, ","), filepath.Join(o.out, "network")
-	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
-	slow := topology{voters: nodeCount, roundTrip: networkDelay}
-	return o.measureWorkloads(ctx, append(replicatedServices(o.bin, slow), redisDurable(slow)))
+	if err == nil && slices.Contains(parts, "network-packages") {
+		err = o.measurePackages(ctx, slow, newKeyWorkloads)
+	}
+	return err
 }
 
 // measureWorkloads runs the workloads on the listed services and writes the results.

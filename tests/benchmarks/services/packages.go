@@ -36,42 +36,44 @@ type packageWorkload struct {
 	processes, tasks int
 }
 
-var packageWorkloads = []packageWorkload{
+var newKeyWorkloads = []packageWorkload{
 	{name: "new keys, one at a time", processes: 1, tasks: 1},
 	{name: "new keys, 32 at a time", processes: 1, tasks: 32},
-	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
 }
+
+var packageWorkloads = slices.Concat(newKeyWorkloads, []packageWorkload{
+	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
+})
 
 // packageClients returns our clients, each followed by the usual ones of other services in the same
 // language.
-func (o options) packageClients() []packageClient {
+func (o options) packageClients(t topology) []packageClient {
 	sources := filepath.Join(o.checkout, "tests/benchmarks/services/clients")
 	python := func(library string) []string { // Debian's libraries need Debian's interpreter
 		return []string{"/usr/bin/python3", "-B", filepath.Join(sources, "keys.py"), library}
 	}
 	node := func(library string) []string { return []string{"node", filepath.Join(sources, "keys.cjs"), library} }
 
-	t := topology{voters: nodeCount}
 	own := lockfsService(filepath.Join(o.bin, "lockfs"), t)
 	etcd := &etcdCluster{topology: t}
 	return []packageClient{
 		{"bare alias", own, []string{"/proc/self/exe", "alias-client"}},
 		{"Go: lockfs", own, []string{"/proc/self/exe", "package-client"}},
 		{"Python: lockfs", own, python("lockfs")},
-		{"Python: redis-py", redisDurable(topology{}), python("redis-py")},
+		{"Python: redis-py", redisDurable(t), python("redis-py")},
 		{"Python: kazoo", zookeeper(t), python("kazoo")},
 		{"Node.js: lockfs", own, node("lockfs")},
-		{"Node.js: redlock", redlock(), node("redlock")},
+		{"Node.js: redlock", redlock(t), node("redlock")},
 		{"Node.js: etcd3", etcd.mutexService(), node("etcd3")},
 	}
 }
 
 // measurePackages compares the three packages with the alias that they wrap and with the clients of
 // other services, and writes the results to packages.md.
-func (o options) measurePackages(ctx context.Context) error {
+func (o options) measurePackages(ctx context.Context, t topology, workloads []packageWorkload) error {
 	var clients []packageClient
 	var needed []*service
-	for _, c := range o.packageClients() {
+	for _, c := range o.packageClients(t) {
 		if _, err := exec.LookPath(c.command[0]); err != nil {
 			log.Printf("%s is left out: %v", c.name, err)
 			continue
@@ -89,7 +91,7 @@ func (o options) measurePackages(ctx context.Context) error {
 			}
 		}
 		clients = slices.DeleteFunc(clients, func(c packageClient) bool { return !slices.Contains(running, c.service) })
-		text, err := o.measurePackageTable(ctx, clients)
+		text, err := o.measurePackageTable(ctx, clients, workloads)
 		if err != nil {
 			return err
 		}
@@ -99,10 +101,10 @@ func (o options) measurePackages(ctx context.Context) error {
 }
 
 // measurePackageTable returns a table with a row for each client and a column for each workload.
-func (o options) measurePackageTable(ctx context.Context, clients []packageClient) (string, error) {
+func (o options) measurePackageTable(ctx context.Context, clients []packageClient, workloads []packageWorkload) (string, error) {
 	text := "Locks per second. In parentheses: our package's rate, divided by that client's.\n\n| client |"
 	cells := make([]string, len(clients))
-	for _, w := range packageWorkloads {
+	for _, w := range workloads {
 		text += " " + w.name + " |"
 		rates, err := o.measureRates(ctx, w, clients)
 		if err != nil {
@@ -123,7 +125,7 @@ func (o options) measurePackageTable(ctx context.Context, clients []packageClien
 		}
 	}
 
-	text += "\n|---|" + strings.Repeat("--:|", len(packageWorkloads)) + "\n"
+	text += "\n|---|" + strings.Repeat("--:|", len(workloads)) + "\n"
 	for i, c := range clients {
 		text += "| " + c.name + " |" + cells[i] + "\n"
 	}

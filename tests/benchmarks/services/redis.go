@@ -30,25 +30,41 @@ func redisVolatile() *service {
 // the server and its clients.
 func redisDurable(t topology) *service {
 	s := redisService("Redis fsync", "one server, appendfsync always; SET NX, polled: not fair", durable, 1, fsyncAlways)
+	delayRedisServers(s, t, 0)
+	return s
+}
+
+// delayRedisServers puts the topology's round trip between the clients and the service's servers,
+// except for the first localCount of them.
+func delayRedisServers(s *service, t topology, localCount int) {
 	start := s.start
 	s.start = func(s *service, dir string) error {
 		if err := start(s, dir); err != nil {
 			return err
 		}
-		address, err := netip.ParseAddrPort(s.addresses[0])
-		if err != nil {
-			return err
+		servers := strings.Split(s.addresses[0], ",")
+		for i := localCount; i < len(servers); i++ {
+			address, err := netip.ParseAddrPort(servers[i])
+			if err != nil {
+				return err
+			}
+			port, err := t.expose(int(address.Port()))
+			if err != nil {
+				return err
+			}
+			servers[i] = loopbackAddress(port)
 		}
-		port, err := t.expose(int(address.Port()))
-		s.addresses[0] = loopbackAddress(port)
-		return err
+		s.addresses[0] = strings.Join(servers, ",")
+		return nil
 	}
-	return s
 }
 
-func redlock() *service {
+// redlock describes three independent Redis servers. As with a replicated service, one of them is
+// local to the client.
+func redlock(t topology) *service {
 	s := redisService("Redlock", "majority of three servers that know nothing of each other, appendfsync always, polled: not fair", durable,
 		nodeCount, fsyncAlways)
+	delayRedisServers(s, t, 1)
 	s.unsupported = map[string]string{"W7": "no common value"}
 	s.findLeader = func(s *service) (func() error, []string, error) { return s.servers[0].kill, s.addresses, nil }
 	s.restartLeader = func(s *service) error {

@@ -71,7 +71,7 @@ func (s *service) memory() (sum int64, err error) {
 // loopback binaries.
 func services(bin string) []*service {
 	return append(replicatedServices(bin, topology{voters: nodeCount}),
-		consul(), redlock(), redisDurable(topology{}), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
+		consul(), redlock(topology{}), redisDurable(topology{}), redisVolatile(), loopback(filepath.Join(bin, "loopback")), tmpfs(), floor())
 }
 
 // replicatedServices returns the services whose cluster size and latency can be configured.
