@@ -11,6 +11,7 @@ import (
 	"container/list"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -40,6 +41,7 @@ type Feed struct {
 	wake  chan struct{} // receives a value when a member changes
 
 	waitLimit *quota.Limit // nil unless max-user-waiters applies to the user
+	wasRead   atomic.Bool
 
 	mu      sync.Mutex
 	changed list.List          // of *Member, oldest first
@@ -54,7 +56,11 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 	if len(buf) < MinReadSize {
 		return 0, syscall.EINVAL
 	}
-	f.awaitChange(c)
+	// A program must learn of its user's limit before a burst of requests can use it up.
+	isLimitUnreported := f.waitLimit != nil && !f.wasRead.Swap(true)
+	if !isLimitUnreported {
+		f.awaitChange(c)
+	}
 
 	// Read the lease before the locks. In the opposite order, it could belong to a newer session.
 	text := f.appendLease(buf[:0])

@@ -12,6 +12,7 @@ import (
 
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/lockdtest"
+	"github.com/lockfs/lockfs/lockd/quota"
 	"github.com/lockfs/lockfs/tests/support/faketime"
 )
 
@@ -171,6 +172,19 @@ func TestReloadDoesNotAddAMemberToALaterFeedWithTheSameID(t *testing.T) {
 		}
 		if id, _ := member.Export(); id != 0 {
 			t.Errorf("Export = feed %d after the member's feed was closed, want 0", id)
+		}
+	})
+}
+
+func TestOnlyTheFirstReadOfALimitedUserReturnsEarly(t *testing.T) {
+	runWithFeed(t, time.Minute, func(t *testing.T, f *Feed) {
+		f.waitLimit = &quota.Limit{Total: 100, PerUser: 5}
+		for i, want := range []time.Duration{0, maxReadTime} {
+			began := time.Now()
+			readChanges(t, f, &lockd.Call{}, MinReadSize)
+			if got := time.Since(began); got != want {
+				t.Errorf("read %d took %v, want %v", i+1, got, want)
+			}
 		}
 	})
 }
