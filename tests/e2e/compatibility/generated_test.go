@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -17,7 +18,18 @@ import (
 var searchTime = flag.Duration("search-time", 0, "generate programs for this long, instead of a fixed number")
 
 // comparedReleases are the releases that have every feature in the grammar.
-var comparedReleases = []released.Version{released.V08, released.V09}
+var comparedReleases = []released.Version{released.V08, released.V09, released.V010}
+
+// recentReleases always run, because each has the correct results for the other's bugs.
+var recentReleases = comparedReleases[len(comparedReleases)-2:]
+
+// selectedReleases leaves the older releases to the longer runs.
+func selectedReleases() []released.Version {
+	if effort.IsShort() {
+		return recentReleases
+	}
+	return released.Select(comparedReleases)
+}
 
 const (
 	programsPerRelease = 250
@@ -34,11 +46,13 @@ const (
 func TestGeneratedProgramsWorkAsWithEarlierReleases(t *testing.T) {
 	harness.NeedMounts(t)
 	toolsets, seed := installedToolsets(t), effort.Seed(t)
-	for _, v := range comparedReleases {
+	earlier := startReleases(t)
+	for _, v := range selectedReleases() {
 		t.Run(v.Name, func(t *testing.T) {
 			t.Parallel()
 			c := &comparison{t: t, release: v, counts: map[string]int{}, reported: map[string]bool{}}
-			c.before = startPlace(t, v.BuildProgram(t))
+			c.earlier = earlier
+			c.before = earlier[v]
 			c.after = startPlace(t, "")
 			c.disk = localDisk(t)
 			c.search(seed, toolsets)
@@ -46,11 +60,22 @@ func TestGeneratedProgramsWorkAsWithEarlierReleases(t *testing.T) {
 	}
 }
 
+func startReleases(t *testing.T) map[released.Version]place {
+	places := map[released.Version]place{}
+	for _, v := range slices.Concat(recentReleases, selectedReleases()) {
+		if places[v] == nil {
+			places[v] = startPlace(t, v.BuildProgram(t))
+		}
+	}
+	return places
+}
+
 // comparison runs programs on a release and on this build.
 type comparison struct {
 	t                   *testing.T
 	release             released.Version
 	before, after, disk place
+	earlier             map[released.Version]place
 
 	mu       sync.Mutex
 	counts   map[string]int  // of programs, by outcome
@@ -78,8 +103,10 @@ func (c *comparison) search(seed uint64, toolsets []toolset) {
 					return
 				}
 				random := rand.New(rand.NewPCG(seed, number))
-				s := setting{view: pick(random, []string{"lock", "lock", "posix"}), tools: pick(random, toolsets)}
-				c.record(c.judge(s, generateProgram(random, s.view)))
+				s := setting{mount: pick(random, mounts), tools: pick(random, toolsets)}
+				p := generateProgram(random, s.view)
+				s.events = p.predictableEvents()
+				c.record(c.judge(s, p))
 			}
 		})
 	}
@@ -136,7 +163,7 @@ func (c *comparison) judge(s setting, p program) (outcome string) {
 		return simplerResults.differ()
 	})
 	for _, d := range intendedDifferences {
-		if d.explains(c.release, s, p) {
+		if d.explains(c.release, s, p) && c.isCorrectResult(d, s, p, r.after) {
 			return "differed as intended: " + d.name
 		}
 	}
@@ -146,17 +173,34 @@ func (c *comparison) judge(s setting, p program) (outcome string) {
 	if !c.isNewKind(s, p) {
 		return repeated
 	}
-	c.t.Errorf("this script differs from %s in the %s view, with the tools of %s:\n\n%s\n"+
+	c.t.Errorf("this script differs from %s on a %s mount, with the tools of %s:\n\n%s\n"+
 		"--- with %s\n%s\n--- with this build\n%s\n--- on a local disk, as a hint\n%s",
-		c.release.Name, s.view, s.tools.name, p.script(),
+		c.release.Name, s.mount, s.tools.name, p.script(),
 		c.release.Name, r.before, r.after, c.disk.run(c.t, s, p.script(), dropAfter))
 	return failed
 }
 
-// isNewKind reports whether no failure so far had the same view and traits. Otherwise the commonest
+// isCorrectResult reports whether a recent release that lacks the bug gives exactly this result.
+// Without that check, an intended difference would excuse any output of its programs. If both have
+// the bug, there is nothing to compare with.
+func (c *comparison) isCorrectResult(d intendedDifference, s setting, p program, result string) bool {
+	allHaveBug := true
+	for _, v := range recentReleases {
+		if slices.Contains(d.releases, v) {
+			continue
+		}
+		allHaveBug = false
+		if c.earlier[v].run(c.t, s, p.script(), failAfter) == result {
+			return true
+		}
+	}
+	return allHaveBug
+}
+
+// isNewKind reports whether no failure so far had the same mount and traits. Otherwise the commonest
 // bug would use up maxFailures.
 func (c *comparison) isNewKind(s setting, p program) bool {
-	kind := fmt.Sprint(s.view, p.trace())
+	kind := fmt.Sprint(s.mount, p.trace())
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	isNew := !c.reported[kind]

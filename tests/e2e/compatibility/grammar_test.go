@@ -24,6 +24,7 @@ const (
 	isKilled                           // a process dies of a signal
 	namesLikeAlias                     // creates a name such as f@EX
 	namesWithOption                    // creates a name such as f@pw,held
+	removesName                        // renames, replaces or deletes a file
 )
 
 // A rule is a kind of step. The capital words in its text are keys of choices, apart from BODY.
@@ -123,23 +124,23 @@ var (
 		{`echo WORD >FILE@MODE`, replaces},
 	}
 	renaming = topic{
-		{`mv g f`, 0},
-		{`mv f g`, 0},
-		{`rm FILE`, 0},
-		{`ln -f f g`, 0},
-		{`ln -sf f g`, 0},
-		{`sed -i s/o/0/ FILE`, 0},
-		{`mkdir -p d && mv FILE d/`, 0},
+		{`mv g f`, removesName},
+		{`mv f g`, removesName},
+		{`rm FILE`, removesName},
+		{`ln -f f g`, removesName},
+		{`ln -sf f g`, removesName},
+		{`sed -i s/o/0/ FILE`, removesName},
+		{`mkdir -p d && mv FILE d/`, removesName},
 		{`ls -A`, 0},
 	}
 	oddNaming = topic{
 		{`echo WORD >ODD`, replaces},
 		{`cp FILE ODD`, replaces | usesSize},
-		{`mv g ODD`, 0},
+		{`mv g ODD`, removesName},
 		{`mkdir ODD`, 0},
 		{`cat ODD`, usesSize},
 		{`touch ALIKE`, namesLikeAlias},
-		{`mv g f@ex,wait=5s`, namesWithOption},
+		{`mv g f@ex,wait=5s`, namesWithOption | removesName},
 		{`flock -n ALIKE true`, namesLikeAlias},
 	}
 )

@@ -99,3 +99,13 @@ func (p program) hasInOrder(wanted ...traits) bool {
 	}
 	return len(wanted) == 0
 }
+
+// predictableEvents returns the inotify events that do not depend on timing in this program. The
+// daemon emits some events in the background, such as that for a value marked invalid. If the file
+// loses its name in the meantime, they can be dropped, or have the new name.
+func (p program) predictableEvents() string {
+	if p.hasInOrder(removesName) {
+		return nameEvents
+	}
+	return allEvents
+}

@@ -2,4 +2,4 @@
 
 package released
 
-func init() { Tested = All }
+func init() { Tested = Select(All) }
