@@ -7,6 +7,8 @@ FUZZTIME   ?= 1m
 HISTORIES  ?= 30m
 OLDER      ?= 5m
 SEARCH     ?= 20m
+RELEASES   ?=
+SUITE      ?=
 SEEDS      ?= 20000
 SCENARIOS  ?= 1000000
 CLUSTER_SEEDS ?= 2000
@@ -68,8 +70,9 @@ vulncheck: ## look for known vulnerabilities in the code that lockfs calls; need
 	GOTOOLCHAIN=$$(cat cmd/packaging/go-toolchain) $(GO) run golang.org/x/vuln/cmd/govulncheck@v1.10.0 ./...
 
 .PHONY: golden
-golden: ## regenerate the golden help texts
+golden: ## regenerate the golden help texts, and the lists of exported Go fields and TypeScript declarations
 	$(GO) test ./cmd/cli -update
+	$(GO) test ./tests/layout -run TestGolden -update
 
 .PHONY: proto
 proto: ## regenerate the .pb.go files; installs the generators (protoc as root)
@@ -136,11 +139,16 @@ kernels: ## run the mount tests on emulated Linux 5.10, 6.1 and the latest kerne
 	@tests/system/kernels/run.sh
 
 .PHONY: test-releases
-test-releases: ## run the mixed-version tests, manuals and examples of every release, not only the last, and compare generated programs with 0.8 and 0.9 for SEARCH (20m); needs root
+test-releases: export LOCKFS_TEST_RELEASES = $(RELEASES)
+test-releases: ## run the mixed-version tests, manuals and examples of RELEASES (all), not only the last, and compare generated programs with those since 0.8 for SEARCH (20m); needs root
 	$(LONG_TEST) -tags oldreleases -run . ./tests/support/released
 	$(LONG_TEST) -tags oldreleases -p 1 -run TestReleased ./lockd/state ./tests/e2e/cli
 	$(LONG_TEST) -tags oldreleases -run . ./tests/e2e/upgrade
 	$(LONG_TEST) -v -run . ./tests/e2e/compatibility -search-time $(SEARCH)
+
+.PHONY: test-last-release
+test-last-release: ## run the last release's own tests of the packages, commands and streams against this version; SUITE and RUN select tests; needs root
+	$(GO) test -count=1 -timeout 0 -v -tags oldreleases -run 'TestLastRelease/($(SUITE))' ./tests/system/lastrelease -tests '$(RUN)'
 
 .PHONY: test-watchdog
 test-watchdog: ## check that --watchdog resets an emulated machine, even if the guard is killed

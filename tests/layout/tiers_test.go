@@ -11,6 +11,7 @@ import (
 // longerRunOf lists the tests that ./... leaves out, with the make target that runs them.
 var longerRunOf = map[string]string{
 	"tests/e2e/upgrade/old_crash_test.go": "test-releases",
+	"tests/system/lastrelease":            "test-last-release",
 	"tests/system/kubernetes":             "test-manifests",
 	"tests/benchmarks/services":           "bench-peers",
 }

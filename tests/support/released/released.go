@@ -57,7 +57,7 @@ func (v Version) BuildMain(t testing.TB, files []string, edits ...Edit) string {
 		copyFile(t, file, filepath.Join(dir, filepath.Base(file)))
 	}
 	for _, e := range edits {
-		e.apply(t, dir)
+		e.Apply(t, dir)
 	}
 	return build(t, dir, ".")
 }
@@ -81,7 +81,8 @@ func (v Version) Checkout(t testing.TB, patterns ...string) string {
 // An Edit replaces the text Old with New in a source file. Old must occur there exactly once.
 type Edit struct{ File, Old, New string }
 
-func (e Edit) apply(t testing.TB, dir string) {
+// Apply edits the file in the tree at dir.
+func (e Edit) Apply(t testing.TB, dir string) {
 	t.Helper()
 	path := filepath.Join(dir, e.File)
 	text, err := os.ReadFile(path)
@@ -127,7 +128,7 @@ func buildFaulty(t testing.TB) string {
 	Edit{
 		File: "lockd/state/apply.go", Old: "s.makeNode(op.Make, done)",
 		New: `s.makeNode(op.Make, done); if string(op.Make.Name) == "fatal" { panic("planted") }`,
-	}.apply(t, dir)
+	}.Apply(t, dir)
 	return build(t, dir, "./cmd/lockfs")
 }
 

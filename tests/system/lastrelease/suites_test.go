@@ -1,0 +1,126 @@
+//go:build oldreleases
+
+// Package lastrelease runs the last release's own end-to-end tests against the current binary and
+// packages. The current tests cannot show that old programs keep working, because a commit that
+// changes a behavior changes its test too.
+package lastrelease
+
+import (
+	"cmp"
+	"flag"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/fixture"
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+var selectedTests = flag.String("tests", "", "run only the release's tests that match this pattern")
+
+// A suite is a package of the release, with the patterns for go test's -run and -skip.
+type suite struct{ dir, run, skip string }
+
+var suites = []suite{
+	// The packages.
+	{dir: "fs/client", run: "."},
+	{dir: "tests/e2e/apps", run: "."},
+
+	// The commands. The current TestReleasedManuals runs the release's manual, with its corrections.
+	{dir: "tests/e2e/cli", run: ".", skip: "^TestManual$|^TestReleased"},
+	{dir: "tests/e2e/run", run: "."},
+	{dir: "tests/e2e/waiting", run: "."},
+
+	// The files and the streams.
+	{dir: "tests/e2e/mount", run: "."},
+	{dir: "tests/e2e/values", run: "."},
+	{dir: "tests/e2e/cluster", run: "Inotify|Events|Stream|Notices|Watchers|Jeopardy"},
+}
+
+func TestLastRelease(t *testing.T) {
+	harness.NeedMounts(t)
+	top, err := filepath.Abs("../../..")
+	fixture.Must(t, err)
+
+	programs := publicTempDir(t)
+	if harness.Binary() == "" {
+		binary := filepath.Join(programs, "lockfs")
+		mustRun(t, top, "go", "build", "-o", binary, "./cmd/lockfs")
+		t.Setenv("LOCKFS_TEST_BINARY", binary)
+	}
+	t.Setenv("LOCKFS_TEST_PROGRAMS", cmp.Or(os.Getenv("LOCKFS_TEST_PROGRAMS"), programs))
+
+	tree := copyWithReleasedTests(t, top)
+	for _, d := range differences {
+		t.Logf("%s is adapted, because %s", d.test, d.reason)
+		for old, replacement := range d.replacements {
+			released.Edit{File: d.file, Old: old, New: replacement}.Apply(t, tree)
+		}
+	}
+
+	for _, s := range suites {
+		t.Run(filepath.Base(s.dir), func(t *testing.T) {
+			if *selectedTests != "" {
+				s.run = *selectedTests
+			}
+			mustRun(t, tree, "go", "test", "-count=1", "-vet=off", "-timeout=1h", "-run", s.run, "-skip", s.skip, "./"+s.dir)
+		})
+	}
+}
+
+// copyWithReleasedTests returns a copy of the tree at top, in which the tests, the examples and the
+// manual are those of the last release. The harness stays the current one, because it builds its
+// in-memory daemon from packages that may change at any time.
+func copyWithReleasedTests(t *testing.T, top string) string {
+	old := released.Last.Checkout(t, "tests/e2e", "examples", "*.md", "fs/client/*_test.go", "fs/client/testdata")
+	for _, path := range clientTests(t, old) {
+		if testsInternals(t, path) {
+			fixture.Must(t, os.Remove(path))
+		}
+	}
+
+	tree := publicTempDir(t)
+	mustRun(t, top, "git", "clone", "--quiet", "--shared", "--no-checkout", ".", tree) // some tests build earlier releases
+	mustRun(t, top, "cp", "-r", "--parents", "cluster", "cmd", "fs", "lockd", "tests/support", "go.mod", "go.sum", "LICENSE", tree)
+	for _, path := range clientTests(t, tree) {
+		fixture.Must(t, os.Remove(path))
+	}
+	mustRun(t, old, "cp", "-r", ".", tree)
+	mustRun(t, tree, "chmod", "-R", "a+rX", ".")
+	return tree
+}
+
+func clientTests(t *testing.T, tree string) []string {
+	paths, err := filepath.Glob(filepath.Join(tree, "fs/client/*_test.go"))
+	fixture.Must(t, err)
+	return paths
+}
+
+// testsInternals reports whether a file has tests that can use the unexported names of fs/client.
+func testsInternals(t *testing.T, path string) bool {
+	text, err := os.ReadFile(path)
+	fixture.Must(t, err)
+	return strings.Contains(string(text), "package client\n") && strings.Contains(string(text), "\nfunc Test")
+}
+
+// publicTempDir is like t.TempDir, but other users can enter the directory. Some tests run as them.
+func publicTempDir(t *testing.T) string {
+	dir := t.TempDir()
+	fixture.Must(t, os.Chmod(dir, 0o755))
+	fixture.Must(t, os.Chmod(filepath.Dir(dir), 0o755))
+	return dir
+}
+
+func mustRun(t *testing.T, dir, name string, args ...string) {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	cmd.Stdout = t.Output()
+	cmd.Stderr = cmd.Stdout
+	if err := cmd.Run(); err != nil {
+		t.Fatalf("%s: %v", cmd, err)
+	}
+}
