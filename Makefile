@@ -98,6 +98,10 @@ chaos: ## run every workload under every fault, with 1,000 reloads, then the lea
 	LOCKFS_CHAOS=$(CHAOS) $(LONG_TEST) -v -run 'TestLeaderKilled|TestTree|TestHolderSees|TestInotify|TestExclusion|TestConcurrentNameChanges|TestTakenOverUnderLoad' ./tests/e2e/cluster ./tests/e2e/posix ./tests/e2e/recovery
 	$(LONG_TEST) -v -run TestValuesFollowTheModel ./tests/e2e/values -model-time $$((2 * $(CHAOS)))m
 
+.PHONY: agreement
+agreement: ## check the Python, Node.js and Go packages and their stand-ins against one model, with new random scenarios
+	$(LONG_TEST) -v -run . ./tests/e2e/agreement
+
 .PHONY: histories
 histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements
 	@tests/scripts/histories.sh $(HISTORIES) $(OLDER)
