@@ -144,7 +144,8 @@ case $events in
 *close_write*) end_of_prologue="g CLOSE_WRITE" ;;
 *) end_of_prologue="g CREATE" ;;
 esac
-sed -n "/^end CREATE/q; 1,/^$end_of_prologue/!p" <&9 | sort -u`
+hide_random_names='s/^[[:alnum:]]{7,} /(temporary) /' # those of sed -i and ln -f
+sed -E "/^end CREATE/Q; 1,/^$end_of_prologue/d; $hide_random_names" <&9 | sort -u`
 
 // stillWaiting is the result of a script that has reached its time limit.
 const stillWaiting = "(still waiting)"
