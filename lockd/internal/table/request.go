@@ -178,6 +178,9 @@ func (t *Table) requestAt(l *Lock, r *resource) bool {
 			return true
 		}
 	} else if l.isConversion() {
+		if t.mustPassOtherTasksKey(l, r) {
+			req.Flags |= queue.HeadQue
+		}
 		out, _, grants := r.q.Convert(req)
 		t.noteGrants(r, grants)
 		return out == queue.Granted
@@ -225,10 +228,10 @@ func (t *Table) startWaiting(l *Lock, r *resource, hasPassed bool) {
 
 // assignPlace records l's position in r's queue. Normally l goes last in its group, which is either
 // the conversions or the new requests. It goes first if it has the HeadQue flag, or is a conversion
-// that the queue promotes to the front.
+// whose lock blocks an earlier one.
 func (t *Table) assignPlace(l *Lock, r *resource) {
 	t.lastPlace++
-	isFirst := l.Flags&queue.HeadQue != 0 && r == l.resource
+	isFirst := (l.Flags&queue.HeadQue != 0 && r == l.resource) || t.mustPassOtherTasksKey(l, r)
 	if !isFirst && l.Flags&queue.QueCvt == 0 {
 		var grants []queue.Grant[*Lock]
 		grants, isFirst = r.q.Promote(l)

@@ -42,7 +42,8 @@ type lock struct {
 	node           int
 	wanted         queue.Mode
 	since          int64
-	passableUntil  int64 // see noteExcuses
+	passableUntil  int64            // see noteExcuses
+	sharesIntentAt [len(paths)]bool // see noteSharedIntents
 	seq            uint64
 	waitID, heldID uint64
 	isWaitReported bool

@@ -63,6 +63,17 @@ func TestScenariosThatHaveFoundBugs(t *testing.T) {
 	}
 }
 
+// In this scenario, the first request in a queue becomes a conversion, because another task is granted
+// a key. The request behind it must not pass.
+func TestScenarioWithARequeuedHead(t *testing.T) {
+	const seed = 7549
+	w := newWorld(randomTaskScenario(seed), seed)
+	w.run()
+	if len(w.findings) > 0 {
+		t.Error(w.findings)
+	}
+}
+
 // TestScenariosNoticeMissingOrder shows that the check of the order can fail.
 func TestScenariosNoticeMissingOrder(t *testing.T) {
 	for seed := range uint64(100) {
