@@ -123,7 +123,7 @@ const (
 	// WaitReported announces that Session has reported a request that is waiting for mode Wanted.
 	// Ino is the resource where the request is queued, and ID is the report's ID. PID and Name
 	// identify the requesting thread. The request may be the one that caused a Recall, or one
-	// queued behind it.
+	// queued behind it. IsTryLock is set for a try-lock that is still waiting for other hosts.
 	WaitReported
 	WatchesSet // Session: its Session.Watches were replaced
 	// NoticeRelayed carries a notice about a process's lock to the hosts that watch the resource.

@@ -236,7 +236,10 @@ func (s *State) setReport(r *Report) {
 
 	if r.IsWait() {
 		if r.Kind != ReportRange && (old == nil || old.WaitsAt != r.WaitsAt) {
-			s.emit(Change{Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(), PID: r.PID, Name: r.Comm, ID: r.ID})
+			s.emit(Change{
+				Kind: WaitReported, Session: r.Session, Ino: r.WaitsAt, Wanted: r.neededMode(),
+				PID: r.PID, Name: r.Comm, ID: r.ID, IsTryLock: r.Flags&queue.TryFlags != 0,
+			})
 		}
 	}
 	s.scheduleSearchesFor(r)

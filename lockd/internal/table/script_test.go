@@ -467,12 +467,12 @@ func (w *world) runCommand(cmd string, args []string) {
 		}}})
 	case "reopen":
 		w.host(args[0]).beginSession()
-	case "report": // HOST PATH MODE: one more process of the host waits there
+	case "report": // HOST PATH MODE [FLAG…]: one more process of the host waits there
 		h := w.host(args[0])
-		mode, _ := w.flags(args[2:])
+		mode, flags := w.flags(args[2:])
 		ino := w.ino(args[1])
 		h.execute(&statepb.Command{Op: &statepb.Command_Report{Report: &statepb.Report{Set: []*statepb.Reported{{
-			Ino: ino, At: ino, Id: w.index, Kind: uint32(state.ReportWait), Mode: uint32(mode),
+			Ino: ino, At: ino, Id: w.index, Kind: uint32(state.ReportWait), Mode: uint32(mode), Flags: uint32(flags),
 		}}}}})
 	case "report-wait": // LOCK
 		n := w.locks[args[0]]
