@@ -1,10 +1,12 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -15,11 +17,22 @@ import (
 // statusSuffix turns a file's name into that of its status. It needs version 0.10.
 const statusSuffix = "@nl,status"
 
+// shortWait is a timeout with which a key waits through only the short pauses that a request for its
+// directory causes. An alias names it in place of any shorter one, because new aliases are slow.
+const shortWait = 2749 * time.Millisecond
+
+func hasShortDeadline(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && time.Until(deadline) < shortWait
+}
+
 // A keyAlias is a name whose open creates a key's file and requests its lock, in one call.
 type keyAlias struct {
 	file    string
 	options LockOptions
 	task    uint32
+
+	isImpatient bool // its deadline is within shortWait
 }
 
 // open tries the options of each version, newest first, because a daemon rejects an option that it
@@ -73,6 +86,9 @@ func (a keyAlias) optionsOf010() (options string) {
 	}
 	if a.options.InvalidateOnError {
 		options += ",ivclose"
+	}
+	if a.isImpatient && !a.options.Try {
+		options += fmt.Sprintf(",wait=%dms", shortWait.Milliseconds())
 	}
 	if a.task != 0 {
 		options += fmt.Sprint(",task=", a.task)
