@@ -21,7 +21,7 @@ type Locks struct {
 	dir         string
 	source      keySource
 	statusReads *atomic.Int32 // in progress for explainTimeout
-	parent      *KeyLock      // nil unless this is behind a Sublocks
+	parent      *taskMember   // nil unless this is behind a Sublocks
 }
 
 func newLocks(dir string, source keySource) *Locks {
@@ -121,7 +121,7 @@ func withTimeout(ctx context.Context, timeout time.Duration) (context.Context, c
 // canceled first, the request is withdrawn. If the daemon is not running, the error matches
 // ErrDisconnected or ErrNotMounted; calls work again as soon as it has restarted.
 func (s *Locks) Lock(ctx context.Context, key string, o LockOptions) (*KeyLock, error) {
-	return s.lockKey(ctx, key, keyRequest{LockOptions: o})
+	return s.lockKey(ctx, key, keyRequest{LockOptions: o, parent: s.parent})
 }
 
 func (s *Locks) lockKey(ctx context.Context, key string, r keyRequest) (*KeyLock, error) {
@@ -133,13 +133,6 @@ func (s *Locks) lockKey(ctx context.Context, key string, r keyRequest) (*KeyLock
 }
 
 func (s *Locks) lockFile(ctx context.Context, name string, r keyRequest) (*KeyLock, error) {
-	if s.parent != nil {
-		if err := s.parent.held.knownEnd(); err != nil {
-			return nil, s.parent.locks.keyError("lock a key under", "", err)
-		}
-		r.parent = s.parent.held.taskMember()
-	}
-
 	ctx, cancel := withTimeout(ctx, r.Timeout)
 	defer cancel()
 	if err := cmp.Or(r.validate(), ctx.Err()); err != nil {

@@ -118,8 +118,8 @@ func (r *taskRegistry) join(ctx context.Context, m, reentrant *taskMember) *task
 func (r *taskRegistry) joinExplicitly(m *taskMember) *taskMember {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	// If the parent has just been released, its number may already be another task's.
-	if m.parent != nil && !m.parent.hasLeft {
+	// If the parent's task has just ended, its number may already be another task's.
+	if m.parent != nil && m.parent.task.members > 0 {
 		m.task = m.parent.task
 	} else {
 		m.task = &task{number: r.takeNumber()}
