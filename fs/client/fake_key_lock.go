@@ -146,6 +146,9 @@ func (l *fakeLock) giveUp(reason error) {
 	l.owner.table.remove(l, reason)
 }
 
+// detectsDeadlocks is always true for a conversion.
+func (l *fakeLock) detectsDeadlocks() bool { return l.options.DetectDeadlocks || l.mode != 0 }
+
 func (l *fakeLock) startTTL() {
 	if l.options.TTL > 0 {
 		time.AfterFunc(l.options.TTL, func() { l.giveUp(fmt.Errorf("%w: its TTL expired", ErrLost)) })

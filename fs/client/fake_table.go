@@ -32,6 +32,7 @@ type fakeFile struct {
 type fakeWait struct {
 	mode    Mode
 	arrival uint64
+	place   int64 // of a conversion among the waiting ones; 0 at first, when it can pass them all
 	granted chan struct{}
 }
 
@@ -65,7 +66,10 @@ func (t *fakeTable) request(l *fakeLock, mode Mode, isTry bool) (<-chan struct{}
 	case isTry:
 		l.wait = nil
 		return nil, ErrBusy
-	case t.closesCycle(l):
+	case l.mode != 0:
+		wait.place = t.placeOf(l)
+	}
+	if t.closesCycle(l) {
 		l.wait = nil
 		return nil, ErrDeadlock
 	}
@@ -166,7 +170,7 @@ func (t *fakeTable) grant(l *fakeLock) {
 		l.since = time.Now()
 		l.startTTL()
 	}
-	if !l.mode.covers(l.wait.mode) {
+	if l.wait.mode.writes() && !l.mode.writes() {
 		t.lastToken++
 		l.token = t.lastToken
 	}
@@ -194,21 +198,62 @@ func (t *fakeTable) conflicts(waiter, other *fakeLock, mode Mode) bool {
 	}
 }
 
-// staysBehind reports whether a new request must wait for an earlier one. On one file, only NL passes
-// an earlier request, even if their modes are compatible.
-func (t *fakeTable) staysBehind(l, earlier *fakeLock) bool {
-	if l.file == earlier.file {
-		return l.wait.mode != NL
+// staysBehind reports whether a request must wait for another request. On one file, it does so even
+// if their modes are compatible.
+func (t *fakeTable) staysBehind(l, other *fakeLock) bool {
+	isEarlier := other.wait.arrival < l.wait.arrival
+	switch {
+	case l.wait.mode == NL:
+		return false
+	case l.file != other.file:
+		return isEarlier && !t.isNested(l) && t.conflicts(l, other, other.wait.mode)
+	case t.mayPass(l, other):
+		return false
+	case l.mode != 0:
+		return other.mode != 0 && l.wait.place != 0 && other.wait.place < l.wait.place
+	default:
+		return isEarlier || other.mode != 0
 	}
-	return t.conflicts(l, earlier, earlier.wait.mode)
+}
+
+// isNested reports whether a request's task has a lock, for which the directory may be waiting.
+func (t *fakeTable) isNested(l *fakeLock) bool { return t.locksByTask[l.member.task] > 0 }
+
+// mayPass reports whether another request for the same file could be waiting for l's task by way of
+// the directory.
+func (t *fakeTable) mayPass(l, other *fakeLock) bool {
+	if !t.isNested(l) {
+		return false
+	}
+	if l.file == t.directory {
+		return t.holdsKey(l.member.task)
+	}
+	return slices.ContainsFunc(t.directory.holders, func(d *fakeLock) bool { return t.conflicts(other, d, d.mode) }) ||
+		slices.ContainsFunc(t.directory.waiters, func(d *fakeLock) bool { return t.staysBehind(other, d) })
+}
+
+func (t *fakeTable) holdsKey(owner *task) bool {
+	isOwned := func(l *fakeLock) bool { return l.member.task == owner && l.mode != NL }
+	for _, file := range t.files {
+		if file != t.directory && slices.ContainsFunc(file.holders, isOwned) {
+			return true
+		}
+	}
+	return false
+}
+
+// placeOf puts a conversion last among the waiting ones, or first if its lock blocks one of them.
+func (t *fakeTable) placeOf(l *fakeLock) int64 {
+	for _, other := range l.file.holders {
+		if other.wait != nil && t.conflicts(other, l, l.mode) {
+			return -int64(l.wait.arrival)
+		}
+	}
+	return int64(l.wait.arrival)
 }
 
 // blockers yields the holders, conversions and earlier requests that a waiter has to wait for.
 func (t *fakeTable) blockers(l *fakeLock) iter.Seq[*fakeLock] {
-	// The queue may be waiting for this very task, through a lock on the directory.
-	isNested := t.locksByTask[l.member.task] > 0 && (t.directory.isUsed() || l.file == t.directory)
-	skipsQueue := l.mode != 0 || isNested
-
 	return func(yield func(*fakeLock) bool) {
 		for _, file := range t.neighbors(l.file) {
 			for _, holder := range file.holders {
@@ -216,12 +261,8 @@ func (t *fakeTable) blockers(l *fakeLock) iter.Seq[*fakeLock] {
 					return
 				}
 			}
-			if skipsQueue {
-				continue
-			}
 			for _, other := range file.waiters {
-				isAhead := other.mode != 0 || other.wait.arrival < l.wait.arrival
-				if isAhead && t.staysBehind(l, other) && !yield(other) {
+				if t.staysBehind(l, other) && !yield(other) {
 					return
 				}
 			}
@@ -245,19 +286,22 @@ func (t *fakeTable) closesCycle(l *fakeLock) bool {
 			}
 		}
 	}
-	if !l.options.DetectDeadlocks {
+	if !l.detectsDeadlocks() {
 		return false
 	}
 
 	unvisited := map[uint64]*fakeLock{} // by goroutine
 	for _, waiter := range waitersInOrder(t.neighbors(t.directory)) {
-		if waiter.options.DetectDeadlocks {
+		if waiter.detectsDeadlocks() {
 			unvisited[waiter.member.goroutine] = waiter
 		}
 	}
 	for queue := []*fakeLock{l}; len(queue) > 0; queue = queue[1:] {
 		for blocker := range t.blockers(queue[0]) {
 			goroutine := blocker.member.goroutine
+			if goroutine == queue[0].member.goroutine && !queue[0].options.DetectDeadlocks {
+				continue // another goroutine may be converting the lock
+			}
 			if goroutine == l.member.goroutine {
 				return true
 			}

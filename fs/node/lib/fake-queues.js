@@ -10,8 +10,9 @@ class FakeQueues {
 	#directoryLock;
 	/** @type {Map<string, FakeFile[]>} each file's holders, and then its waiters in order */
 	#queues = new Map();
-	/** @type {Set<FakeFile>} those of all files, oldest first */
+	/** @type {Set<FakeFile>} those of all files, in the order of their latest requests */
 	#all = new Set();
+	#lastArrival = 0;
 
 	/** @param {string} directoryLock the path of the directory's own lock */
 	constructor(directoryLock) {
@@ -38,13 +39,17 @@ class FakeQueues {
 	 * @param {boolean} isTry
 	 */
 	enter(file, isTry) {
+		file.arrival = ++this.#lastArrival;
+		file.place = -Infinity; // A conversion that no holder blocks passes the waiting ones.
 		if (!file.isHeld) {
 			if (!this.#queues.has(file.path)) this.#queues.set(file.path, []);
 			this.filesOf(file.path).push(file);
-			this.#all.add(file);
 		}
+		this.#all.delete(file);
+		this.#all.add(file);
 		if (this.#isBlocked(file)) {
 			if (isTry) return "EAGAIN";
+			if (file.isHeld) file.place = this.#placeOf(file);
 			if (this.#isDeadlocked(file)) return "EDEADLK";
 		} else {
 			this.#grant(file);
@@ -118,29 +123,72 @@ class FakeQueues {
 	 */
 	*#blockersOf(waiter) {
 		const files = this.#isDirectoryInUse ? [...this.#all] : this.filesOf(waiter.path);
-		// The queue may be waiting for a task that has the directory, or a key in it.
-		const isNested =
-			this.#isDirectoryInUse && files.some((file) => file.isHeld && isSameTask(file, waiter));
-		const skipsQueue = waiter.isHeld || isNested;
+		const isNested = this.#isDirectoryInUse && this.#isNested(waiter);
 		let isEarlier = true;
 		for (const other of files) {
 			if (other === waiter) isEarlier = false;
 			if (!isEarlier && !other.isHeld && !this.#isDirectoryInUse) return; // Holders come first.
-			const isAhead = !skipsQueue && (isEarlier || other.isHeld);
-			const isInTheWay = this.#conflicts(waiter, other, other.mode);
-			if (isInTheWay || (isAhead && this.#staysBehind(waiter, other))) yield other;
+			if (this.#conflicts(waiter, other, other.mode)) yield other;
+			else if (this.#isAhead(other, waiter) && !(isNested && this.#mayPass(waiter, other)))
+				yield other;
 		}
 	}
 
 	/**
-	 * On one file, only NL passes an earlier request, even if their modes are compatible.
+	 * On one file, requests stay in order even if their modes are compatible.
+	 * @param {FakeFile} other
 	 * @param {FakeFile} waiter
-	 * @param {FakeFile} earlier
 	 */
-	#staysBehind(waiter, earlier) {
-		if (!earlier.pending) return false;
-		if (earlier.path === waiter.path) return waiter.pending?.mode !== "nl";
-		return this.#conflicts(waiter, earlier, earlier.pending.mode);
+	#isAhead(other, waiter) {
+		if (!other.pending || waiter.pending?.mode === "nl") return false;
+		const isEarlier = other.arrival < waiter.arrival;
+		if (other.path !== waiter.path) {
+			return isEarlier && this.#conflicts(waiter, other, other.pending.mode);
+		}
+		return waiter.isHeld ? other.isHeld && other.place < waiter.place : isEarlier || other.isHeld;
+	}
+
+	/**
+	 * Reports whether a request's task has a lock, for which the directory may be waiting.
+	 * @param {FakeFile} waiter
+	 */
+	#isNested(waiter) {
+		return this.#locksOfTask(waiter).length > 0;
+	}
+
+	/** @param {FakeFile} waiter */
+	#locksOfTask(waiter) {
+		return [...this.#all].filter((file) => file.isHeld && isSameTask(file, waiter));
+	}
+
+	/**
+	 * Reports whether a request could be waiting for a nested one's task by way of the directory.
+	 * @param {FakeFile} nested
+	 * @param {FakeFile} other
+	 */
+	#mayPass(nested, other) {
+		if (other.path !== nested.path) return true;
+		if (nested.path === this.#directoryLock) {
+			return this.#locksOfTask(nested).some(
+				({ path, mode }) => path !== nested.path && mode !== "nl",
+			);
+		}
+		return this.filesOf(this.#directoryLock).some(
+			(directory) =>
+				this.#conflicts(other, directory, directory.mode) ||
+				(this.#isAhead(directory, other) && !this.#isNested(other)),
+		);
+	}
+
+	/**
+	 * Puts a conversion last among the waiting ones, or first if its lock blocks one of them.
+	 * @param {FakeFile} file
+	 */
+	#placeOf(file) {
+		const isBlocking = this.filesOf(file.path).some(
+			(other) => other.isHeld && this.#conflicts(other, file, file.mode),
+		);
+		return isBlocking ? -file.arrival : file.arrival;
 	}
 
 	/**
@@ -158,7 +206,7 @@ class FakeQueues {
 	}
 
 	/**
-	 * Reports whether a new request closes a cycle. A lock waits for the requests made under it.
+	 * Reports whether a new request closes a cycle.
 	 * @param {FakeFile} newest
 	 */
 	#isDeadlocked(newest) {
@@ -168,7 +216,8 @@ class FakeQueues {
 		for (const waiter of reached) {
 			for (const blocker of this.#blockersOf(waiter)) {
 				const awaited = waiters.filter(
-					(file) => file === blocker || file.options.task.isNestedIn(blocker.options.task),
+					(file) =>
+						isMadeUnder(file, blocker) || (file !== waiter && isConvertedUnder(file, blocker)),
 				);
 				if (awaited.includes(newest)) return true;
 				for (const file of awaited) reached.add(file);
@@ -190,6 +239,25 @@ function countHolders(queue) {
  */
 function isSameTask(one, other) {
 	return one.options.task.number === other.options.task.number;
+}
+
+/**
+ * Reports whether a request is a lock's own, is part of its set, or comes from its block.
+ * @param {FakeFile} request
+ * @param {FakeFile} lock
+ */
+function isMadeUnder(request, lock) {
+	const { task } = request.options;
+	return task === lock.options.task || task.isNestedIn(lock.options.task);
+}
+
+/**
+ * Reports whether a request converts an outer lock, as the block of an inner one can do.
+ * @param {FakeFile} request
+ * @param {FakeFile} lock
+ */
+function isConvertedUnder(request, lock) {
+	return request.isHeld && lock.isHeld && lock.options.task.isNestedIn(request.options.task);
 }
 
 /** @param {FakeFile} file */

@@ -103,7 +103,8 @@ class FakeDirectory {
 
 	/** @param {string} path */
 	noteChange(path) {
-		if (!this.#keepValues && this.queues.filesOf(path).length === 0) {
+		const isEphemeral = !this.#keepValues && !isDirectoryLock(path);
+		if (isEphemeral && this.queues.filesOf(path).length === 0) {
 			this.values.delete(path);
 			this.invalidPaths.delete(path);
 		}
@@ -136,6 +137,8 @@ class FakeFile {
 	mode = "nl";
 	/** @type {{mode: Mode, grant: () => void, refuse: (reason: unknown) => void} | undefined} */
 	pending;
+	arrival = 0;
+	place = 0; // of a conversion among the waiting ones
 	token = 0n;
 	since = new Date();
 	value = Buffer.alloc(0);

@@ -26,7 +26,7 @@ class FakeDirectory:
         self.invalid_paths: set[str] = set()
         self.subscriptions: set[_FakeSubscription] = set()
         self.tokens = itertools.count(1)
-        self.arrivals = itertools.count()
+        self.arrivals = itertools.count(1)
 
     def open(self, path: str, options: Options, wait: float | None, listener: Listener) -> FakeFile:
         with self.mutex:
@@ -88,7 +88,7 @@ class FakeDirectory:
         """Grant what a change to a file allows, and tell the holders that are still in the way."""
         affects_all = path == DIRECTORY_LOCK or DIRECTORY_LOCK in self.queues
         paths = [*self.queues, path] if affects_all else [path]
-        while any(self._grant_next(path) for path in paths):
+        while any(self.try_grant(file) for file in self._candidates(paths)):
             pass
         self._tell_holders(paths)
         for subscription in self.subscriptions:
@@ -104,6 +104,13 @@ class FakeDirectory:
             queue.insert(len(self._holders(file.path)), file)
         file.grant()
         return True
+
+    def place_of(self, file: FakeFile) -> int:
+        """Put a conversion last among the waiting ones, or first if its lock blocks one of them."""
+        for other in self._holders(file.path):
+            if other is not file and other.wanted_mode and _excludes(file, file.mode, other):
+                return -file.arrival
+        return file.arrival
 
     def is_deadlock_victim(self, file: FakeFile) -> bool:
         """Report whether a request is the newest in a cycle of tasks that wait for each other."""
@@ -128,11 +135,15 @@ class FakeDirectory:
                 unvisited += reached
         return False
 
-    def _grant_next(self, path: str) -> bool:
-        candidates = self.queues.get(path, [])
-        if DIRECTORY_LOCK not in self.queues:  # Then nobody can pass the first new request.
-            candidates = candidates[: len(self._holders(path)) + 1]
-        return any(self.try_grant(file) for file in candidates if file.wanted_mode)
+    def _candidates(self, paths: list[str]) -> list[FakeFile]:
+        """Return the requests that may be grantable, oldest first."""
+        files: list[FakeFile] = []
+        for path in paths:
+            queue = self.queues.get(path, [])
+            if DIRECTORY_LOCK not in self.queues:  # Then nobody can pass the first new request.
+                queue = queue[: len(self._holders(path)) + 1]
+            files += [file for file in queue if file.wanted_mode]
+        return sorted(files, key=lambda file: file.arrival)
 
     def _tell_holders(self, paths: list[str]) -> None:
         """Stop once all are told, so that a long queue stays fast."""
@@ -146,7 +157,7 @@ class FakeDirectory:
 
     def _blockers(self, file: FakeFile) -> Iterator[FakeFile]:
         yield from self._holders_in_the_way(file)
-        if not file.mode and file.wanted_mode != "nl":
+        if file.wanted_mode != "nl":
             yield from self._waiters_ahead(file)
 
     def _holders_in_the_way(self, file: FakeFile) -> Iterator[FakeFile]:
@@ -156,20 +167,27 @@ class FakeDirectory:
 
     def _waiters_ahead(self, file: FakeFile) -> Iterator[FakeFile]:
         for other in self._files_ahead(file, file.arrival):
-            if not other.wanted_mode:
-                continue
-            if other.path == file.path:
-                if not self._waits_for_directory_of(other, file.task):
-                    yield other
-            elif _excludes(other, other.wanted_mode, file) and not self._may_pass(file, other):
+            if other.wanted_mode and self._stays_behind(file, other):
                 yield other
 
-    def _waits_for_directory_of(self, waiter: FakeFile, task: int) -> bool:
-        """Report whether a waiter has not reached its key's queue, because of a task's locks."""
-        if waiter.path == DIRECTORY_LOCK or waiter.task == task:
+    def _stays_behind(self, file: FakeFile, other: FakeFile) -> bool:
+        """On one file, requests stay in order even if their modes are compatible."""
+        if other.path != file.path:
+            is_ahead = other.arrival < file.arrival and _excludes(other, other.wanted_mode, file)
+            return is_ahead and not self._may_pass(file, other)
+        if file.mode and not (other.mode and file.place and other.place < file.place):
             return False
+        return not self._may_wait_for(other, file.task)
+
+    def _may_wait_for(self, waiter: FakeFile, task: int) -> bool:
+        """Report whether a request could be waiting for a task by way of the directory."""
+        if waiter.path == DIRECTORY_LOCK:
+            keys = self.queues.keys() - {DIRECTORY_LOCK}
+            holders = (holder for key in keys for holder in self._holders(key))
+            return any(holder.task == task and holder.mode != "nl" for holder in holders)
         for other in self.queues.get(DIRECTORY_LOCK, []):
-            if _excludes(other, other.wanted_mode or other.mode, waiter):
+            is_in_the_way = other.mode and _excludes(other, other.mode, waiter)
+            if is_in_the_way or (other.wanted_mode and self._stays_behind(waiter, other)):
                 return self._has_locks(task)
         return False
 

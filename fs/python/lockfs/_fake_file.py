@@ -36,6 +36,7 @@ class FakeFile:
         self.token = 0  # likewise
         self.wanted_mode = ""  # while a request or a conversion waits
         self.arrival = 0
+        self.place = 0  # of a conversion among the waiting ones; 0 at first, when it passes them
         self.has_written = False
         self.lets_keys_pass = False
         self._directory = directory
@@ -106,8 +107,11 @@ class FakeFile:
     def request(self, mode: str, wait: float | None) -> None:
         self.wanted_mode = mode
         self.arrival = next(self._directory.arrivals)
+        self.place = 0
         self._errno = 0
         if not self._directory.try_grant(self):
+            if self.mode:
+                self.place = self._directory.place_of(self)
             self._start_waiting(wait)
         self._directory.settle(self.path)
 
@@ -115,8 +119,9 @@ class FakeFile:
         if not self.mode and self.options.ttl is not None:
             self._ttl_timer = _Timer(self._directory, self.options.ttl, self.lose)
         if self.mode != self.wanted_mode:
+            if self.mode not in WRITE_MODES:
+                self.token = next(self._directory.tokens)
             self.mode = self.wanted_mode
-            self.token = next(self._directory.tokens)
             self.has_written = self.has_written and self.mode in WRITE_MODES
             self._since = datetime.now(timezone.utc)
             self._is_wanted = False
