@@ -193,7 +193,8 @@ class FakeDirectory:
 
     def _may_pass(self, file: FakeFile, waiter: FakeFile) -> bool:
         """A request for the directory keeps new keys back, unless a holder may depend on them."""
-        return waiter.lets_keys_pass or file.options.timeout == 0 or self._has_locks(file.task)
+        tries_key = file.options.timeout == 0 and file.path != DIRECTORY_LOCK
+        return waiter.lets_keys_pass or tries_key or self._has_locks(file.task)
 
     def _has_locks(self, task: int) -> bool:
         files = itertools.chain(*self.queues.values())
