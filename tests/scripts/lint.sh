@@ -61,7 +61,7 @@ lint_js() {
 	node -e 'process.stdout.write(require("./fs/node/lib/thread-source.js").threadSource)' >"$tools/js/thread.js" || return
 	files+=("$tools/js/thread.js")
 	"$modules/.bin/prettier" --check --log-level warn --config tests/scripts/linters/prettier.json --ignore-path /dev/null \
-		'{fs,tests/e2e/apps}/node/**/*.{js,mjs,ts,mts}' "$tools/js/thread.js" || status=1
+		'{fs,tests/e2e/apps,tests/e2e/agreement}/node/**/*.{js,mjs,ts,mts}' "$tools/js/thread.js" || status=1
 	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
 	"$modules/.bin/tsc" --project tests/scripts/linters && return "$status"
 }

@@ -1,0 +1,159 @@
+package agreement
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync"
+
+	"github.com/lockfs/lockfs/fs/client"
+)
+
+// runGoDriver is the [driver] for the Go package.
+func runGoDriver([]string) int {
+	var sc *goScenario
+	return serveSteps(func(s step) reportedFacts {
+		switch s.Op {
+		case "open":
+			sc = openGoScenario(s)
+		case "close":
+			sc.cancel()
+			sc.goroutines.Wait()
+		case "report":
+			return sc.report(s.Keys)
+		case "revoke":
+			sc.revoke(s)
+		case "watch":
+			sc.goroutines.Go(func() { sc.watch(s.Name) })
+		case "observe":
+			sc.goroutines.Go(func() { sc.observe(s.Name) })
+		case "cancel":
+			sc.actors[s.Actor].cancelCall()
+		default:
+			sc.actors[s.Actor].start(s)
+			isUnlisted := s.Op == "lockSlot" || s.Op == "lockDirectory" || s.Name == directoryName
+			if isUnlisted && sc.fakeLocks != nil {
+				awaitIdleGoroutines()
+			}
+		}
+		return nil
+	})
+}
+
+type goScenario struct {
+	locks      *client.Locks
+	slots      *client.Slots
+	fakeLocks  *client.FakeLocks
+	fakeSlots  *client.FakeSlots
+	actors     map[int]*goActor
+	ctx        context.Context
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup
+
+	mu     sync.Mutex
+	yields map[string][]string // by the name of the fact
+}
+
+func openGoScenario(s step) *goScenario {
+	sc := &goScenario{actors: map[int]*goActor{}, yields: map[string][]string{}}
+	sc.ctx, sc.cancel = context.WithCancel(context.Background())
+	options := client.LocksOptions{KeepValues: s.KeepValues}
+	if s.Directory == "" {
+		sc.fakeLocks = client.NewFakeLocks(options)
+		sc.fakeSlots = client.NewFakeSlots(s.SlotCount)
+		sc.locks = sc.fakeLocks.Locks
+		sc.slots = sc.fakeSlots.Slots
+	} else {
+		sc.locks = must(client.OpenLocks(s.Directory+"/keys", options))
+		sc.slots = must(client.OpenSlots(s.Directory+"/slots", s.SlotCount, client.SlotsOptions{}))
+	}
+	for _, number := range s.Actors {
+		a := &goActor{scenario: sc, calls: make(chan goCall), outcome: "ok"}
+		sc.actors[number] = a
+		sc.goroutines.Go(func() { _ = a.serve() })
+	}
+	return sc
+}
+
+func (sc *goScenario) revoke(s step) {
+	switch s.Name {
+	case slotName:
+		sc.fakeSlots.Revoke(s.Slot)
+	case directoryName:
+		sc.fakeLocks.RevokeDirectory()
+	default:
+		sc.fakeLocks.Revoke(s.Name)
+	}
+}
+
+func (sc *goScenario) watch(key string) {
+	for value, err := range sc.locks.Watch(sc.ctx, key) {
+		text := "unknown"
+		if value != nil {
+			text = "value=" + string(value)
+		}
+		sc.noteYield("watch "+key, text, err)
+	}
+}
+
+func (sc *goScenario) observe(key string) {
+	for leader, err := range sc.locks.Observe(sc.ctx, key) {
+		text := "nobody"
+		if leader != nil {
+			text = fmt.Sprintf("%s:%d #%d value=%s", leader.Host, leader.PID, leader.Token, leader.Value)
+		}
+		sc.noteYield("observe "+key, text, err)
+	}
+}
+
+func (sc *goScenario) noteYield(name, text string, err error) {
+	if err != nil {
+		text = err.Error()
+	}
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	sc.yields[name] = append(sc.yields[name], text)
+}
+
+func (sc *goScenario) report(keys []string) reportedFacts {
+	facts := reportedFacts{}
+	for number, a := range sc.actors {
+		a.report(facts, number)
+	}
+	for _, key := range keys {
+		status := must(sc.locks.Status(sc.ctx, key))
+		parts := []string{fmt.Sprintf("waiters=%d locked=%t", status.Waiters, must(sc.locks.Locked(sc.ctx, key)))}
+		for _, h := range status.Holders {
+			parts = append(parts, fmt.Sprintf("%v %s:%d #%d", h.Mode, h.Host, h.PID, h.Token))
+		}
+		facts["status "+key] = strings.Join(parts, separator)
+		facts["value "+key] = string(must(sc.locks.ReadValue(sc.ctx, key)))
+	}
+
+	sc.mu.Lock()
+	defer sc.mu.Unlock()
+	for name, yields := range sc.yields {
+		facts[name] = strings.Join(yields, separator)
+	}
+	return facts
+}
+
+var (
+	goroutinePattern = regexp.MustCompile(`\ngoroutine \d+ \[(select|chan receive)?`)
+	stackBuffer      [1 << 20]byte
+)
+
+// awaitIdleGoroutines returns once all other goroutines wait for a channel. Nothing else shows that
+// a request for a stand-in's directory or slot has reached its queue.
+func awaitIdleGoroutines() {
+	for isIdle := false; !isIdle; {
+		runtime.Gosched()
+		stacks := stackBuffer[:runtime.Stack(stackBuffer[:], true)]
+		isIdle = true
+		for _, header := range goroutinePattern.FindAllSubmatch(stacks, -1) {
+			isIdle = isIdle && header[1] != nil
+		}
+	}
+}

@@ -1,0 +1,131 @@
+// Package agreement is the specification that the Python, Node.js and Go packages share with their
+// stand-ins. It makes up scenarios, predicts each step with a model, and plays it through a small
+// driver in each language.
+//
+//	scenario ──► model ──► expected facts ◄── compared ──► reported facts
+//	    │                                                       ▲
+//	    └──► player ──► drivers ──► package ──► mount or stand-in
+//
+// A scenario has four actors. Each is a goroutine or an asynchronous task that enters and leaves
+// nested blocks (`async with`, `using`, `Do`). After each step, the player waits until the drivers
+// report what the model expects. That includes the number of waiters, so a request is in its queue
+// before the next step starts. The model rejects a step whose result would depend on timing; see
+// model_limits_test.go.
+//
+// To add a step, give it an entry in stepKinds, and a case in each driver. To check something more
+// after every step, add a fact to model_facts_test.go and to each driver's report.
+package agreement
+
+import (
+	"flag"
+	"os/exec"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/effort"
+	"github.com/lockfs/lockfs/tests/support/harness"
+)
+
+var (
+	scenarioCount = flag.Int("scenarios", 0, "how many scenarios each test plays; 0 for its default")
+	onlyScenario  = flag.Int("scenario", 0, "play only the scenario with this number")
+)
+
+// playerCount is how many scenarios run side by side. They spend most of their time waiting.
+const playerCount = 8
+
+func TestMain(m *testing.M) {
+	harness.Main(m, map[string]harness.Program{golang: runGoDriver, inspector: runInspector})
+}
+
+func TestStandInsFollowTheModel(t *testing.T) {
+	for _, language := range languages {
+		t.Run(language, func(t *testing.T) {
+			playScenarios(t, setup{processes: []process{{language: language}}}, chooseCount(150, 2000))
+		})
+	}
+}
+
+func TestPackagesFollowTheModel(t *testing.T) {
+	for _, language := range languages {
+		t.Run(language, func(t *testing.T) {
+			s := setup{mounts: startMounts(t, 1), processes: []process{{language: language}}}
+			playScenarios(t, s, chooseCount(40, 300))
+		})
+	}
+}
+
+func TestMixedLanguagesFollowTheModel(t *testing.T) {
+	processes := []process{{python, 0}, {node, 0}, {golang, 0}, {golang, 0}}
+	playScenarios(t, setup{mounts: startMounts(t, 1), processes: processes}, chooseCount(24, 300))
+}
+
+func TestMixedHostsFollowTheModel(t *testing.T) {
+	processes := []process{{python, 0}, {node, 1}, {golang, 2}, {golang, 0}}
+	playScenarios(t, setup{mounts: startMounts(t, 3), processes: processes}, chooseCount(24, 300))
+}
+
+func chooseCount(short, long int) int {
+	switch {
+	case *scenarioCount > 0:
+		return *scenarioCount
+	case effort.IsShort():
+		return short
+	default:
+		return long
+	}
+}
+
+func startMounts(t *testing.T, hosts int) (mounts []string) {
+	t.Helper()
+	args := func(int, string) []string { return []string{"--deadlock-wait", "200ms"} }
+	for _, d := range harness.StartCluster(t, harness.ClusterOptions{Hosts: hosts, Args: args}).Hosts {
+		mounts = append(mounts, d.LockMount)
+	}
+	return mounts
+}
+
+// playScenarios stops at the first scenario that fails, and prints it in its shortest form.
+func playScenarios(t *testing.T, s setup, count int) {
+	t.Helper()
+	for _, p := range s.processes {
+		if _, err := exec.LookPath(driverCommands[p.language][0]); err != nil {
+			t.Skipf("needs %s", p.language)
+		}
+	}
+	seed := effort.Seed(t)
+	numbers := scenarioNumbers(count)
+
+	var hasFailed atomic.Bool
+	var players sync.WaitGroup
+	for range playerCount {
+		players.Go(func() {
+			p := &player{setup: s}
+			defer p.stopDrivers()
+			for number := range numbers {
+				if hasFailed.Load() {
+					return
+				}
+				f := p.play(newScenario(s, seed, number), fullPatience)
+				if f != nil && !hasFailed.Swap(true) {
+					t.Errorf("-scenario %d fails:\n%v", number, shrink(f, p.play))
+				}
+			}
+		})
+	}
+	players.Wait()
+}
+
+func scenarioNumbers(count int) <-chan int {
+	numbers := make(chan int, count)
+	defer close(numbers)
+	if *onlyScenario > 0 {
+		numbers <- *onlyScenario
+		return numbers
+	}
+	for number := 1; number <= count; number++ {
+		numbers <- number
+	}
+	return numbers
+}

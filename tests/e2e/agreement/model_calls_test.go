@@ -1,0 +1,199 @@
+package agreement
+
+// This file says what each kind of step does; see stepKind.apply.
+
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+func (m *model) lockKey(a *actor, s step) bool { return m.startBlock(a, s, s.Name) }
+
+func (m *model) lockAll(a *actor, s step) bool {
+	return m.startBlock(a, s, slices.Compact(slices.Sorted(slices.Values(s.Keys)))...)
+}
+
+func (m *model) lockDirectory(a *actor, s step) bool { return m.startBlock(a, s, directoryName) }
+
+func (m *model) lockSlot(a *actor, s step) bool { return m.startBlock(a, s, slotName) }
+
+func (m *model) startBlock(a *actor, s step, names ...string) bool {
+	b := &block{step: s, actor: a, task: a.number, remaining: names}
+	switch {
+	case s.Explicit:
+		m.lastTask++
+		b.task = m.lastTask
+	case s.Through != 0:
+		d := m.actors[s.Through].explicitLock
+		if d == nil || m.setup.processOf(s.Through) != m.setup.processOf(a.number) {
+			return false
+		}
+		if !d.isHeld() {
+			return refuseThrough(d, a, s)
+		}
+		b.task = d.block.task
+		b.parent = d
+	}
+	m.continueBlock(b)
+	return m.awaitCall(a, s)
+}
+
+// refuseThrough fails a request through a lock on the directory that has ended.
+func refuseThrough(d *lock, a *actor, s step) bool {
+	isReleased := !slices.Contains(d.block.actor.blocks, d.block)
+	switch {
+	case d.isLost && isReleased:
+		a.finish("lost", "refused")
+	case d.isLost:
+		a.finish("lost")
+	default:
+		a.finish("refused")
+	}
+	return !s.givesUp()
+}
+
+// awaitCall lets a call get as far as it can, and fails it if it is not prepared to wait.
+func (m *model) awaitCall(a *actor, s step) bool {
+	m.settle()
+	if s.givesUp() {
+		m.hasStrays = true
+		m.checkNoDeadlock()
+	}
+	switch {
+	case !a.isWaiting():
+		return s.Timeout == 0 // on a slow machine, it would expire first
+	case s.Try:
+		m.refuse(a, "busy")
+	case s.Timeout > 0:
+		m.checkAbandonment(a.waiting)
+		outcomes := m.explainTimeout(a.waiting)
+		if !m.setup.isStandIn() {
+			outcomes = append(outcomes, describeTimeout(nil)) // the daemon may be slow
+		}
+		m.refuse(a, outcomes...)
+	case s.CancelAfter > 0:
+		return m.cancel(a, s)
+	}
+	return true
+}
+
+func (m *model) cancel(a *actor, _ step) bool {
+	m.checkAbandonment(a.waiting)
+	m.refuse(a, "canceled")
+	return true
+}
+
+func (m *model) convert(a *actor, s step) bool {
+	l := a.findLock(s.Name)
+	switch {
+	case l == nil:
+		return false
+	case l.name == slotName:
+		a.finish("refused")
+		return !s.givesUp()
+	case l.block.isLost():
+		a.finish("lost")
+		l.token = 0 // in Python, even a failed downgrade ends the right to write
+		return l.isLost && !s.givesUp()
+	}
+
+	old := *l
+	m.startRequest(l, s)
+	if !m.awaitCall(a, s) {
+		return false
+	}
+	if s.CancelAfter == 0 || a.outcomes[0] != "ok" {
+		return true
+	}
+
+	// The cancellation races with the grant. Either way, the lock ends up in its old mode.
+	m.startRequest(l, step{Mode: old.mode.String()})
+	m.settle()
+	a.finish("ok", "canceled")
+	return old.mode == queue.PR && s.mode().Writes()
+}
+
+func (m *model) setValue(a *actor, s step) bool {
+	l := a.findLock(s.Name)
+	switch {
+	case l == nil || l.name == directoryName:
+		return false
+	case l.block.isLost():
+		a.finish("lost")
+		return l.isLost && l.token != 0
+	case !l.mode.Writes():
+		a.finish("refused")
+	default:
+		l.file.contents = contents{value: s.Value}
+		l.contents = l.file.contents
+		l.hasWritten = true
+		a.finish("ok")
+	}
+	return true
+}
+
+// leaveBlock ends the innermost block, normally or with an error of the application.
+func (m *model) leaveBlock(a *actor, s step) bool {
+	b := a.blocks[len(a.blocks)-1]
+	a.blocks = a.blocks[:len(a.blocks)-1]
+	a.finish("ok")
+	if s.Op == "fail" {
+		a.finish("failed")
+		for _, l := range b.locks {
+			if b.step.Invalidate && l.mode.Writes() {
+				l.file.contents.isInvalid = true
+			}
+		}
+	}
+	if b.isLost() {
+		a.finish("lost")
+	}
+	m.releaseAll(b)
+	return true
+}
+
+// revoke takes away all locks on a key, on the directory, or on the actor's slot.
+func (m *model) revoke(a *actor, s step) bool {
+	f := m.fileToRevoke(a, s)
+	if f == nil {
+		return false
+	}
+	holders := m.holdersOf(f)
+	m.checkRevocation(holders)
+	for _, l := range holders {
+		if l.mode.Writes() {
+			f.contents.isInvalid = true
+		}
+		l.isLost = true
+		m.release(l)
+
+		// Go's LockAll looks for losses only once it has all keys.
+		owner := l.block.actor
+		if owner.waiting == l || (owner.isWaiting() && m.setup.languageOf(owner.number) != golang) {
+			m.refuse(owner, "lost")
+		}
+	}
+	return len(holders) > 0
+}
+
+func (m *model) fileToRevoke(a *actor, s step) *file {
+	if l := a.findLock(s.Name); l != nil && l.isHeld() {
+		return l.file
+	}
+	return m.files[s.Name]
+}
+
+// follow starts a watcher or an observer in the actor's process, until the end of the scenario.
+func (m *model) follow(a *actor, s step) bool {
+	isRunning := slices.ContainsFunc(m.followers, func(f *follower) bool { return f.op == s.Op && f.file.name == s.Name })
+	m.followers = append(m.followers, &follower{op: s.Op, file: m.files[s.Name], process: m.setup.processOf(a.number)})
+	return !isRunning
+}
+
+// linger changes nothing. It gives deadlock detection the time to refuse a request by mistake.
+func (m *model) linger(*actor, step) bool {
+	isWorthwhile := !m.hasLingered && len(m.findLocks((*lock).isWaiting)) > 1
+	m.hasLingered = true
+	return isWorthwhile
+}

@@ -1,0 +1,208 @@
+package agreement
+
+// This file says what the drivers must report, and where the languages differ on purpose.
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// maxNamedLocks is how many locks the error of a timeout names.
+const maxNamedLocks = 3
+
+// factsOf returns what the driver in a process must report.
+func (m *model) factsOf(process int) expectedFacts {
+	facts := expectedFacts{}
+	for _, key := range m.touchedKeys() {
+		facts.add("status "+key, m.describeStatus(m.files[key]))
+		facts.add("value "+key, m.files[key].contents.value)
+	}
+	for _, number := range m.setup.actorsIn(process) {
+		a := m.actors[number]
+		facts.add(fmt.Sprint("actor ", number), a.outcomes...)
+		for depth, b := range a.blocks {
+			for _, l := range b.locks {
+				m.addLock(facts, fmt.Sprintf("%d.%d.%s", number, depth, l.name), l)
+			}
+		}
+	}
+	for _, f := range m.followers {
+		if f.process == process {
+			facts.add(f.op+" "+f.file.name, summarizeYields(f.yields))
+		}
+	}
+	if m.setup.isStandIn() && m.setup.processes[process].language == python {
+		// The other stand-ins have no threads to wait for.
+		facts.add("other waiters", fmt.Sprint(len(m.waitersFor(directoryName))+len(m.waitersFor(slotName))))
+	}
+	return facts
+}
+
+func (m *model) touchedKeys() []string {
+	return slices.DeleteFunc(slices.Clone(m.keys), func(key string) bool { return !m.touched[key] })
+}
+
+func (m *model) addLock(facts expectedFacts, id string, l *lock) {
+	isGo := m.setup.languageOf(l.block.actor.number) == golang
+	if l.name == slotName {
+		facts.add("number "+id, l.file.name)
+	}
+
+	switch {
+	case l.isLost && !isGo: // only Python and Node.js set `wanted` on a loss
+		facts.add("wanted "+id, "true")
+	case l.wanted == yes:
+		facts.add("wanted "+id, "true")
+	case l.wanted == maybe || m.hasStrays || l.block.isLost():
+		facts.add("wanted "+id, "false", "true")
+	default:
+		facts.add("wanted "+id, "false")
+	}
+
+	if l.block.isLost() {
+		facts.add("lock "+id, "lost")
+		return
+	}
+	seen := l.contents
+	if isGo { // Value and Valid are calls, so a CR lock sees what a writer does next to it
+		seen = l.file.contents
+	}
+	if l.mode == queue.NL {
+		seen.value = ""
+	}
+	facts.add("lock "+id, fmt.Sprintf("%v %s value=%s valid=%t", l.mode, l.tokenName(), seen.value, !seen.isInvalid))
+}
+
+// tokenName returns a placeholder for the lock's token; see knownTokens.
+func (l *lock) tokenName() string {
+	if l.token == 0 {
+		return "#0"
+	}
+	return fmt.Sprintf("#%s_%03d", l.file.name, l.token)
+}
+
+func (m *model) processNameOf(l *lock) string {
+	return m.setup.processName(m.setup.processOf(l.block.actor.number))
+}
+
+// listedHolders leaves out NL locks, as a status does.
+func (m *model) listedHolders(f *file) []*lock {
+	return slices.DeleteFunc(m.holdersOf(f), func(l *lock) bool { return l.mode == queue.NL })
+}
+
+func (m *model) describeStatus(f *file) string {
+	holders := m.listedHolders(f)
+	parts := []string{fmt.Sprintf("waiters=%d locked=%t", len(m.waitersFor(f.name)), len(holders) > 0)}
+	for _, l := range holders {
+		parts = append(parts, fmt.Sprintf("%v %s %s", l.mode, m.processNameOf(l), l.tokenName()))
+	}
+	return joinSorted(parts)
+}
+
+// inspectorFacts returns what each host's inspector must report.
+func (m *model) inspectorFacts() expectedFacts {
+	facts := expectedFacts{}
+	slotWaiters := len(m.waitersFor(slotName))
+	searchers := min(slotWaiters, 1) // the head of the queue waits for every slot
+	if m.touched[slotName] {
+		facts.add(slotQueueName, describeFile(searchers, slotWaiters-searchers, true))
+	}
+	for name, f := range m.files {
+		holders := len(m.listedHolders(f))
+		switch {
+		case m.touched[name]:
+			facts.add(name, describeFile(holders, len(m.waitersFor(name)), !f.contents.isInvalid))
+		case m.touched[slotName] && slices.Contains(slotNumbers(), name):
+			facts.add(name, describeFile(holders, searchers, !f.contents.isInvalid))
+		}
+	}
+	return facts
+}
+
+// explainTimeout returns the possible errors of a request that times out. A status does not show
+// tasks, so the error also names the task's own locks above or below.
+func (m *model) explainTimeout(waiter *lock) []string {
+	var parts []string
+	for _, l := range m.findLocks(func(l *lock) bool { return l.isHeld() && modesConflict(waiter, l, l.mode) }) {
+		subject := l.file.name
+		switch l.file {
+		case waiter.file:
+			subject = "it"
+		case m.directory:
+			subject = "the directory"
+		}
+		parts = append(parts, fmt.Sprintf("%s is held in %v by %s", subject, l.mode, m.processNameOf(l)))
+	}
+	if len(parts) == 0 && len(m.waitersFor(waiter.name)) > 1 {
+		parts = []string{"other requests are waiting for it"}
+	}
+	if len(parts) <= maxNamedLocks {
+		return []string{describeTimeout(parts)}
+	}
+
+	var outcomes []string
+	for _, named := range subsets(parts, maxNamedLocks) {
+		outcomes = append(outcomes, describeTimeout(append(named, fmt.Sprintf("and %d more", len(parts)-maxNamedLocks))))
+	}
+	return outcomes
+}
+
+func subsets(items []string, size int) (all [][]string) {
+	if size == 0 {
+		return [][]string{nil}
+	}
+	for i, item := range items {
+		for _, rest := range subsets(items[i+1:], size-1) {
+			all = append(all, append(rest, item))
+		}
+	}
+	return all
+}
+
+// A follower is a watcher or an observer. It skips no value, because each step waits for it.
+type follower struct {
+	op      string
+	file    *file
+	process int
+	yields  []string
+}
+
+func (m *model) updateFollowers() {
+	for _, f := range m.followers {
+		state := "value=" + f.file.contents.value
+		if f.op == "observe" {
+			state = m.describeLeader(f.file)
+		}
+		f.yields = slices.Compact(append(f.yields, state))
+	}
+}
+
+func (m *model) describeLeader(f *file) string {
+	for _, l := range m.holdersOf(f) {
+		if l.mode != queue.EX {
+			continue
+		}
+		value := ""
+		if l.hasWritten {
+			value = f.contents.value
+		}
+		return fmt.Sprintf("%s %s value=%s", m.processNameOf(l), l.tokenName(), value)
+	}
+	return "nobody"
+}
+
+// summarizeYields leaves out the past states that an observer may or may not catch within a step:
+// no leader, and a leader without a value. It keeps a repetition, which is always wrong.
+func summarizeYields(yields []string) string {
+	var kept []string
+	for i, state := range yields {
+		isFleeting := state == "nobody" || strings.HasSuffix(state, " value=")
+		if !isFleeting || i == len(yields)-1 || state == yields[i+1] {
+			kept = append(kept, state)
+		}
+	}
+	return strings.Join(kept, separator)
+}

@@ -1,0 +1,229 @@
+// The driver for the Node.js package. driver_test.go and facts_test.go describe its protocol.
+import { createInterface } from "node:readline";
+import { setImmediate as nextTurn } from "node:timers/promises";
+
+import * as lockfs from "../../../../fs/node/lockfs.js";
+
+class WorkError extends Error {}
+class CanceledError extends Error {}
+
+const outcomes = new Map([
+	[WorkError, "failed"],
+	[CanceledError, "canceled"],
+	[lockfs.BusyError, "busy"],
+	[lockfs.DeadlockError, "deadlock"],
+	[lockfs.LostError, "lost"],
+	[lockfs.LockError, "refused"],
+]);
+
+/** @param {Error} error */
+function describeError(error) {
+	if (error instanceof lockfs.LockTimeoutError) return `timeout: ${error.message}`;
+	return outcomes.get(error.constructor) ?? String(error);
+}
+
+/** @param {lockfs.Lock} lock */
+function describeLock({ mode, token, value, valid }) {
+	return `${mode.toUpperCase()} #${token} value=${value} valid=${valid}`;
+}
+
+/** @param {lockfs.Holder | lockfs.Leader} holder */
+function describeHolder({ host, pid, token }) {
+	return `${host}:${pid} #${token}`;
+}
+
+class Actor {
+	explicitLock;
+	#scenario;
+	#outcome = "ok";
+	/** @type {{signal: AbortSignal, locks: Record<string, lockfs.Lock>}[]} */
+	#blocks = [];
+	#controller = new AbortController();
+	#onStep;
+
+	/** @param {Scenario} scenario */
+	constructor(scenario) {
+		this.#scenario = scenario;
+		this.ended = this.#serve();
+	}
+
+	start(step) {
+		this.#outcome = "waits";
+		const controller = new AbortController();
+		this.#controller = controller;
+		this.#onStep(step);
+		const cancel = () => controller.abort(new CanceledError());
+		// Timers count whole milliseconds.
+		if (step.cancelAfter < 10) queueMicrotask(cancel);
+		else if (step.cancelAfter < 500) setImmediate(cancel);
+		else if (step.cancelAfter) setTimeout(cancel, step.cancelAfter / 1000);
+	}
+
+	cancel() {
+		this.#controller.abort(new CanceledError());
+	}
+
+	report(facts, number) {
+		facts[`actor ${number}`] = this.#outcome;
+		for (const [depth, { signal, locks }] of this.#blocks.entries()) {
+			for (const [name, lock] of Object.entries(locks)) {
+				const id = `${number}.${depth}.${name}`;
+				facts[`lock ${id}`] = signal.aborted ? describeError(signal.reason) : describeLock(lock);
+				facts[`wanted ${id}`] = String(lock.wanted.aborted);
+				if (name === "slot") facts[`number ${id}`] = String(lock.slot);
+			}
+		}
+	}
+
+	/** Makes calls until it is time to end the innermost block. */
+	async #serve() {
+		while (!this.#scenario.closing.signal.aborted) {
+			const step = await new Promise((resolve) => {
+				this.#onStep = resolve;
+			});
+			if (step.op === "leave") return;
+			if (step.op === "fail") throw new WorkError();
+			this.#outcome = await this.#call(step).then(() => "ok", describeError);
+		}
+	}
+
+	async #call(step) {
+		const { locks, slots, actors } = this.#scenario;
+		const { name, keys, mode, detect = false, invalidate = false } = step;
+		const limits = { timeout: step.try ? 0 : step.timeout, signal: this.#controller.signal };
+		const options = { ...limits, detectDeadlocks: detect, invalidateOnError: invalidate };
+		const locker = step.through ? actors.get(step.through).explicitLock : locks;
+		const workOn = (lockName) => (lock) => this.#runBlock(step, lock, { [lockName]: lock });
+
+		switch (step.op) {
+			case "lock":
+				return locker.using(name, { ...options, mode }, workOn(name));
+			case "lockAll":
+				return locker.usingAll(keys, { ...options, mode }, (set) =>
+					this.#runBlock(step, set, Object.fromEntries(keys.map((key) => [key, set.get(key)]))),
+				);
+			case "lockDirectory":
+				options.inherit = !step.explicit;
+				return locks.usingDirectory({ ...options, mode }, workOn("directory"));
+			case "lockSlot":
+				return slots.using(options, workOn("slot"));
+			case "convert":
+				return this.#convert(step, limits);
+			case "set":
+				return this.#findLock(name).setValue(step.value ?? "");
+			default:
+				throw new Error(`unknown step ${step.op}`);
+		}
+	}
+
+	async #convert(step, limits) {
+		const lock = this.#findLock(step.name);
+		const oldMode = lock.mode;
+		await lock.convert(step.mode, limits);
+		if (step.cancelAfter) await lock.convert(oldMode);
+	}
+
+	async #runBlock(step, held, locks) {
+		if (step.cancelAfter) return;
+		if (step.explicit) this.explicitLock = held;
+		this.#blocks.push({ signal: held.signal, locks });
+		this.#outcome = "ok";
+		try {
+			await this.#serve();
+		} finally {
+			this.#blocks.pop();
+		}
+	}
+
+	/** @param {string} name */
+	#findLock(name) {
+		return this.#blocks.findLast(({ locks }) => name in locks).locks[name];
+	}
+}
+
+class Scenario {
+	closing = new AbortController();
+	/** @type {Map<string, string[]>} */
+	#yields = new Map();
+
+	constructor({ directory, actors, slotCount, keepValues = false }) {
+		if (directory) {
+			this.locks = new lockfs.Locks(`${directory}/keys`, { keepValues });
+			this.slots = new lockfs.Slots(`${directory}/slots`, slotCount);
+		} else {
+			this.locks = new lockfs.FakeLocks({ keepValues });
+			this.slots = new lockfs.FakeSlots(slotCount);
+		}
+		this.actors = new Map(actors.map((number) => [number, new Actor(this)]));
+	}
+
+	async handle(step) {
+		switch (step.op) {
+			case "report":
+				return this.#report(step);
+			case "close":
+				return this.#close();
+			case "revoke":
+				return this.#revoke(step);
+			case "watch":
+				return void this.#follow(step, (value) => (value ? `value=${value}` : "unknown"));
+			case "observe":
+				return void this.#follow(step, (leader) =>
+					leader ? `${describeHolder(leader)} value=${leader.value}` : "nobody",
+				);
+			case "cancel":
+				return this.actors.get(step.actor).cancel();
+			default:
+				return this.actors.get(step.actor).start(step);
+		}
+	}
+
+	async #close() {
+		this.closing.abort();
+		for (const actor of this.actors.values()) {
+			actor.cancel();
+			actor.start({ op: "leave" });
+		}
+		await Promise.all(Array.from(this.actors.values(), (actor) => actor.ended));
+	}
+
+	#revoke({ name, slot }) {
+		if (name === "slot") this.slots.revoke(slot);
+		else if (name === "directory") this.locks.revokeDirectory();
+		else this.locks.revoke(name);
+	}
+
+	async #follow({ op, name }, describe) {
+		const yields = [];
+		this.#yields.set(`${op} ${name}`, yields);
+		for await (const state of this.locks[op](name, { signal: this.closing.signal })) {
+			yields.push(describe(state));
+		}
+	}
+
+	async #report({ keys = [] }) {
+		await nextTurn(); // By then, each request to a stand-in has reached its queue.
+		const facts = {};
+		for (const [name, yields] of this.#yields) facts[name] = yields.join("; ");
+		for (const [number, actor] of this.actors) actor.report(facts, number);
+		for (const key of keys) {
+			const { holders, waiters } = await this.locks.status(key);
+			facts[`status ${key}`] = [
+				`waiters=${waiters} locked=${await this.locks.locked(key)}`,
+				...holders.map((holder) => `${holder.mode.toUpperCase()} ${describeHolder(holder)}`),
+			].join("; ");
+			facts[`value ${key}`] = String(await this.locks.readValue(key));
+		}
+		return facts;
+	}
+}
+
+let scenario;
+for await (const line of createInterface({ input: process.stdin })) {
+	const step = JSON.parse(line);
+	let facts;
+	if (step.op === "open") scenario = new Scenario(step);
+	else facts = await scenario.handle(step);
+	console.log(JSON.stringify(facts ?? {}));
+}
+process.exit(); // Held locks would keep the process alive.

@@ -1,0 +1,173 @@
+package agreement
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
+
+// A step is one thing that an actor does. The drivers get it as a line of JSON.
+type step struct {
+	Actor int      `json:"actor,omitempty"`
+	Op    string   `json:"op"`
+	Name  string   `json:"name,omitempty"` // a key, or the actor's innermost lock with this name
+	Keys  []string `json:"keys,omitempty"`
+	Mode  string   `json:"mode,omitempty"`
+	Value string   `json:"value,omitempty"`
+	Slot  int      `json:"slot,omitempty"` // filled in by the player
+
+	Try     bool `json:"try,omitempty"`
+	Timeout int  `json:"timeout,omitempty"` // in ms; only for a request that cannot be granted
+	// CancelAfter cancels the call after this many µs, wherever it is by then. If it has succeeded,
+	// the actor leaves the block, or converts back.
+	CancelAfter int `json:"cancelAfter,omitempty"`
+
+	Detect     bool `json:"detect,omitempty"`     // detect_deadlocks
+	Invalidate bool `json:"invalidate,omitempty"` // invalidate_on_error
+	Explicit   bool `json:"explicit,omitempty"`   // inherit=False
+	Through    int  `json:"through,omitempty"`    // the actor whose latest explicit lock takes the keys
+
+	// These are for the command "open".
+	Directory  string `json:"directory,omitempty"` // empty for the stand-ins
+	Actors     []int  `json:"actors,omitempty"`
+	KeepValues bool   `json:"keepValues,omitempty"`
+	SlotCount  int    `json:"slotCount,omitempty"`
+}
+
+func (s step) String() string {
+	text, _ := json.Marshal(s) // it has only plain fields
+	plain := strings.NewReplacer(`"actor":`, "actor ", `"op":`, "", `"name":`, "", `"mode":`, "", ":true", "", `"`, "", ",", " ")
+	return plain.Replace(strings.Trim(string(text), "{}"))
+}
+
+func (s step) mode() queue.Mode {
+	if mode, isValid := queue.ParseMode(s.Mode); isValid {
+		return mode
+	}
+	return queue.EX
+}
+
+// givesUp reports whether a call that waits ends within its own step.
+func (s step) givesUp() bool { return s.Timeout > 0 || s.CancelAfter > 0 }
+
+type stepKind struct {
+	op      string
+	percent int // of the scenarios that use it
+	weight  int // within those
+	// suits reports whether an actor can take such a step.
+	suits func(*actor) bool
+	// draw fills in the arguments, if there are any.
+	draw func(*generator, *step)
+	// apply predicts the step. It returns false if the step makes no sense in this state.
+	apply func(*model, *actor, step) bool
+}
+
+var stepKinds = []stepKind{
+	{op: "lock", percent: 100, weight: 10, suits: (*actor).canNest, draw: drawLock, apply: (*model).lockKey},
+	{op: "lockAll", percent: 40, weight: 5, suits: (*actor).canNest, draw: drawLockAll, apply: (*model).lockAll},
+	{op: "lockDirectory", percent: 40, weight: 6, suits: (*actor).canNest, draw: drawLockDirectory, apply: (*model).lockDirectory},
+	{op: "lockSlot", percent: 20, weight: 20, suits: (*actor).canNest, draw: drawRequestOptions, apply: (*model).lockSlot},
+	{op: "convert", percent: 60, weight: 14, suits: (*actor).isInBlock, draw: drawConversion, apply: (*model).convert},
+	{op: "set", percent: 70, weight: 8, suits: (*actor).isInBlock, draw: drawValue, apply: (*model).setValue},
+	{op: "leave", percent: 100, weight: 8, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
+	{op: "fail", percent: 60, weight: 5, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
+	{op: "cancel", percent: 100, weight: 2, suits: (*actor).isWaiting, apply: (*model).cancel},
+	{op: "revoke", percent: 35, weight: 3, suits: (*actor).isIdle, draw: drawRevocation, apply: (*model).revoke},
+	{op: "watch", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
+	{op: "observe", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
+	{op: "linger", percent: 10, weight: 2, suits: (*actor).isWaiting, apply: (*model).linger},
+}
+
+// apply predicts a step. If it returns false, the step is rejected, and the model is unusable.
+func (m *model) apply(s step) bool {
+	kind := stepKinds[slices.IndexFunc(stepKinds, func(kind stepKind) bool { return kind.op == s.Op })]
+	a := m.actors[s.Actor]
+	m.touched = map[string]bool{s.Name: true}
+	if !kind.suits(a) || !kind.apply(m, a, s) {
+		return false
+	}
+	m.settle()
+	m.breakDeadlocks()
+	m.noteWanted(yes)
+	m.updateFollowers()
+	return !m.isUnpredictable
+}
+
+func drawKey(g *generator, s *step) { s.Name = pick(g, g.keys) }
+
+func drawLock(g *generator, s *step) {
+	drawKey(g, s)
+	if g.model.actors[s.Actor].findLock(s.Name) != nil {
+		drawKey(g, s) // most cycles would otherwise be those of one actor
+	}
+	drawKeyOptions(g, s)
+}
+
+func drawLockAll(g *generator, s *step) {
+	for range 2 + g.IntN(2) {
+		s.Keys = append(s.Keys, pick(g, g.keys))
+	}
+	drawKeyOptions(g, s)
+}
+
+func drawKeyOptions(g *generator, s *step) {
+	s.Mode = pick(g, g.modes)
+	s.Detect = g.chance(g.detectPercent)
+	drawRequestOptions(g, s)
+	for number := 1; number <= actorCount; number++ {
+		d := g.model.actors[number].explicitLock
+		if d != nil && g.chance(60) && (d.isHeld() || g.chance(25)) {
+			s.Through = number
+		}
+	}
+}
+
+func drawLockDirectory(g *generator, s *step) {
+	s.Mode = pick(g, g.modes)
+	s.Detect = g.chance(g.detectPercent)
+	s.Explicit = g.chance(60)
+	drawRequestOptions(g, s)
+}
+
+func drawRequestOptions(g *generator, s *step) {
+	drawPatience(g, s)
+	s.Invalidate = s.CancelAfter == 0 && g.chance(40)
+}
+
+func drawPatience(g *generator, s *step) {
+	switch percentile := g.IntN(100); {
+	case percentile < 15:
+		s.Try = true
+	case percentile < 27:
+		s.Timeout = 30
+	case percentile < 32:
+		s.CancelAfter = 1 << g.IntN(13)
+	}
+}
+
+func drawHeldLock(g *generator, s *step) {
+	if blocks := g.model.actors[s.Actor].blocks; len(blocks) > 0 {
+		s.Name = pick(g, pick(g, blocks).locks).name
+	}
+}
+
+func drawConversion(g *generator, s *step) {
+	drawHeldLock(g, s)
+	s.Mode = pick(g, g.modes)
+	drawPatience(g, s)
+}
+
+func drawValue(g *generator, s *step) {
+	drawHeldLock(g, s)
+	s.Value = pick(g, []string{"", "same", "same", fmt.Sprint("v", g.IntN(1000)), fmt.Sprint("v", g.IntN(10))})
+}
+
+func drawRevocation(g *generator, s *step) {
+	drawKey(g, s)
+	if g.chance(60) {
+		drawHeldLock(g, s)
+	}
+}
