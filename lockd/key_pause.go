@@ -12,9 +12,10 @@ const (
 	longestKeyPause = time.Minute
 	keyPauseTick    = 250 * time.Millisecond
 
-	// shortestPatientBreak is the first break in which patient keys are served. It starts after 2.5 s.
-	shortestPatientBreak = time.Second
-	// shortestPatientTimeout lets a key wait for that break.
+	// skippedBreak is the length of the break that patient keys wait through. That joins two pauses
+	// into one, from 0.5 to 2.5 s.
+	skippedBreak = 2 * firstKeyPause
+	// shortestPatientTimeout lets a key wait until the end of that pause, whenever it arrives.
 	shortestPatientTimeout = 2750 * time.Millisecond
 )
 
@@ -27,7 +28,8 @@ const (
 // twice as long.
 //
 // Keys that are held for a second or two cannot drain in the first pauses, so patient keys (see
-// isPatientKey) wait through the first two breaks.
+// isPatientKey) wait through the second break. The first is for all keys, because a holder often
+// needs just one more from another task, and a key can have a deadline that the daemon cannot see.
 type keyPause struct {
 	isActive bool
 	length   time.Duration
@@ -46,7 +48,7 @@ type pausedKey struct {
 	isPatient bool
 }
 
-// isPatientKey reports whether a request can afford a longer first pause. It must name its task, or
+// isPatientKey reports whether a request can afford a longer pause. It must name its task, or
 // it may well be nested in a key that the directory's request is waiting for.
 func isPatientKey(r *Request) bool {
 	return r.Task != 0 && (r.Wait == 0 || r.Wait >= shortestPatientTimeout)
@@ -84,7 +86,7 @@ func (p *keyPause) holdBack(l *Lock, taskLockCount int, isPatient bool) bool {
 }
 
 func (p *keyPause) appliesTo(key pausedKey) bool {
-	return p.isActive || (key.isPatient && p.length < shortestPatientBreak)
+	return p.isActive || (key.isPatient && p.length == skippedBreak)
 }
 
 // hasOuterLock reports whether a task holds more than the keys that have passed this pause.

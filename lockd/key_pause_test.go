@@ -100,7 +100,7 @@ func TestShortKeysDrainInOnePause(t *testing.T) {
 				hosts(t, 2, func(m *many) {
 					awaitEnd := m.serveKeys(flags, wait)
 					defer awaitEnd()
-					dir := m.requestFrom(host, 2, lockd.Request{Ino: m.make("/d/"), Mode: queue.EX, Wait: 2 * time.Second})
+					dir := m.requestFrom(host, 2, lockd.Request{Ino: m.make("/d/"), Mode: queue.EX, Wait: 2500 * time.Millisecond})
 					m.hosts[host].Release(dir.mustEnd(nil).l)
 				})
 			}
@@ -108,14 +108,22 @@ func TestShortKeysDrainInOnePause(t *testing.T) {
 	}
 }
 
-func TestKeyOfAHoldersHelperSurvivesTheFirstPause(t *testing.T) {
-	for _, wait := range []time.Duration{300 * time.Millisecond, 2500 * time.Millisecond, 2750 * time.Millisecond} {
-		hosts(t, 2, func(m *many) {
-			m.requestFrom(0, 1, m.keyOfTask(1, "/d/outer", 0)).mustEnd(nil)
-			m.lineUp(1, 2, m.make("/d/"), queue.EX)
-			m.requestFrom(0, 1, m.keyOfTask(2, "/d/inner", wait)).mustEnd(nil)
-		})
-	}
+func TestKeyOfAHoldersHelperGetsTheEarlyBreaks(t *testing.T) {
+	hosts(t, 2, func(m *many) {
+		m.requestFrom(0, 1, m.keyOfTask(1, "/d/outer", 0)).mustEnd(nil)
+		m.lineUp(1, 2, m.make("/d/"), queue.EX)
+		patient, impatient := m.keyOfTask(2, "/d/a", 0), m.keyOfTask(3, "/d/b", time.Second)
+
+		start := time.Now()
+		mustBeGrantedBy := func(r lockd.Request, deadline time.Duration) {
+			if err := m.h.Lock(call(1), new(lockd.Lock), r); err != nil || time.Since(start) > deadline {
+				m.Errorf("task %d got %v after %v, want its key within %v", r.Task, err, time.Since(start), deadline)
+			}
+		}
+		mustBeGrantedBy(patient, 500*time.Millisecond)
+		time.Sleep(400 * time.Millisecond) // into the second pause
+		mustBeGrantedBy(impatient, 1500*time.Millisecond)
+	})
 }
 
 // A paused key waits for the directory's request, which waits for the key's process.
