@@ -177,14 +177,18 @@ class Admission {
 
 	#startNext() {
 		const isBelowLimits = this.#waiterCount < maxWaitersPerKey && hasSpareDescriptor(waiterCount);
-		const isWithinShare = waiterCount < this.#spareWaiters() * shareOfSpareWaiters;
-		const hasRoom = this.#waiterCount === 0 || (isBelowLimits && isWithinShare);
+		const hasRoom = this.#waiterCount === 0 || (isBelowLimits && this.#hasRoomForUser);
 		if (this.#isOpening || this.#givingWayCount > 0 || !hasRoom) return;
 		const [next] = this.#backlog;
 		if (!next || (next.hasTtl && !this.#hasRoomForTtl)) return;
 		this.#leaveBacklog(next);
 		this.#isOpening = true;
 		next.start();
+	}
+
+	get #hasRoomForUser() {
+		if (this.#detectingBacklog.size > 0) return true; // See hasRoomForTtl.
+		return waiterCount < this.#spareWaiters() * shareOfSpareWaiters;
 	}
 
 	get #hasRoomForTtl() {

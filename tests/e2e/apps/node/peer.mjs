@@ -51,6 +51,11 @@ const commands = {
 		// Each of these takes longer than it takes to queue one of the crowd.
 		for (const key of crowd.keys()) await locks.using(key, () => {});
 		await assert.rejects(locks.acquire("other", { timeout: 500 }), { name: "LockTimeoutError" });
+
+		// The daemon can find a deadlock only among the requests that it has.
+		for (let i = 0; i < 3; i++)
+			crowd.push(locks.using("other", { detectDeadlocks: true }, () => {}));
+		while ((await locks.status("other")).waiters < 3) await sleep(10);
 		await held.release();
 		await Promise.all(crowd);
 	},
