@@ -1,16 +1,22 @@
 """Sends the requests for one key to the daemon in the order in which they were made.
 
 Opens on different threads could overtake each other, so each starts when the previous one has
-returned. If a release has just deleted the key's file, the requests that were sent to that file
-fail a moment later. They then start over, and so does any that has reached the new file first.
+returned. Only a run of readers is sent side by side, because they do not wait for each other.
+
+If a release has just deleted the key's file, the requests that were sent to that file fail a moment
+later. They then start over, and so does any that has reached the new file first.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
+from itertools import islice, takewhile
 
 from ._backend import Request
+from ._modes import conflicts
 from ._threads import Job, Pool, new_mutex
+
+_MAX_SIDE_BY_SIDE = 64
 
 
 class Arrivals:
@@ -40,7 +46,9 @@ class Arrivals:
                 return
             place.line = self.lines.setdefault(place.path, place.line)
             place.line.unsent[place] = None
-        place.wake()
+            has_turn = bool(place.line.give_turns())
+        if has_turn:
+            place.wake()
 
 
 class _Line:
@@ -50,16 +58,27 @@ class _Line:
         self.sent: dict[Place, Request] = {}
         self.unsent: OrderedDict[Place, None] = OrderedDict()
 
-    def next_to_send(self) -> Place | None:
-        return next(iter(self.unsent), None)
+    def give_turns(self) -> list[Place]:
+        """Return the requests whose turn has come since the last call."""
+        first = next(iter(self.unsent), None)
+        if first is None:
+            return []
+        limit = 1 if conflicts(first.mode, first.mode) else _MAX_SIDE_BY_SIDE
+        run = takewhile(lambda place: place.mode == first.mode, islice(self.unsent, limit))
+        due = [place for place in run if not place.has_turn]
+        for place in due:
+            place.has_turn = True
+        return due
 
 
 class Place:
-    """One request in its key's line. wake is called when it may have become its turn."""
+    """One request in its key's line. wake is called when it is its turn."""
 
-    def __init__(self, arrivals: Arrivals, path: str, wake: Job) -> None:
+    def __init__(self, arrivals: Arrivals, path: str, mode: str, wake: Job) -> None:
         self.path = path
+        self.mode = mode
         self.wake = wake
+        self.has_turn = False
         self.has_left = False
         self.line = _Line()  # replaced if the key already has one
         self._arrivals = arrivals
@@ -67,16 +86,12 @@ class Place:
     def is_sent(self) -> bool:
         return self in self.line.sent
 
-    def has_turn(self) -> bool:
-        with self._arrivals.mutex:
-            return self.line.next_to_send() is self
-
     def note_sent(self, request: Request) -> bool:
         """Return False if the request has passed an earlier one, and must be withdrawn."""
         if self.line.sent:
             self._check_predecessor()
         with self._arrivals.mutex:
-            if self.line.next_to_send() is not self:
+            if not self.has_turn:
                 return False
             del self.line.unsent[self]
             self.line.sent[self] = request
@@ -88,6 +103,8 @@ class Place:
         with self._arrivals.mutex:
             if self.is_sent():
                 self.line.unsent = OrderedDict.fromkeys([*self.line.sent, *self.line.unsent])
+                for place in self.line.unsent:
+                    place.has_turn = False
                 self.line.sent = {}
                 self._wake_next()
 
@@ -95,11 +112,9 @@ class Place:
         with self._arrivals.mutex:
             self.has_left = True
             line = self.line
-            had_turn = line.next_to_send() is self
             line.sent.pop(self, None)
             line.unsent.pop(self, None)
-            if had_turn:
-                self._wake_next()
+            self._wake_next()
             is_empty = not line.sent and not line.unsent
             if is_empty and self._arrivals.lines.get(self.path) is line:
                 del self._arrivals.lines[self.path]
@@ -114,5 +129,5 @@ class Place:
                 place.note_stale()
 
     def _wake_next(self) -> None:
-        if place := self.line.next_to_send():
+        for place in self.line.give_turns():
             self._arrivals.pool.submit(place.wake)

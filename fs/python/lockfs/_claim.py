@@ -128,7 +128,7 @@ class Claim:
         self._pid = self._pools.pid
         self._started_at = time.monotonic()
         if keeps_order and self.options.timeout != 0:
-            self._place = Place(self._pools.arrivals, self._paths[0], self._run)
+            self._place = Place(self._pools.arrivals, self._paths[0], self.options.mode, self._run)
             self._pools.arrivals.submit(self._place)
         else:
             self._pools.requests.submit(self._run)
@@ -266,7 +266,7 @@ class Claim:
         if place.is_sent():
             return True
         self._withdraw_request()  # It may have to start over.
-        if place.has_turn():
+        if place.has_turn:
             self._request = self._open(place.path)
             if place.note_sent(self._request):
                 return True

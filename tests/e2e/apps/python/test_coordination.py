@@ -429,6 +429,19 @@ class Order:
             await asyncio.gather(*(handle(create_request(), n, served) for n in range(30)))
             self.assertEqual(served, list(range(30)))
 
+    async def test_readers_do_not_wait_for_each_others_opens(self) -> None:
+        meeting = threading.Barrier(3)
+        open_file = self.locks._directory.open
+
+        def open_together(*arguments: Any) -> Any:
+            meeting.wait()
+            return open_file(*arguments)
+
+        readers = [self.locks.lock("a", shared=True) for _ in range(3)]
+        with mock.patch.object(self.locks._directory, "open", open_together):
+            await asyncio.gather(*(reader.aacquire() for reader in readers))
+        await asyncio.gather(*(reader.arelease() for reader in readers))
+
 
 class Contract(Directories, Order, Modes, Wanted, Deadlocks, Marks, Semaphores, Following):
     def setUp(self) -> None:
