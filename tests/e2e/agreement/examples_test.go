@@ -2,8 +2,8 @@ package agreement
 
 import "testing"
 
-// examples are the first scenarios of each test. A short run would seldom make them up, and a
-// stand-in has got each of them wrong.
+// examples are the first scenarios of each test. A short run would seldom make them up, and each
+// has shown a bug.
 var examples = [][]step{
 	{ // A writer keeps its token between PW and EX.
 		lockStep(1, "a", "pw"), convertStep(1, "a", "ex"), convertStep(1, "a", "pw"),
@@ -42,6 +42,15 @@ var examples = [][]step{
 	},
 	{ // A try-lock on the directory does not pass a request for a key.
 		lockStep(1, "a", "pr"), lockStep(2, "a", "ex"), {Actor: 3, Op: "lockDirectory", Mode: "pr", Try: true},
+	},
+	{ // The holder of the directory and of a key converts past a key that is waiting for it.
+		lockStep(1, directoryName, "pr"), lockStep(2, "a", "ex"), lockStep(1, "b", "ex"), convertStep(1, directoryName, "ex"),
+	},
+	{ // A set that is already waiting outlasts the directory's lock.
+		{Actor: 1, Op: "lockDirectory", Mode: "ex", Explicit: true},
+		{Actor: 2, Op: "lock", Name: "a", Mode: "ex", Through: 1},
+		{Actor: 3, Op: "lockAll", Keys: []string{"a", "b"}, Mode: "ex", Through: 1},
+		{Actor: 1, Op: "leave"}, {Actor: 2, Op: "leave"},
 	},
 }
 

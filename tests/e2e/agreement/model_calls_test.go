@@ -33,7 +33,6 @@ func (m *model) startBlock(a *actor, s step, names ...string) bool {
 			return refuseThrough(d, a, s)
 		}
 		b.task = d.block.task
-		b.parent = d
 	}
 	m.continueBlock(b)
 	return m.awaitCall(a, s)

@@ -1,7 +1,7 @@
 package agreement
 
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
-// scenario gets into one of them. Two rules in checkNewRequest avoid known defects instead.
+// scenario gets into one of them. The last rule in checkNewRequest avoids a known defect instead.
 
 import "slices"
 
@@ -12,10 +12,6 @@ func (m *model) rejectIf(isUnpredictable bool) {
 }
 
 func (m *model) checkNewRequest(l *lock) {
-	// If the lock on the directory ends halfway through a set, Go counts the next key as a new request.
-	hasLostParent := l.block.parent != nil && !l.block.parent.isHeld()
-	m.rejectIf(hasLostParent && !l.isHeld() && m.setup.languageOf(l.block.actor.number) == golang)
-
 	if l.mode.Covers(l.request) {
 		return
 	}
@@ -31,9 +27,9 @@ func (m *model) checkNewRequest(l *lock) {
 		// The model's queue does not learn of the keys that a task takes while it waits.
 		m.rejectIf(other.name == directoryName && other.block.task == l.block.task)
 
-		// The daemon can make a task wait for the directory behind a key that is waiting for this very
-		// task, if the process has other keys.
-		if l.name == directoryName && other.isKey() && m.queueOf(other) == &m.directory.queue {
+		// The daemon can put a new request for the directory behind a key that is waiting for this
+		// very task, if the process has other keys.
+		if l.name == directoryName && !l.isHeld() && other.isKey() && m.queueOf(other) == &m.directory.queue {
 			m.rejectIf(slices.ContainsFunc(m.keysOfProcess(l), (*lock).isHeld))
 		}
 	}

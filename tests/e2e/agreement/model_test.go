@@ -46,7 +46,6 @@ type block struct {
 	step      step
 	actor     *actor
 	task      int
-	parent    *lock // the lock on the directory that it was requested through, or nil
 	locks     []*lock
 	remaining []string // the names that it has yet to request
 }
@@ -333,11 +332,10 @@ func (m *model) forget(l *lock) {
 	m.locks = slices.DeleteFunc(m.locks, func(other *lock) bool { return other == l })
 }
 
-// noteWanted tells the holders that are in a request's way. A try-lock does not count, but one that
-// is slow to get its answer is reported to the other hosts like any request.
+// noteWanted tells the holders that are in a request's way. A try-lock does not count.
 func (m *model) noteWanted(c certainty) {
 	for _, waiter := range m.findLocks((*lock).isWaiting) {
-		if waiter.isTry && !m.setup.hasSeveralHosts() {
+		if waiter.isTry {
 			continue
 		}
 		for _, holder := range m.findLocks((*lock).isHeld) {
