@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/tests/support/property"
 )
 
@@ -33,6 +34,17 @@ func TestReportTreeAndItsCopiesAgreeWithMaps(t *testing.T) {
 			checkReportTree(t, &earlierTree, earlierModel, k.Ino)
 		}
 	})
+}
+
+func TestReportedTryLockIsNotABlockedWait(t *testing.T) {
+	v := View{reports: newReportTree()}
+	for id, flags := range []queue.Flags{queue.NoQueue, 0} {
+		details := &ReportDetails{WaitDetails: &WaitDetails{WaitsAt: 2}, Kind: ReportWait, Mode: queue.EX, Flags: flags}
+		v.reports.Set(&Report{ReportKey: ReportKey{Ino: 2, Session: 1, ID: uint64(id + 1)}, ReportDetails: details})
+	}
+	if got := maps.Collect(v.WaitsBlockedBy(2, 9, queue.PR))[queue.EX]; got == nil || got.ID != 2 {
+		t.Errorf("the blocked wait is %v, want the one behind the try-lock", got)
+	}
 }
 
 func checkReportTree(t *rapid.T, tree *reportTree, model map[ReportKey]*Report, ino uint64) {
