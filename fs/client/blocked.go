@@ -16,6 +16,9 @@ type blockedSignal struct {
 
 // notify records that the lock has blocked a request while it had the given mode.
 func (b *blockedSignal) notify(mode Mode) {
+	if mode == 0 {
+		return // it was still waiting; if it is in the way after its grant, it is told again
+	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.noticedMode = mode

@@ -52,6 +52,10 @@ var examples = [][]step{
 		{Actor: 3, Op: "lockAll", Keys: []string{"a", "b"}, Mode: "ex", Through: 1},
 		{Actor: 1, Op: "leave"}, {Actor: 2, Op: "leave"},
 	},
+	{ // A lock is not wanted because of a request that came and went before its grant.
+		lockStep(1, "a", "ex"), lockStep(2, "a", "ex"), lockStep(3, directoryName, "pr"),
+		{Actor: 3, Op: "cancel"}, {Actor: 1, Op: "leave"}, lockStep(1, "b", "ex"),
+	},
 }
 
 func lockStep(actor int, name, mode string) step {
