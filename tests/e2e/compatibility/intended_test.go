@@ -105,6 +105,12 @@ var intendedDifferences = []intendedDifference{
 		want:    "end\n",
 	},
 	{
+		name: "a cat that uses sendfile(2) continues with its reader's version", releases: only09, sparesGNU: true,
+		mounts: lockViews, steps: []traits{readsOn | readsField, replaces, readsOn},
+		example: `dd bs=3 count=1 <&3; echo bravo >f; busybox cat <&3`,
+		want:    "one\ntwo\nthree\n",
+	},
+	{
 		name: "a log loses only the lines of a command that is killed", releases: upTo09,
 		mounts: lockViews, steps: []traits{appendsByGroup, isKilled},
 		example: `{ echo a; sh -c 'echo b; kill $$'; echo c; } >>g; cat g`,
