@@ -50,17 +50,17 @@ func runHelp(help *cobra.Command, args []string) error {
 	return printPaged(help.OutOrStdout(), page.Text())
 }
 
-// listTopics returns the manual's table of contents, with a blank line before each group.
+// listTopics returns the manual's table of contents, with a blank line before each book.
 func listTopics() string {
-	var groups []string
-	for _, group := range manual.Groups() {
-		text := "\n" + group.Name + ":"
-		for _, page := range group.Pages {
+	var books []string
+	for _, book := range manual.Books() {
+		text := "\n" + book.Name + ":"
+		for _, page := range book.Pages {
 			text += fmt.Sprintf("\n  %-17s%s", page.Topic, page.Title)
 		}
-		groups = append(groups, text)
+		books = append(books, text)
 	}
-	return strings.Join(groups, "\n")
+	return strings.Join(books, "\n")
 }
 
 // unknownTopicError returns the error for a help argument that matches neither a command nor a

@@ -1,6 +1,6 @@
 // Package manual embeds the lockfs manual in the binary, for `lockfs help`. Each Markdown file in
 // this directory is a page that starts with "# Title", and the file name without .md is its topic.
-// A new page must be added to [Groups], and its topic must not be the name of a command.
+// A new page must be added to [Books], and its topic must not be the name of a command.
 //
 // The package does no work at initialization, so it does not slow down other commands. It makes no
 // compatibility promise.
@@ -23,20 +23,21 @@ type Page struct {
 	markdown string
 }
 
-// A Group is a section of the table of contents.
-type Group struct {
+// A Book is a part of the manual for one kind of reader.
+type Book struct {
 	Name  string
 	Pages []Page
 }
 
-// Groups returns the table of contents.
-func Groups() []Group {
-	return []Group{
-		{"Start", readPages("tutorial", "faq")},
-		{"Use", readPages("cron", "concepts", "guarantees", "running", "locks", "applications", "coordination", "values", "blocking", "views")},
-		{"Operate", readPages("install", "cluster", "production", "fencing", "security", "upgrading", "backup", "troubleshooting")},
-		{"Look up", readPages("settings", "monitoring", "reference", "details", "packages")},
-		{"Change the code", readPages("design", "tests", "speed")},
+// Books returns the table of contents, in the order in which a new user needs the pages.
+func Books() []Book {
+	return []Book{
+		{"User's guide", readPages("install", "tutorial", "concepts", "cron", "running", "locks", "values",
+			"blocking", "applications", "coordination", "views", "faq", "troubleshooting")},
+		{"Operator's guide", readPages("cluster", "production", "monitoring", "security", "fencing",
+			"upgrading", "backup", "recovery")},
+		{"Reference", readPages("guarantees", "reference", "settings", "details", "packages", "speed", "versions")},
+		{"Contributor's guide", readPages("contributing", "protocol")},
 	}
 }
 
@@ -57,8 +58,8 @@ func newPage(topic, markdown string) Page {
 
 // Pages returns all pages, in the order of the table of contents.
 func Pages() (pages []Page) {
-	for _, group := range Groups() {
-		pages = append(pages, group.Pages...)
+	for _, book := range Books() {
+		pages = append(pages, book.Pages...)
 	}
 	return pages
 }
@@ -67,6 +68,11 @@ func Pages() (pages []Page) {
 // a topic's singular form, or a word that appears in exactly one page's title.
 func Find(word string) (Page, bool) {
 	word = normalizeWord(word)
+	switch word {
+	case "design", "test", "tests":
+		word = "contributing" // it leads to these documents, which are next to the code
+	}
+
 	var byTitle []Page
 	for _, page := range Pages() {
 		if page.Topic == word || page.Topic == word+"s" {

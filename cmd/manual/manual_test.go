@@ -23,7 +23,7 @@ func TestEveryPageIsListedOnce(t *testing.T) {
 		}
 	}
 	if slices.Sort(listed); !slices.Equal(listed, embedded) {
-		t.Errorf("Groups lists %v, but the pages are %v", listed, embedded)
+		t.Errorf("Books lists %v, but the pages are %v", listed, embedded)
 	}
 }
 

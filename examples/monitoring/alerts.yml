@@ -98,7 +98,7 @@ groups:
           description: >-
             The two hosts may grant the same lock. The differs-from line of lockfs status names the
             other host.
-            See "Backup, restore and recovery" in the manual.
+            See "Recovery" in the manual.
 
       - alert: LockfsTreeNearlyFull
         expr: >-

@@ -237,7 +237,7 @@ tests:
                 description: >-
                   The two hosts may grant the same lock. The differs-from line of lockfs status
                   names the other host.
-                  See "Backup, restore and recovery" in the manual.
+                  See "Recovery" in the manual.
 
   - name: LockfsTreeNearlyFull
     interval: 1m

@@ -154,13 +154,15 @@ func FuzzAlias(f *testing.F) {
 }
 
 func TestManualListsAllSuffixesAndOptions(t *testing.T) {
-	page, err := os.ReadFile("../../../cmd/manual/reference.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	var got []string
-	for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
-		got = append(got, m[1])
+	for _, name := range []string{"reference.md", "protocol.md"} {
+		page, err := os.ReadFile("../../../cmd/manual/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, m := range regexp.MustCompile(`"([a-z=]+)"`).FindAllStringSubmatch(string(page), -1) {
+			got = append(got, m[1])
+		}
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
 	want = append(want, "notice", "background", "checkclose", "blocking", "slots=", "convert=")
@@ -169,6 +171,6 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 	slices.Sort(got)
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
-		t.Errorf("the grammar in reference.md has the words %q, want %q", got, want)
+		t.Errorf("the grammar in the manual has the words %q, want %q", got, want)
 	}
 }

@@ -18,7 +18,7 @@ import (
 // version does not behave as the old text says.
 type correction struct {
 	old, new string
-	reason   string // quote from upgrading.md; empty if the old page was simply wrong
+	reason   string // quote from the upgrade notes; empty if the old page was simply wrong
 }
 
 var corrections = []correction{
@@ -41,13 +41,17 @@ var corrections = []correction{
 }
 
 func TestUpgradeNotesExplainEveryCorrection(t *testing.T) {
-	text, err := os.ReadFile("../../../cmd/manual/upgrading.md")
-	if err != nil {
-		t.Fatal(err)
+	var text []byte
+	for _, name := range []string{"upgrading.md", "versions.md"} {
+		page, err := os.ReadFile("../../../cmd/manual/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		text = append(text, page...)
 	}
 	for _, c := range corrections {
 		if !strings.Contains(strings.Join(strings.Fields(string(text)), " "), c.reason) {
-			t.Errorf("upgrading.md does not say %q", c.reason)
+			t.Errorf("neither upgrading.md nor versions.md says %q", c.reason)
 		}
 	}
 }

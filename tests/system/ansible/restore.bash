@@ -3,7 +3,7 @@
 
 # block_of STEP prints the commands for one step of the procedure, adapted to run as root.
 block_of() {
-	sed -n '/^## Restore$/,/^## Recover/p' cmd/manual/backup.md | sed -n "/^$1\. /,/^$(($1 + 1))\. /p" |
+	sed -n '/^## Restore$/,/^### /p' cmd/manual/backup.md | sed -n "/^$1\. /,/^$(($1 + 1))\. /p" |
 		sed -n '/```sh/,/```$/{/```/d; s/sudo //g; s/ &&$//; s/RESTORED/10.77.0.2/; p}' | grep .
 }
 
