@@ -13,17 +13,21 @@ import (
 // helpCommand returns `lockfs help`, which prints the help of a command or a page of the manual.
 func helpCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "help [TOPIC | COMMAND [SUBCOMMAND]]",
+		Use:   "help [TOPIC [SECTION] | COMMAND [SUBCOMMAND]]",
 		Short: "show help for a command or a manual topic",
 		Long: `help prints the manual page for TOPIC, or the help for COMMAND. With no argument, it prints the
 general help and lists the topics. You can also select a page by a word that appears in its title
 and in no other. Paths in a page, such as examples/lvm, refer to the lockfs source tree.
 
+With SECTION, help prints only that part of the page. Pass its heading, or its anchor from a link.
+TOPIC#SECTION works too.
+
 On a terminal, pages open in $PAGER, or in less by default. Set PAGER= to disable paging.`,
 		Example: `  lockfs help cron
   lockfs help troubleshooting
+  lockfs help reference exit-codes
   lockfs help snapshot save`,
-		Annotations:       exitCodes("0   success", "64  no such command or topic"),
+		Annotations:       exitCodes("0   success", "64  no such command, topic or section"),
 		ValidArgsFunction: completeHelp,
 		RunE:              runHelp,
 	}
@@ -35,19 +39,25 @@ func runHelp(help *cobra.Command, args []string) error {
 		cmd.InitDefaultHelpFlag()
 		cmd.InitDefaultVersionFlag()
 		if !cmd.HasParent() {
-			cmd.Annotations["more"] = "lockfs help TOPIC prints one of the following manual pages.\n" + listTopics()
+			cmd.Annotations["more"] = "lockfs help TOPIC prints one of these manual pages, and TOPIC SECTION one part of it.\n" + listTopics()
 		}
 		return cmd.Help()
 	}
 
-	page, ok := manual.Find(args[0])
-	switch {
-	case !ok:
-		return unknownTopicError(help.Root(), args[0])
-	case len(args) > 1:
-		return exit.Usagef("help", "unexpected argument %q", args[1])
+	topic, anchor, _ := strings.Cut(args[0], "#")
+	page, ok := manual.Find(topic)
+	if !ok {
+		return unknownTopicError(help.Root(), topic)
 	}
-	return printPaged(help.OutOrStdout(), page.Text())
+	name := strings.TrimSpace(anchor + " " + strings.Join(args[1:], " "))
+	if name == "" {
+		return printPaged(help.OutOrStdout(), page.Text())
+	}
+	section, ok := page.FindSection(name)
+	if !ok {
+		return unknownSectionError(page, name)
+	}
+	return printPaged(help.OutOrStdout(), section.Text())
 }
 
 // listTopics returns the manual's table of contents, with a blank line before each book.
@@ -67,22 +77,32 @@ func listTopics() string {
 // manual page. It suggests related topics if there are any.
 func unknownTopicError(root *cobra.Command, word string) error {
 	advice := "lockfs help lists the topics"
-	var topics []string
-	for _, page := range manual.SearchHeadings(word) {
-		topics = append(topics, page.Topic)
-	}
 	if meansStop(word) {
 		advice = stopAdvice
-	} else if len(topics) > 0 {
-		advice = "this word appears in a heading of " + helpCalls(topics)
+	} else if places := manual.SearchHeadings(word); len(places) > 0 {
+		advice = "this word appears in a heading of " + helpCalls(places)
 	} else if similar := suggestTopic(root, word); similar != "" {
 		advice = "did you mean " + similar + "?"
 	}
 	return &exit.Error{Op: "help", Path: word, What: "no such command or topic", Do: advice, Code: exit.Usage}
 }
 
+func unknownSectionError(page manual.Page, name string) error {
+	var anchors []string
+	for _, section := range page.Sections() {
+		anchors = append(anchors, section.Anchor)
+	}
+	return &exit.Error{
+		Op:   "help",
+		Path: page.Topic,
+		What: fmt.Sprintf("no section %q", name),
+		Do:   "choose one of " + strings.Join(anchors, ", "),
+		Code: exit.Usage,
+	}
+}
+
 // completeHelp completes the arguments of `lockfs help` with the subcommands of the command typed
-// so far. For the first argument, it also offers the manual's topics.
+// so far. It also offers the manual's topics, and after a topic, its sections.
 func completeHelp(help *cobra.Command, args []string, prefix string) (words []cobra.Completion, _ cobra.ShellCompDirective) {
 	offer := func(word, description string) {
 		if strings.HasPrefix(word, prefix) {
@@ -95,6 +115,11 @@ func completeHelp(help *cobra.Command, args []string, prefix string) (words []co
 			if below.IsAvailableCommand() {
 				offer(below.Name(), below.Short)
 			}
+		}
+	} else if len(args) == 1 {
+		page, _ := manual.Find(args[0])
+		for _, section := range page.Sections() {
+			offer(section.Anchor, section.Heading)
 		}
 	}
 	if len(args) == 0 {
@@ -115,13 +140,24 @@ func referToManual(cmd *cobra.Command) {
 	}
 }
 
-// topicsOf returns the manual topics related to a command. A subcommand shares its parent's topics.
+// topicsOf returns the manual topics related to a command, each with a section if one covers it.
+// A subcommand shares its parent's topics.
 func topicsOf(cmd *cobra.Command) []string {
 	switch name, _, _ := strings.Cut(commandName(cmd), " "); name {
 	case "run":
 		return []string{"running", "cron"}
-	case "convert", "token", "check", "ls", "top", "why", "revoke", "hold", "deadlocks":
-		return []string{"locks"}
+	case "convert":
+		return []string{"locks change-the-mode"}
+	case "token", "check":
+		return []string{"locks fencing-tokens"}
+	case "ls", "top", "why":
+		return []string{"locks inspect-locks"}
+	case "revoke":
+		return []string{"locks revoke-a-lock"}
+	case "hold":
+		return []string{"locks hold-a-lock-without-a-process"}
+	case "deadlocks":
+		return []string{"locks deadlocks"}
 	case "jobs":
 		return []string{"cron"}
 	case "notices":
@@ -130,16 +166,28 @@ func topicsOf(cmd *cobra.Command) []string {
 		return []string{"values"}
 	case "mount":
 		return []string{"settings", "install"}
-	case "invite", "join", "init", "leave", "hosts", "cert", "keygen":
-		return []string{"cluster"}
-	case "upgrade", "reload":
+	case "invite", "join", "hosts":
+		return []string{"cluster three-hosts"}
+	case "init":
+		return []string{"cluster with-configuration-management"}
+	case "leave":
+		return []string{"cluster add-stop-and-remove-hosts"}
+	case "cert":
+		return []string{"cluster use-your-own-certificates"}
+	case "keygen":
+		return []string{"cluster the-secret"}
+	case "upgrade":
 		return []string{"upgrading"}
+	case "reload":
+		return []string{"upgrading reload"}
 	case "snapshot":
-		return []string{"backup"}
-	case "status", "ready":
-		return []string{"monitoring"}
+		return []string{"backup", "recovery"}
+	case "status":
+		return []string{"monitoring status-fields"}
+	case "ready":
+		return []string{"monitoring health-checks"}
 	case "watchdog":
-		return []string{"fencing"}
+		return []string{"fencing the-watchdog"}
 	case "bench":
 		return []string{"speed"}
 	}

@@ -171,9 +171,14 @@ func TestReferenceListsEveryCommand(t *testing.T) {
 
 func TestHelpRefersToPagesThatExist(t *testing.T) {
 	for cmd := range allCommands(New()) {
-		for _, topic := range topicsOf(cmd) {
-			if page, _ := manual.Find(topic); page.Topic != topic {
+		for _, place := range topicsOf(cmd) {
+			topic, anchor, hasAnchor := strings.Cut(place, " ")
+			page, _ := manual.Find(topic)
+			if page.Topic != topic {
 				t.Errorf("%s refers to %s, which is no topic", cmd.CommandPath(), topic)
+			}
+			if _, ok := page.FindSection(anchor); hasAnchor && !ok {
+				t.Errorf("%s refers to %s, which is no section", cmd.CommandPath(), place)
 			}
 		}
 	}

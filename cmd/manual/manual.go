@@ -88,26 +88,6 @@ func Find(word string) (Page, bool) {
 	return byTitle[0], true
 }
 
-// SearchHeadings returns the pages whose title or headings contain word or its plural.
-func SearchHeadings(word string) []Page {
-	word = normalizeWord(word)
-	return slices.DeleteFunc(Pages(), func(page Page) bool {
-		words := splitWords(page.headings())
-		return !slices.Contains(words, word) && !slices.Contains(words, word+"s")
-	})
-}
-
-// headings returns the page's heading lines, including its title.
-func (p Page) headings() string {
-	var headings strings.Builder
-	for line, isCode := range markedLines(p.markdown) {
-		if !isCode && strings.HasPrefix(line, "#") {
-			headings.WriteString(line + "\n")
-		}
-	}
-	return headings.String()
-}
-
 func normalizeWord(word string) string {
 	return strings.TrimSuffix(strings.ToLower(word), ".md")
 }

@@ -1,6 +1,7 @@
 package manual
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -45,10 +46,38 @@ func TestFindByUniqueTitleWord(t *testing.T) {
 	}
 }
 
-func TestCommentInCodeBlockIsNotAHeading(t *testing.T) {
-	page := newPage("a", "# Title\n\ntext\n\n```sh\n# comment\n```\n\n## Second part\n")
-	if got, want := page.headings(), "# Title\n## Second part\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
+func TestSectionEndsAtTheNextHeadingOfItsLevel(t *testing.T) {
+	const first = "## First part\n\n```sh\n## comment\n```\n\n### With poll(2)\n\ntext\n"
+	page := newPage("a", "# Title\n\n"+first+"\n## Last\n\nSee [above](#first-part).\n")
+	for name, want := range map[string]string{
+		"first-part": first,
+		"First Part": first,
+		"with-poll2": "### With poll(2)\n\ntext\n",
+		"last":       "## Last\n\nSee above (lockfs help a first-part).\n",
+	} {
+		if section, _ := page.FindSection(name); section.Text() != want {
+			t.Errorf("section %q = %q, want %q", name, section.Text(), want)
+		}
+	}
+	for _, name := range []string{"comment", "first", ""} {
+		if section, ok := page.FindSection(name); ok {
+			t.Errorf("%q finds the section %q, want none", name, section.Heading)
+		}
+	}
+}
+
+func TestEveryLinkedSectionCanBePrinted(t *testing.T) {
+	link := regexp.MustCompile(`\]\((\w+\.md)?#([^)]+)\)`)
+	for _, page := range Pages() {
+		for _, m := range link.FindAllStringSubmatch(page.markdown, -1) {
+			target := page
+			if m[1] != "" {
+				target, _ = Find(m[1])
+			}
+			if _, ok := target.FindSection(m[2]); !ok {
+				t.Errorf("%s links to %s#%s, which lockfs help cannot print", page.Topic, m[1], m[2])
+			}
+		}
 	}
 }
 
@@ -56,7 +85,7 @@ func TestText(t *testing.T) {
 	long := strings.Repeat("word ", 12)
 	for _, c := range []struct{ name, markdown, want string }{
 		{"page", "See [Fencing](fencing.md).", "See Fencing (lockfs help fencing)."},
-		{"part of a page", "[it](locks.md#modes)", "it (lockfs help locks)"},
+		{"part of a page", "[it](locks.md#modes)", "it (lockfs help locks modes)"},
 		{"part of this page", "see [below](#modes)", "see below"},
 		{"file", "[a recipe](../../examples/lvm/README.md)", "a recipe (examples/lvm/README.md)"},
 		{"label is the path", "[`cmd/cli`](../cli)", "`cmd/cli`"},

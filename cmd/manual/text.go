@@ -20,6 +20,13 @@ func (p Page) Text() string {
 	return wrapParagraphs(replaceMarkup(p.markdown))
 }
 
+// Text renders the section like [Page.Text]. The rest of the page is not shown, so links within the
+// page are rendered like those to another one.
+func (s Section) Text() string {
+	markdown := strings.ReplaceAll(s.markdown, "](#", "]("+s.topic+".md#")
+	return wrapParagraphs(replaceMarkup(markdown))
+}
+
 // replaceMarkup removes HTML comments and converts links to plain text, except inside code.
 func replaceMarkup(markdown string) string {
 	const (
@@ -43,13 +50,16 @@ func replaceMarkup(markdown string) string {
 // linkText renders a link as its label, followed by its target in parentheses. The target is shown
 // as a `lockfs help` command, a repository path or a URL.
 func linkText(label, target string) string {
-	file, _, _ := strings.Cut(target, "#")
+	file, anchor, hasAnchor := strings.Cut(target, "#")
 	switch {
 	case strings.Contains(target, "://"):
 	case file == "":
 		return label
 	case path.Dir(file) == "." && path.Ext(file) == ".md":
 		target = "lockfs help " + strings.TrimSuffix(file, ".md")
+		if hasAnchor {
+			target += " " + anchor
+		}
 	default:
 		target = path.Join("cmd/manual", file)
 	}
