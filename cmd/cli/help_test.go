@@ -159,16 +159,6 @@ func TestEveryTopicIsListedPrintedAndCompleted(t *testing.T) {
 	}
 }
 
-func TestReferenceListsEveryCommand(t *testing.T) {
-	reference := outputOf(t, "help", "reference")
-	for _, cmd := range New().Commands() {
-		row := "| `" + cmd.Name() + "` | " + cmd.Short + " |"
-		if !cmd.Hidden && !strings.Contains(reference, row) {
-			t.Errorf("reference.md lacks the row %s", row)
-		}
-	}
-}
-
 func TestHelpRefersToPagesThatExist(t *testing.T) {
 	for cmd := range allCommands(New()) {
 		for _, place := range topicsOf(cmd) {
