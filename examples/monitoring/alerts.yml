@@ -13,7 +13,7 @@ groups:
             The daemon or its machine is down or unreachable. Its locks stay held until its session
             expires, and no locks can be granted without a majority of the voters. Start the daemon,
             or, if the host is permanently gone, run lockfs leave NAME on another host.
-            See "Before production" in the manual.
+            See lockfs help production failure-modes.
 
       - alert: LockfsNoLeader
         expr: max by (job) (lockfs_leader_known) == 0
@@ -25,7 +25,7 @@ groups:
           description: >-
             A majority of the voters is down or unreachable. No locks can be granted, and held locks
             are lost when their sessions expire. Start the hosts that lockfs hosts shows as failed.
-            See "Troubleshooting" in the manual.
+            See lockfs help production between-hosts.
 
       - alert: LockfsNoFailureTolerance
         expr: >-
@@ -40,7 +40,7 @@ groups:
             The cluster is working, but will lose quorum if one more voter fails. Do not reboot any
             voter. Start the voters that lockfs hosts shows as failed or stopped, or add hosts that
             can vote.
-            See "Before production" in the manual.
+            See lockfs help production which-hosts-vote.
 
       - alert: LockfsHostInJeopardy
         expr: sum by (job, instance) (lockfs_session_state{state=~"jeopardy|lost"}) == 1
@@ -52,7 +52,7 @@ groups:
           description: >-
             The host cannot renew its session, so it grants no locks and loses the ones it holds.
             Check its network, its disk and the daemon's log.
-            See "Troubleshooting" in the manual.
+            See lockfs help troubleshooting locks-are-lost.
 
       - alert: LockfsSessionLost
         expr: increase(lockfs_sessions_lost_total[15m]) > 0
@@ -63,7 +63,7 @@ groups:
           description: >-
             The host was unreachable, paused or overloaded for longer than --session-ttl. Programs
             that held locks on it received errors, so check that they are still running.
-            See "Before production" in the manual.
+            See lockfs help troubleshooting locks-are-lost.
 
       - alert: LockfsDiskNearlyFull
         expr: lockfs_disk_left_bytes < 1024 * 1024 * 1024
@@ -76,7 +76,7 @@ groups:
             When this reaches 0, the host refuses new files and values (ENOSPC), and so do all other
             hosts if no other voter can become leader. Free up space on the disk that holds the data
             directory.
-            See "Before production" in the manual.
+            See lockfs help production on-one-host.
 
       - alert: LockfsDiskError
         expr: lockfs_disk_error == 1
@@ -87,7 +87,7 @@ groups:
           description: >-
             The host cannot participate in the cluster until its disk works again. The disk-error
             line of lockfs status gives the reason.
-            See "Before production" in the manual.
+            See lockfs help production on-one-host.
 
       - alert: LockfsStateDiffers
         expr: lockfs_state_differs > 0
@@ -98,7 +98,7 @@ groups:
           description: >-
             The two hosts may grant the same lock. The differs-from line of lockfs status names the
             other host.
-            See "Recovery" in the manual.
+            See lockfs help recovery recover-a-host-whose-state-differs.
 
       - alert: LockfsTreeNearlyFull
         expr: >-
@@ -112,7 +112,7 @@ groups:
           description: >-
             At 95%, only root can create files or grow values; other users get ENOSPC. Remove
             unneeded files, or start a host with a higher --max-nodes or --max-bytes.
-            See "Security, permissions and limits" in the manual.
+            See lockfs help security limits.
 
       - alert: LockfsCertificateEnds
         expr: lockfs_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
@@ -124,7 +124,7 @@ groups:
             Once it expires, the other hosts will reject this one. Create a new certificate with
             lockfs cert host and replace the old one. You do not need to restart the daemon.
             If the daemon's log says that a CA expires, renew that first.
-            See "Set up a cluster" in the manual.
+            See lockfs help cluster use-your-own-certificates.
 
       - alert: LockfsJobNeedsAttention
         # Ignore partitioned hosts, which still report stale outcomes.
@@ -142,7 +142,7 @@ groups:
             Run that command on any host, as root or as that user. lockfs jobs --history FILE shows
             a job's recent runs. The alert clears when the job starts again, unless it is overdue.
             To retire a job, remove its file.
-            See "Scripts and cron jobs" in the manual.
+            See lockfs help cron did-it-run.
 
       - alert: LockfsLongWait
         expr: lockfs_longest_wait_seconds > 3600
@@ -153,7 +153,7 @@ groups:
           description: >-
             The lock's holder may be hung, or the wait may be intentional. On that host, run lockfs
             ls to list the locks and requests, and lockfs why PATH to find the holder.
-            See "Locks" in the manual.
+            See lockfs help troubleshooting a-lock-request-hangs.
 
       - alert: LockfsDeadlocks
         expr: increase(lockfs_deadlocks_total[1h]) > 0
@@ -165,7 +165,7 @@ groups:
             lockfs broke the deadlock by failing one request with EDEADLK. Programs that take
             several locks must take them in the same order. Run lockfs deadlocks to see the files
             and processes involved.
-            See "Locks" in the manual.
+            See lockfs help locks deadlocks.
 
       - alert: LockfsLateKill
         expr: increase(lockfs_fence_late_kills_total[1h]) > 0
@@ -177,7 +177,7 @@ groups:
             The guard could not confirm that the holder and its writers were dead before the lock
             became available, so two holders may have run at once. That host's log names the lock
             and what was still running.
-            See "Fencing and the watchdog" in the manual.
+            See lockfs help fencing the-watchdog.
 
       - alert: LockfsUpgradeIncomplete
         expr: max by (job) (lockfs_format_level_readable - lockfs_format_level) > 0
@@ -189,4 +189,4 @@ groups:
           description: >-
             Some hosts run a version of lockfs that supports a higher format level than the cluster
             uses. Run lockfs upgrade to see which hosts are blocking it.
-            See "Reload, upgrade and downgrade" in the manual.
+            See lockfs help upgrading format-levels.

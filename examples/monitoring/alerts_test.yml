@@ -85,7 +85,7 @@ tests:
                   session expires, and no locks can be granted without a majority of the voters.
                   Start the daemon, or, if the host is permanently gone, run lockfs leave NAME on
                   another host.
-                  See "Before production" in the manual.
+                  See lockfs help production failure-modes.
 
   - name: LockfsNoLeader
     interval: 1m
@@ -107,7 +107,7 @@ tests:
                   A majority of the voters is down or unreachable. No locks can be granted, and held
                   locks are lost when their sessions expire. Start the hosts that lockfs hosts shows
                   as failed.
-                  See "Troubleshooting" in the manual.
+                  See lockfs help production between-hosts.
 
   - name: LockfsNoFailureTolerance
     interval: 1m
@@ -129,7 +129,7 @@ tests:
                   The cluster is working, but will lose quorum if one more voter fails. Do not
                   reboot any voter. Start the voters that lockfs hosts shows as failed or stopped,
                   or add hosts that can vote.
-                  See "Before production" in the manual.
+                  See lockfs help production which-hosts-vote.
 
   - name: LockfsHostInJeopardy
     interval: 1m
@@ -153,7 +153,7 @@ tests:
                 description: >-
                   The host cannot renew its session, so it grants no locks and loses the ones it
                   holds. Check its network, its disk and the daemon's log.
-                  See "Troubleshooting" in the manual.
+                  See lockfs help troubleshooting locks-are-lost.
 
   - name: LockfsSessionLost
     interval: 1m
@@ -174,7 +174,7 @@ tests:
                   The host was unreachable, paused or overloaded for longer than --session-ttl.
                   Programs that held locks on it received errors, so check that they are still
                   running.
-                  See "Before production" in the manual.
+                  See lockfs help troubleshooting locks-are-lost.
 
   - name: LockfsDiskNearlyFull
     interval: 1m
@@ -195,7 +195,7 @@ tests:
                   When this reaches 0, the host refuses new files and values (ENOSPC), and so do all
                   other hosts if no other voter can become leader. Free up space on the disk that
                   holds the data directory.
-                  See "Before production" in the manual.
+                  See lockfs help production on-one-host.
 
   - name: LockfsDiskError
     interval: 1m
@@ -215,7 +215,7 @@ tests:
                 description: >-
                   The host cannot participate in the cluster until its disk works again. The
                   disk-error line of lockfs status gives the reason.
-                  See "Before production" in the manual.
+                  See lockfs help production on-one-host.
 
   - name: LockfsStateDiffers
     interval: 1m
@@ -237,7 +237,7 @@ tests:
                 description: >-
                   The two hosts may grant the same lock. The differs-from line of lockfs status
                   names the other host.
-                  See "Recovery" in the manual.
+                  See lockfs help recovery recover-a-host-whose-state-differs.
 
   - name: LockfsTreeNearlyFull
     interval: 1m
@@ -262,7 +262,7 @@ tests:
                 description: >-
                   At 95%, only root can create files or grow values; other users get ENOSPC. Remove
                   unneeded files, or start a host with a higher --max-nodes or --max-bytes.
-                  See "Security, permissions and limits" in the manual.
+                  See lockfs help security limits.
 
   - name: LockfsCertificateEnds
     interval: 1m
@@ -283,7 +283,7 @@ tests:
                   Once it expires, the other hosts will reject this one. Create a new certificate
                   with lockfs cert host and replace the old one. You do not need to restart the
                   daemon. If the daemon's log says that a CA expires, renew that first.
-                  See "Set up a cluster" in the manual.
+                  See lockfs help cluster use-your-own-certificates.
 
   - name: LockfsJobNeedsAttention fires for each bad state, and clears although a host that is cut off lags behind
     interval: 1m
@@ -317,7 +317,7 @@ tests:
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
                   shows a job's recent runs. The alert clears when the job starts again, unless it
                   is overdue. To retire a job, remove its file.
-                  See "Scripts and cron jobs" in the manual.
+                  See lockfs help cron did-it-run.
       - eval_time: 1m
         alertname: LockfsJobNeedsAttention
         exp_alerts:
@@ -332,7 +332,7 @@ tests:
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
                   shows a job's recent runs. The alert clears when the job starts again, unless it
                   is overdue. To retire a job, remove its file.
-                  See "Scripts and cron jobs" in the manual.
+                  See lockfs help cron did-it-run.
       - eval_time: 2m
         alertname: LockfsJobNeedsAttention
         exp_alerts:
@@ -347,7 +347,7 @@ tests:
                   Run that command on any host, as root or as that user. lockfs jobs --history FILE
                   shows a job's recent runs. The alert clears when the job starts again, unless it
                   is overdue. To retire a job, remove its file.
-                  See "Scripts and cron jobs" in the manual.
+                  See lockfs help cron did-it-run.
       - eval_time: 3m
         alertname: LockfsJobNeedsAttention
 
@@ -369,7 +369,7 @@ tests:
                 description: >-
                   The lock's holder may be hung, or the wait may be intentional. On that host, run
                   lockfs ls to list the locks and requests, and lockfs why PATH to find the holder.
-                  See "Locks" in the manual.
+                  See lockfs help troubleshooting a-lock-request-hangs.
 
   - name: LockfsDeadlocks
     interval: 1m
@@ -390,7 +390,7 @@ tests:
                   lockfs broke the deadlock by failing one request with EDEADLK. Programs that take
                   several locks must take them in the same order. Run lockfs deadlocks to see the
                   files and processes involved.
-                  See "Locks" in the manual.
+                  See lockfs help locks deadlocks.
 
   - name: LockfsLateKill
     interval: 1m
@@ -413,7 +413,7 @@ tests:
                   The guard could not confirm that the holder and its writers were dead before the
                   lock became available, so two holders may have run at once. That host's log names
                   the lock and what was still running.
-                  See "Fencing and the watchdog" in the manual.
+                  See lockfs help fencing the-watchdog.
 
   - name: LockfsUpgradeIncomplete
     interval: 1m
@@ -434,4 +434,4 @@ tests:
                 description: >-
                   Some hosts run a version of lockfs that supports a higher format level than the
                   cluster uses. Run lockfs upgrade to see which hosts are blocking it.
-                  See "Reload, upgrade and downgrade" in the manual.
+                  See lockfs help upgrading format-levels.

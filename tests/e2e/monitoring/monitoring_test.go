@@ -43,14 +43,13 @@ func readExample(t *testing.T, name string) string {
 }
 
 // TestAlerts validates the example configuration and runs the unit tests of its alerting rules.
-// Each alert must have a test that fires it, and must refer to an existing manual page.
+// Each alert must have a test that fires it, and must refer to a section of the manual.
 func TestAlerts(t *testing.T) {
 	mustCheck(t, "check", "config", filepath.Join(examples, "prometheus.yml"))
 	mustCheck(t, "test", "rules", filepath.Join(examples, "alerts_test.yml"))
 
-	titles := manualTitles(t)
 	tests := readExample(t, "alerts_test.yml")
-	page := regexp.MustCompile(`See "([^"]+)" in the manual`)
+	section := regexp.MustCompile(`See lockfs help (\w+) ([\w-]+)`)
 	alerts := strings.Split(readExample(t, "alerts.yml"), "- alert: ")[1:]
 	if len(alerts) == 0 {
 		t.Fatal("there are no alerts")
@@ -60,32 +59,12 @@ func TestAlerts(t *testing.T) {
 		if !strings.Contains(tests, "alertname: "+name+"\n") {
 			t.Errorf("no test fires %s", name)
 		}
-		if found := page.FindStringSubmatch(strings.Join(strings.Fields(alert), " ")); found == nil {
-			t.Errorf("%s names no page of the manual", name)
-		} else if !slices.Contains(titles, found[1]) {
-			t.Errorf("%s names the page %q, which the manual does not have", name, found[1])
+		if found := section.FindStringSubmatch(strings.Join(strings.Fields(alert), " ")); found == nil {
+			t.Errorf("%s names no section of the manual", name)
+		} else if out, err := exec.Command(harness.Binary(), "help", found[1], found[2]).CombinedOutput(); err != nil {
+			t.Errorf("%s names a section that cannot be printed: %v\n%s", name, err, out)
 		}
 	}
-}
-
-// manualTitles returns the titles of the pages of the manual.
-func manualTitles(t *testing.T) (titles []string) {
-	t.Helper()
-	for _, pattern := range []string{"../../../*.md", "../../../*/*.md", "../../../*/*/*.md"} {
-		pages, err := filepath.Glob(pattern)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, page := range pages {
-			text, err := os.ReadFile(page)
-			if err != nil {
-				t.Fatal(err)
-			}
-			title, _, _ := strings.Cut(strings.TrimPrefix(string(text), "# "), "\n")
-			titles = append(titles, title)
-		}
-	}
-	return titles
 }
 
 // scrapeDaemon starts a daemon with a certificate, and returns its metrics in Prometheus's text
