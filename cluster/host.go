@@ -31,6 +31,8 @@ type Host interface {
 	HoldsLock(ctx context.Context, l lockd.LockRef) (bool, error)
 	// LocalHolders lists the locks that processes on this host hold on a resource.
 	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockInfo, error)
+	// LocalWriter returns this host's PW or EX lock on a resource, or nil.
+	LocalWriter(ctx context.Context, q lockd.WriterQuery) (*lockd.LockInfo, error)
 	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
 	// held it.
 	RevokeLocal(r lockd.Revocation) (held bool)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"github.com/lockfs/lockfs/cluster/internal/clusterpb"
@@ -25,14 +26,11 @@ func (n *Node) ListHolders(ctx context.Context, host string, ino uint64) ([]lock
 
 	var locks []lockd.LockInfo
 	for _, x := range answer.Holders {
-		mode := queue.Mode(min(x.Mode, 255))
-		if !mode.Valid() {
-			return nil, fmt.Errorf("host %s lists a lock with the unknown mode %d", host, x.Mode)
+		l, err := decodeHolder(host, x)
+		if err != nil {
+			return nil, err
 		}
-		locks = append(locks, lockd.LockInfo{
-			Mode: mode, Flags: queue.Flags(x.Flags), Token: x.Token, Since: time.Unix(0, x.SinceUnixNs),
-			PID: x.Pid, Tgid: x.Tgid, PseudoPID: x.PseudoPid, UID: x.Uid, Comm: string(x.Comm),
-		})
+		locks = append(locks, *l)
 	}
 	return locks, nil
 }
@@ -49,10 +47,58 @@ func (s *service) ListHolders(ctx context.Context, req *clusterpb.ListHoldersReq
 
 	answer := new(clusterpb.ListHoldersAnswer)
 	for _, l := range locks {
-		answer.Holders = append(answer.Holders, &clusterpb.Holder{
-			Mode: uint32(l.Mode), Flags: uint32(l.Flags), Token: l.Token, SinceUnixNs: l.Since.UnixNano(),
-			Pid: l.PID, Tgid: l.Tgid, PseudoPid: l.PseudoPID, Uid: l.UID, Comm: []byte(l.Comm),
-		})
+		answer.Holders = append(answer.Holders, encodeHolder(&l))
 	}
 	return answer, nil
+}
+
+// FindWriter asks another host for its PW or EX lock on a resource. It returns nil if there is none.
+func (n *Node) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+	var answer *clusterpb.FindWriterAnswer
+	err := n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+		answer, err = c.FindWriter(ctx, &clusterpb.FindWriterRequest{Ino: q.Ino, Session: q.Session, Index: q.Index})
+		return err
+	})
+	if status.Code(err) == codes.Unimplemented {
+		err = lockd.ErrOlderVersion
+	}
+	if err != nil || answer.Writer == nil {
+		return nil, err
+	}
+	return decodeHolder(host, answer.Writer)
+}
+
+// FindWriter tells another member about this host's PW or EX lock on a resource.
+func (s *service) FindWriter(ctx context.Context, req *clusterpb.FindWriterRequest) (*clusterpb.FindWriterAnswer, error) {
+	if err := s.node.checkMember(ctx); err != nil {
+		return nil, err
+	}
+	writer, err := s.node.host.LocalWriter(ctx, lockd.WriterQuery{Ino: req.Ino, Session: req.Session, Index: req.Index})
+	if err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+
+	answer := new(clusterpb.FindWriterAnswer)
+	if writer != nil {
+		answer.Writer = encodeHolder(writer)
+	}
+	return answer, nil
+}
+
+func encodeHolder(l *lockd.LockInfo) *clusterpb.Holder {
+	return &clusterpb.Holder{
+		Mode: uint32(l.Mode), Flags: uint32(l.Flags), Token: l.Token, SinceUnixNs: l.Since.UnixNano(), FirstCommit: l.FirstCommit,
+		Pid: l.PID, Tgid: l.Tgid, PseudoPid: l.PseudoPID, Uid: l.UID, Comm: []byte(l.Comm),
+	}
+}
+
+func decodeHolder(host string, x *clusterpb.Holder) (*lockd.LockInfo, error) {
+	mode := queue.Mode(min(x.Mode, 255))
+	if !mode.Valid() {
+		return nil, fmt.Errorf("host %s lists a lock with the unknown mode %d", host, x.Mode)
+	}
+	return &lockd.LockInfo{
+		Mode: mode, Flags: queue.Flags(x.Flags), Token: x.Token, Since: time.Unix(0, x.SinceUnixNs), FirstCommit: x.FirstCommit,
+		PID: x.Pid, Tgid: x.Tgid, PseudoPID: x.PseudoPid, UID: x.Uid, Comm: string(x.Comm),
+	}, nil
 }

@@ -5,6 +5,7 @@ package lockd
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -60,17 +61,23 @@ func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error)
 	}
 	h.unlock()
 
+	answer := h.describeForOtherHost(infos)
+	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
+	return answer, nil
+}
+
+// describeForOtherHost adds the processes to local locks, and keeps only what an answer carries.
+func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
 	lister := h.NewLister()
 	lister.addProcesses(infos)
 	answer := make([]LockInfo, len(infos))
 	for i, l := range infos {
 		answer[i] = LockInfo{
-			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since,
+			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
 			PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: lister.Comm(&l),
 		}
 	}
-	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
-	return answer, nil
+	return answer
 }
 
 // holderQueries asks other hosts for their holders, and keeps the answers briefly. Its methods do
@@ -82,7 +89,8 @@ type holderQueries struct {
 
 	answersMu   sync.Mutex
 	answers     map[uint64]holderAnswer // by resource
-	silentUntil map[uint64]int64        // by session
+	authorships map[uint64]Authorship   // by resource
+	failedAt    map[uint64]int64        // when each session last failed to answer
 	prunedAt    int64
 }
 
@@ -99,7 +107,8 @@ func newHolderQueries(c *core, s *session) *holderQueries {
 		session:     s,
 		turns:       make(chan struct{}, maxHolderQueries),
 		answers:     make(map[uint64]holderAnswer),
-		silentUntil: make(map[uint64]int64),
+		authorships: make(map[uint64]Authorship),
+		failedAt:    make(map[uint64]int64),
 	}
 }
 
@@ -138,7 +147,7 @@ func (q *holderQueries) sessionsToAsk(ino uint64) (sessions []uint64) {
 	for x := range v.HostLocks(ino) {
 		isOtherHost := x.Session != state.OrphanHolder && x.Session != q.session.loadID()
 		mayBeIntent := n.Dir && x.Mode <= queue.CW
-		if isOtherHost && x.Mode > queue.NL && !mayBeIntent && !q.isSilent(x.Session) {
+		if isOtherHost && x.Mode > queue.NL && !mayBeIntent && !q.hasFailedWithin(x.Session, silentHostTime) {
 			sessions = append(sessions, x.Session)
 		}
 		if len(sessions) == maxHostsAsked {
@@ -154,21 +163,13 @@ func (q *holderQueries) sessionsToAsk(ino uint64) (sessions []uint64) {
 	})
 }
 
-func (q *holderQueries) askSession(session, ino uint64) []LockInfo {
-	select {
-	case q.turns <- struct{}{}:
-		defer func() { <-q.turns }()
-	case <-time.After(holderQueryTimeout):
-		return nil
-	}
-
-	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
-	defer cancel()
+func (q *holderQueries) askSession(session, ino uint64) (locks []LockInfo) {
 	host := q.View().HostOf(session)
-	locks, err := q.cfg.Log.ListHolders(ctx, host, ino)
+	err := q.callSession(session, func(ctx context.Context) (err error) {
+		locks, err = q.cfg.Log.ListHolders(ctx, host, ino)
+		return err
+	})
 	if err != nil {
-		q.log.Debug("cannot ask for the holders of a lock", "host", host, "err", err)
-		q.noteSilence(session)
 		return nil
 	}
 	for i := range locks {
@@ -179,16 +180,36 @@ func (q *holderQueries) askSession(session, ino uint64) []LockInfo {
 	return locks
 }
 
+// callSession waits for its turn to call a session's host, and records a failure to answer.
+func (q *holderQueries) callSession(session uint64, call func(context.Context) error) error {
+	select {
+	case q.turns <- struct{}{}:
+		defer func() { <-q.turns }()
+	case <-time.After(holderQueryTimeout):
+		return ErrTimeout
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), holderQueryTimeout)
+	defer cancel()
+	err := call(ctx)
+	if err != nil && !errors.Is(err, ErrOlderVersion) {
+		q.log.Debug("cannot ask for the holders of a lock", "host", q.View().HostOf(session), "err", err)
+		q.noteSilence(session)
+	}
+	return err
+}
+
 func (q *holderQueries) noteSilence(session uint64) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
-	q.silentUntil[session] = q.cfg.Now() + int64(silentHostTime)
+	q.failedAt[session] = q.cfg.Now()
 }
 
-func (q *holderQueries) isSilent(session uint64) bool {
+func (q *holderQueries) hasFailedWithin(session uint64, d time.Duration) bool {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
-	return q.cfg.Now() < q.silentUntil[session]
+	failedAt, hasFailed := q.failedAt[session]
+	return hasFailed && q.cfg.Now()-failedAt < int64(d)
 }
 
 // keepAnswer stores an answer, unless a later question has been answered first.
@@ -196,14 +217,21 @@ func (q *holderQueries) keepAnswer(ino uint64, locks []LockInfo, askedAt int64) 
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	now := q.cfg.Now()
-	if now-q.prunedAt >= int64(holderAnswerTime) {
-		maps.DeleteFunc(q.answers, func(_ uint64, a holderAnswer) bool { return now >= a.expiresAt })
-		maps.DeleteFunc(q.silentUntil, func(_ uint64, until int64) bool { return now >= until })
-		q.prunedAt = now
-	}
+	q.prune(now)
 	if askedAt >= q.answers[ino].askedAt {
 		q.answers[ino] = holderAnswer{locks: locks, askedAt: askedAt, expiresAt: now + int64(holderAnswerTime)}
 	}
+}
+
+// prune forgets what has expired. The caller must hold answersMu.
+func (q *holderQueries) prune(now int64) {
+	if now-q.prunedAt < int64(holderAnswerTime) {
+		return
+	}
+	maps.DeleteFunc(q.answers, func(_ uint64, a holderAnswer) bool { return now >= a.expiresAt })
+	maps.DeleteFunc(q.authorships, func(_ uint64, a Authorship) bool { return now-a.UsedAt >= int64(authorshipTime) })
+	maps.DeleteFunc(q.failedAt, func(_ uint64, at int64) bool { return now-at >= int64(silentHostTime) })
+	q.prunedAt = now
 }
 
 func (q *holderQueries) answeredLocks(ino uint64) []LockInfo {

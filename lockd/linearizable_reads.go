@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -75,11 +76,38 @@ func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool
 	case <-timer.C:
 	}
 
-	// Clearing r.queue tells a late ReadIndex callback that the read was abandoned.
+	p.abandonRead(r)
+	return false
+}
+
+// awaitHandled waits until the host has handled the log entry at index.
+func (p *proposer) awaitHandled(ctx context.Context, index uint64) error {
+	p.mu.Lock()
+	r := &linearizableRead{index: index, queue: p.queue, done: make(chan bool, 1)}
+	if r.queue == nil {
+		r.done <- false
+	} else if !p.finishRead(r) {
+		p.reads = append(p.reads, r)
+	}
+	p.mu.Unlock()
+
+	select {
+	case isCaughtUp := <-r.done:
+		if !isCaughtUp {
+			return errSessionLost
+		}
+		return nil
+	case <-ctx.Done():
+		p.abandonRead(r)
+		return ctx.Err()
+	}
+}
+
+func (p *proposer) abandonRead(r *linearizableRead) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.queue, p.reads = nil, slices.DeleteFunc(p.reads, func(other *linearizableRead) bool { return other == r })
-	return false
+	r.queue = nil // for a late ReadIndex callback
+	p.reads = slices.DeleteFunc(p.reads, func(other *linearizableRead) bool { return other == r })
 }
 
 // finishRead completes r if the host has caught up, or fails it if the session has changed. It

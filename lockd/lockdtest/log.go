@@ -355,6 +355,15 @@ func (m *Member) ListHolders(ctx context.Context, host string, ino uint64) ([]lo
 	return h.LocalHolders(ctx, ino)
 }
 
+// FindWriter implements lockd.Log.
+func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+	h, err := m.reachableHost(host)
+	if err != nil {
+		return nil, err
+	}
+	return h.LocalWriter(ctx, q)
+}
+
 // RevokeLock implements lockd.Log.
 func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
 	h, err := m.reachableHost(host)

@@ -32,6 +32,7 @@ const (
 	Cluster_Vacant_FullMethodName      = "/lockfs.cluster.v1.Cluster/Vacant"
 	Cluster_ConfirmLock_FullMethodName = "/lockfs.cluster.v1.Cluster/ConfirmLock"
 	Cluster_ListHolders_FullMethodName = "/lockfs.cluster.v1.Cluster/ListHolders"
+	Cluster_FindWriter_FullMethodName  = "/lockfs.cluster.v1.Cluster/FindWriter"
 	Cluster_RevokeLock_FullMethodName  = "/lockfs.cluster.v1.Cluster/RevokeLock"
 	Cluster_History_FullMethodName     = "/lockfs.cluster.v1.Cluster/History"
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
@@ -77,6 +78,9 @@ type ClusterClient interface {
 	// ListHolders returns the called host's locks on one resource, including those that are too new
 	// to have been reported. Versions before 0.10 do not implement it.
 	ListHolders(ctx context.Context, in *ListHoldersRequest, opts ...grpc.CallOption) (*ListHoldersAnswer, error)
+	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
+	// first committed during that lock. Hosts before version 0.11 do not implement it.
+	FindWriter(ctx context.Context, in *FindWriterRequest, opts ...grpc.CallOption) (*FindWriterAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -210,6 +214,16 @@ func (c *clusterClient) ListHolders(ctx context.Context, in *ListHoldersRequest,
 	return out, nil
 }
 
+func (c *clusterClient) FindWriter(ctx context.Context, in *FindWriterRequest, opts ...grpc.CallOption) (*FindWriterAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindWriterAnswer)
+	err := c.cc.Invoke(ctx, Cluster_FindWriter_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevokeLockAnswer)
@@ -316,6 +330,9 @@ type ClusterServer interface {
 	// ListHolders returns the called host's locks on one resource, including those that are too new
 	// to have been reported. Versions before 0.10 do not implement it.
 	ListHolders(context.Context, *ListHoldersRequest) (*ListHoldersAnswer, error)
+	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
+	// first committed during that lock. Hosts before version 0.11 do not implement it.
+	FindWriter(context.Context, *FindWriterRequest) (*FindWriterAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -370,6 +387,9 @@ func (UnimplementedClusterServer) ConfirmLock(context.Context, *ConfirmLockReque
 }
 func (UnimplementedClusterServer) ListHolders(context.Context, *ListHoldersRequest) (*ListHoldersAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListHolders not implemented")
+}
+func (UnimplementedClusterServer) FindWriter(context.Context, *FindWriterRequest) (*FindWriterAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindWriter not implemented")
 }
 func (UnimplementedClusterServer) RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeLock not implemented")
@@ -546,6 +566,24 @@ func _Cluster_ListHolders_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_FindWriter_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindWriterRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).FindWriter(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_FindWriter_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).FindWriter(ctx, req.(*FindWriterRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_RevokeLock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RevokeLockRequest)
 	if err := dec(in); err != nil {
@@ -702,6 +740,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListHolders",
 			Handler:    _Cluster_ListHolders_Handler,
+		},
+		{
+			MethodName: "FindWriter",
+			Handler:    _Cluster_FindWriter_Handler,
 		},
 		{
 			MethodName: "RevokeLock",

@@ -334,6 +334,14 @@ func (l *pendingLog) ListHolders(ctx context.Context, host string, ino uint64) (
 	return nil, errNotOpen
 }
 
+// FindWriter implements lockd.Log.
+func (l *pendingLog) FindWriter(ctx context.Context, host string, q lockd.WriterQuery) (*lockd.LockInfo, error) {
+	if n := l.node.Load(); n != nil {
+		return n.FindWriter(ctx, host, q)
+	}
+	return nil, errNotOpen
+}
+
 // History implements lockd.Log.
 func (l *pendingLog) History(ctx context.Context, host string, q history.Query) (history.Result, error) {
 	if n := l.node.Load(); n != nil {

@@ -29,7 +29,9 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 	if n == nil {
 		return nil
 	}
-	s.addResource(n)
+	holders, waiterCount := s.locksOf(n)
+	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders)
+	s.addResource(n, holders, waiterCount, authorToken)
 
 	s.room = maxListedRelatives
 	for dir := s.view.Node(n.Parent); dir != nil; dir = s.view.Node(dir.Parent) {
@@ -51,8 +53,7 @@ type statusText struct {
 	room   int // how many more locks addRelative may list
 }
 
-func (s *statusText) addResource(n *state.Node) {
-	holders, waiterCount := s.locksOf(n)
+func (s *statusText) addResource(n *state.Node, holders []*lockd.LockInfo, waiterCount int, authorToken uint64) {
 	valid := "1"
 	if n.Invalid {
 		valid = "0"
@@ -70,27 +71,11 @@ func (s *statusText) addResource(n *state.Node) {
 	for _, l := range holders[:min(len(holders), maxListedHolders)] {
 		line = keyValueWords("held")
 		s.describeHolder(&line, l)
-		if s.hasWritten(l, n) {
+		if l.Mode.Writes() && l.Token == authorToken {
 			line.add("wrote", "1")
 		}
 		s.addLine(line)
 	}
-}
-
-// hasWritten reports whether the value was committed since the lock's grant. If so, both times come
-// from the clock of the holder's host. The time of a local grant is computed anew for each listing,
-// and moves if the clock is set, so the lock's report counts too.
-func (s *statusText) hasWritten(l *lockd.LockInfo, n *state.Node) bool {
-	if !l.Mode.Writes() || n.Generation == 0 {
-		return false
-	}
-	grantedAt := l.Since.UnixNano()
-	for r := range s.view.Reports(n.Ino) {
-		if !r.IsWait() && r.Token == l.Token {
-			grantedAt = min(grantedAt, r.Since)
-		}
-	}
-	return n.Mtime >= grantedAt
 }
 
 // addLocksBelow lists the locks in the directories that the user may list.

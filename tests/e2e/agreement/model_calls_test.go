@@ -127,7 +127,6 @@ func (m *model) setValue(a *actor, s step) bool {
 		l.file.contents = contents{value: s.Value}
 		l.contents = l.file.contents
 		l.hasWritten = true
-		l.isConvertedSinceWrite = false
 		a.finish("ok")
 	}
 	return true

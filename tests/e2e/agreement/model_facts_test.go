@@ -187,7 +187,6 @@ func (m *model) describeLeader(f *file) string {
 		}
 		value := ""
 		if l.hasWritten {
-			m.checkObservedWriter(l)
 			value = f.contents.value
 		}
 		return fmt.Sprintf("%s %s value=%s", m.processNameOf(l), l.tokenName(), value)

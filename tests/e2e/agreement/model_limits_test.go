@@ -1,8 +1,7 @@
 package agreement
 
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
-// scenario gets into one of them. checkObservedWriter and the last rule in checkNewRequest avoid known
-// defects instead.
+// scenario gets into one of them. The last rule in checkNewRequest avoids a known defect instead.
 
 import "slices"
 
@@ -89,12 +88,6 @@ func (m *model) checkOrderAmongHosts(l *lock, isBlockedByHolder bool) {
 // checkAbandonment rejects giving up a conversion between CW and PR, which loses the lock if the
 // daemon is slow to confirm it.
 func (m *model) checkAbandonment(l *lock) { m.rejectIf(!l.request.Covers(l.mode)) }
-
-// checkObservedWriter rejects a leader that has converted its lock since it set the value. The daemon
-// compares the time of the write with that of the latest conversion, so an observer may get no value.
-func (m *model) checkObservedWriter(l *lock) {
-	m.rejectIf(l.isConvertedSinceWrite && !m.setup.isStandIn())
-}
 
 func (m *model) checkRevocation(holders []*lock) {
 	// Holders are revoked one by one, and a waiter could get in between.

@@ -75,8 +75,6 @@ type lock struct {
 	hasWritten bool
 	isLost     bool
 	wanted     certainty
-
-	isConvertedSinceWrite bool
 }
 
 type certainty int
@@ -272,7 +270,6 @@ func (m *model) grant(l *lock) {
 	l.mode = l.request
 	m.endWait(l)
 	l.contents = l.file.contents
-	l.isConvertedSinceWrite = true
 
 	switch {
 	case !l.mode.Writes():

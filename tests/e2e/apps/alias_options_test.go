@@ -109,7 +109,7 @@ func TestStatusAliasNamesHoldersAboveAndBelow(t *testing.T) {
 	t.Parallel()
 	hosts := harness.StartHosts(t, 2, harness.LongTTL, "lock")
 	holder, reader := hosts[0].Shell(t), hosts[1].Shell(t)
-	holder.MustRun("mkdir $M/d; echo old >$M/d/a; touch -d '1 minute ago' $M/d/a; exec 8<$M/d@cw,slots=2 9<>$M/d/a")
+	holder.MustRun("mkdir $M/d; echo old >$M/d/a; touch -d '1 hour' $M/d/a; exec 8<$M/d@cw,slots=2 9<>$M/d/a")
 	reader.WaitUntil("grep '^above path=/d mode=CW ' $M/d/a@nl,status")
 	reader.WaitUntil("grep '^below path=/d/a mode=EX ' $M/d/.lock@nl,status")
 

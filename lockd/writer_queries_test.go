@@ -1,0 +1,128 @@
+package lockd_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// publishWithSkew commits a value as if the host's clock were off by skew.
+func (r *rig) publishWithSkew(h *lockd.Host, l *lockd.Lock, skew time.Duration) {
+	r.Helper()
+	_, err := h.Commit(nil, l, &statepb.Commit{
+		Ino: l.Ino(), BaseGeneration: h.View().Node(l.Ino()).Generation, Mtime: new(time.Now().Add(skew).UnixNano()),
+		Change: &statepb.Commit_Whole{Whole: []byte("address")},
+	})
+	r.must(err)
+}
+
+// mustFindAuthor checks that each host lists only the given writer, and whether as the author.
+func (r *rig) mustFindAuthor(writer *lockd.Lock, want bool, hosts ...*lockd.Host) {
+	r.Helper()
+	synctest.Wait()
+	for _, h := range hosts {
+		h.AskForHolders(nil, writer.Ino())
+		v := h.View()
+		var holders []*lockd.LockInfo
+		for _, l := range h.Locks(writer.Ino()) {
+			holders = append(holders, &l)
+		}
+		token, holders := h.FindAuthor(nil, v, v.Node(writer.Ino()), holders)
+		if len(holders) != 1 || holders[0].Token != writer.Token() {
+			r.Fatalf("%s lists %d holders, want only the one with token %d", h.Name(), len(holders), writer.Token())
+		}
+		if got := token == writer.Token(); got != want {
+			r.Errorf("on %s, the writer is the author = %v, want %v", h.Name(), got, want)
+		}
+	}
+}
+
+func TestAuthorDoesNotDependOnClocks(t *testing.T) {
+	bubble(t, func(r *rig) {
+		observer, _ := r.start(lockd.Config{Name: "host2"})
+		ino := r.make("/a")
+		for _, skew := range []time.Duration{time.Hour, -time.Hour, 0} {
+			l := r.lock(ino, queue.EX, 1) // the observer still has the predecessor's report
+			r.publishWithSkew(r.h, l, skew)
+			r.mustFindAuthor(l, true, r.h, observer)
+			r.h.Release(l)
+
+			l = r.lock(ino, queue.EX, 2)
+			time.Sleep(2 * time.Second)
+			r.mustFindAuthor(l, false, r.h, observer)
+			r.h.Release(l)
+		}
+	})
+}
+
+func TestAuthorLastsAsLongAsItsToken(t *testing.T) {
+	bubble(t, func(r *rig) {
+		observer, _ := r.start(lockd.Config{Name: "host2"})
+		l := r.lock(r.make("/a"), queue.EX, 1)
+		r.publishWithSkew(r.h, l, 0)
+		for _, mode := range []queue.Mode{queue.PW, queue.PR} {
+			time.Sleep(time.Second)
+			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: mode}))
+			r.must(r.h.Convert(call(1), l, lockd.Request{Mode: queue.EX}))
+			time.Sleep(time.Second)
+			r.mustFindAuthor(l, mode == queue.PW, r.h, observer)
+		}
+	})
+}
+
+func TestLaggingObserverDoesNotCreditAnOlderValue(t *testing.T) {
+	bubble(t, func(r *rig) {
+		observer, member := r.start(lockd.Config{Name: "host2"})
+		r.h.Release(r.lock(r.make("/a"), queue.EX, 1)) // a lock that is used only once is not cached
+		l := r.lock(r.make("/a"), queue.EX, 1)
+		r.publishWithSkew(r.h, l, time.Hour)
+		r.h.Release(l)
+		synctest.Wait()
+
+		member.SetDeliveryPaused(true)
+		l = r.lock(l.Ino(), queue.EX, 2)
+		r.publishWithSkew(r.h, l, 0)
+		r.mustFindAuthor(l, false, observer)
+		member.SetDeliveryPaused(false)
+		r.mustFindAuthor(l, true, observer)
+	})
+}
+
+func TestAuthorSurvivesAReloadOfItsHost(t *testing.T) {
+	bubble(t, func(r *rig) {
+		observer, _ := r.start(lockd.Config{Name: "host2"})
+		author, predecessor := r.lock(r.make("/a"), queue.EX, 1), r.lock(r.make("/b"), queue.EX, 2)
+		r.publishWithSkew(r.h, author, -time.Hour)
+		r.publishWithSkew(r.h, predecessor, time.Hour)
+		r.h.Release(predecessor)
+		successor := r.lock(predecessor.Ino(), queue.EX, 3)
+
+		r.takeOver([]*lockd.Lock{author, successor}, func() {})
+		r.mustFindAuthor(author, true, r.h, observer)
+		r.mustFindAuthor(successor, false, r.h, observer)
+	})
+}
+
+func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, member := r.start(lockd.Config{Name: "host2"})
+		known := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
+		unknown := r.requestOn(host2, 2, lockd.Request{Ino: r.make("/b"), Mode: queue.EX}).mustEnd(nil).l
+		r.publishWithSkew(host2, known, 0)
+		r.publishWithSkew(host2, unknown, 0)
+		time.Sleep(time.Second)
+		r.mustFindAuthor(known, true, r.h)
+
+		member.SetPartitioned(true)
+		r.takeOver(nil, func() {})
+		r.mustFindAuthor(known, true, r.h)
+		r.mustFindAuthor(unknown, false, r.h)
+		member.SetPartitioned(false)
+		time.Sleep(time.Second)
+		r.mustFindAuthor(unknown, true, r.h)
+	})
+}
