@@ -448,7 +448,7 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 			if waits != nil {
 				l = waits.lock
 			}
-			reason := "party"
+			reason := notice.ReasonParty
 			if k == victim.Wait.ReportKey {
 				reason = n.Reason
 			}
@@ -456,7 +456,38 @@ func (d *deadlockDetector) notifyCycleMembers(x *state.DeadlockRecord, index uin
 		}
 	}
 
-	d.notifier.publish(n)
+	var held []LockRef
+	for _, p := range x.Members {
+		if p.Blocker.ID != 0 && !p.Blocker.IsWait() {
+			held = append(held, LockRef{Ino: p.Blocker.Ino, Mode: p.Blocker.Mode, Token: p.Blocker.Token})
+		}
+	}
+	d.publishDeadlock(n, held)
+}
+
+// publishDeadlock publishes the notice about a victim. It also tells the streams of the locks that
+// are held in the cycle, unless that notice reaches them.
+func (d *deadlockDetector) publishDeadlock(victim notice.Notice, held []LockRef) {
+	d.notifier.publish(victim)
+
+	v := d.View()
+	isTold := map[uint64]bool{victim.Ino: true}
+	for _, dir := range dirsAbove(v, victim.Ino) {
+		isTold[dir.Ino] = true
+	}
+	for _, l := range held {
+		if isTold[l.Ino] {
+			continue
+		}
+		isTold[l.Ino] = true
+		n := victim
+		n.Ino = l.Ino
+		n.Path = v.Path(l.Ino)
+		n.Mode = l.Mode
+		n.Token = l.Token
+		n.Reason = notice.ReasonParty
+		d.notifier.publish(n)
+	}
 }
 
 // failVictimWait makes the local request that k identifies fail with ErrDeadlock, if that request

@@ -212,17 +212,25 @@ func (d *deadlockDetector) failYoungerWait(l, own *Lock) {
 	victim := youngerWait(l, own)
 	by := d.identityOf(victim)
 	wanted := victim.wait.mode
-	for _, x := range slices.Compact([]*Lock{l, own}) {
+	members := slices.Compact([]*Lock{l, own})
+	var held []LockRef
+	for _, x := range members {
+		if x.entry.IsHeld() {
+			held = append(held, LockRef{Ino: x.entry.Ino, Mode: x.entry.Mode, Token: x.entry.Token})
+		}
+	}
+
+	for _, x := range members {
 		n := d.lockNotice(notice.Deadlock, x)
 		n.By = by
 		n.Wanted = wanted
 		n.Reason = "victim"
 		if x != victim {
-			n.Reason = "party"
+			n.Reason = notice.ReasonParty
 		}
 		d.notifier.notifyListener(x, n)
 		if x == victim {
-			d.notifier.publish(n)
+			d.publishDeadlock(n, held)
 		}
 	}
 	d.brokenCount++
