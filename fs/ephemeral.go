@@ -6,6 +6,8 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/fs/internal/alias"
+	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/fs/internal/permission"
 	"github.com/lockfs/lockfs/fs/internal/stalecall"
 	"github.com/lockfs/lockfs/lockd"
@@ -36,55 +38,92 @@ func isEphemeral(v *state.View, n *state.Node) bool {
 // format level.
 const mixedKeysXattr = "user.lockfs-mixed-keys"
 
-// ensureEphemeral implements the ephemeral= alias option, for programs that cannot use extended
-// attributes. It never changes how a directory treats the files of other programs. For ephemeral=1,
+// setUpDirectory implements the alias options ephemeral= and slots=, for programs that cannot use
+// extended attributes. If it refuses one, it applies neither: ephemeral= is checked first and
+// recorded last, and whoever may set the slots may also record it.
+func (f *FS) setUpDirectory(h *fuse.InHeader, a aliasNode) fuse.Status {
+	v := f.host.View()
+	dir := v.Node(nodeid.Resource(a.node))
+	switch {
+	case dir == nil:
+		return fuse.Status(syscall.ESTALE)
+	case !dir.Dir:
+		return fuse.ENOTDIR
+	case a.FeedID != 0 && f.findFeed(h.Uid, a.FeedID) == nil:
+		return fuse.Status(syscall.ENXIO)
+	}
+
+	use, st := unchangedUse, fuse.OK
+	if a.Ephemeral != alias.Unset {
+		use, st = f.chooseUse(v, dir, a.Ephemeral == alias.On)
+	}
+	if st == fuse.OK && a.Slots != 0 {
+		st = f.ensureSlots(h, a)
+	}
+	if st != fuse.OK {
+		return st
+	}
+	return f.recordUse(h, dir, use)
+}
+
+// directoryUse is what the ephemeral= option records about a directory.
+type directoryUse uint8
+
+const (
+	unchangedUse directoryUse = iota
+	valuesUse
+	ephemeralUse
+	mixedUse // see mixedKeysXattr
+)
+
+// chooseUse never changes how a directory treats the files of other programs. For ephemeral=1,
 // a directory that is not ephemeral yet
 //
 //   - becomes ephemeral if nobody uses it,
 //   - is accepted as it is if it has only empty files, and
 //   - is refused if it has anything else, or is set up to keep values.
-func (f *FS) ensureEphemeral(h *fuse.InHeader, dir uint64, wanted bool) fuse.Status {
-	v := f.host.View()
-	n := v.Node(dir)
+func (f *FS) chooseUse(v *state.View, dir *state.Node, wantsEphemeral bool) (directoryUse, fuse.Status) {
+	_, isMixed := dir.Xattr(mixedKeysXattr)
 	switch {
-	case n == nil:
-		return fuse.Status(syscall.ESTALE)
-	case !n.Dir:
-		return fuse.ENOTDIR
 	case f.rules.hasDomains: // in the dlmfs view, a host's name keeps the file alive
-		return fuse.Status(syscall.EOPNOTSUPP)
-	case n.Ephemeral && wanted:
-		return fuse.OK
-	case n.Ephemeral:
-		return fuse.Status(syscall.EEXIST)
+		return unchangedUse, fuse.Status(syscall.EOPNOTSUPP)
+	case dir.Ephemeral && !wantsEphemeral:
+		return unchangedUse, fuse.Status(syscall.EEXIST)
+	case dir.Ephemeral || isMixed:
+		return unchangedUse, fuse.OK
 	}
 
-	if _, isMixed := n.Xattr(mixedKeysXattr); isMixed {
-		return fuse.OK
-	}
-
-	_, hasSetting := n.Xattr(state.XattrEphemeral)
-	keepsValues := hasSetting || dir == rootIno || !hasOnlyEmptyFiles(v, dir)
+	_, hasSetting := dir.Xattr(state.XattrEphemeral)
+	keepsValues := hasSetting || dir.Ino == rootIno || !hasOnlyEmptyFiles(v, dir.Ino)
 	switch {
-	case !wanted && (keepsValues || f.options.Restrictions.ReadOnly):
-		return fuse.OK
-	case !wanted: // best effort: not every user can record the setting
-		f.recordSetting(h, n, state.XattrEphemeral, "0")
-		return fuse.OK
+	case !wantsEphemeral && (keepsValues || f.options.Restrictions.ReadOnly):
+		return unchangedUse, fuse.OK
+	case !wantsEphemeral:
+		return valuesUse, fuse.OK
 	case keepsValues:
-		return fuse.Status(syscall.ENOTEMPTY)
+		return unchangedUse, fuse.Status(syscall.ENOTEMPTY)
 	case f.options.Restrictions.ReadOnly:
-		return readOnlyStatus
-	case !f.hasFilesOfOthers(v, dir):
-		return f.recordSetting(h, n, state.XattrEphemeral, "1")
+		return unchangedUse, readOnlyStatus
+	case f.hasFilesOfOthers(v, dir.Ino):
+		return mixedUse, fuse.OK
 	}
+	return ephemeralUse, fuse.OK
+}
 
-	st := f.recordSetting(h, n, mixedKeysXattr, "1")
-	if st == fuse.OK {
+func (f *FS) recordUse(h *fuse.InHeader, dir *state.Node, use directoryUse) fuse.Status {
+	switch use {
+	case valuesUse: // best effort: not every user can record the setting
+		f.recordSetting(h, dir, state.XattrEphemeral, "0")
+	case ephemeralUse:
+		return f.recordSetting(h, dir, state.XattrEphemeral, "1")
+	case mixedUse:
+		if st := f.recordSetting(h, dir, mixedKeysXattr, "1"); st != fuse.OK {
+			return st
+		}
 		f.log.Warn("a directory of keys has other programs' files, so it was not made ephemeral, and key files will pile up; "+
-			"give the keys a directory of their own", "path", v.Path(dir))
+			"give the keys a directory of their own", "path", f.host.View().Path(dir.Ino))
 	}
-	return st
+	return fuse.OK
 }
 
 // hasOnlyEmptyFiles reports whether a directory has no values, subdirectories or symbolic links,

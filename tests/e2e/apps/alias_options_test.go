@@ -148,3 +148,24 @@ func TestDeadlockAmongTasksRefusesItsYoungestRequest(t *testing.T) {
 	s.awaitLine("granted tag=5 ")
 	s.MustExit(1, "grep '^failed tag=[23] ' $T/feed")
 }
+
+func TestRefusedOptionLeavesADirectoryUnchanged(t *testing.T) {
+	t.Parallel()
+	sh := harness.StartHosts(t, 1, harness.LongTTL, "lock")[0].Shell(t)
+	sh.MustRun("cd $M; mkdir empty semaphore values; echo v >values/a; true <semaphore@nl,slots=2")
+	const show = "stat -c '%n %z' empty semaphore values"
+	before := sh.MustRun(show)
+	for _, alias := range []string{
+		"empty@nl,ephemeral=1,slots=9999999",
+		"empty@nl,ephemeral=0,slots=9999999",
+		"empty@nl,async,ephemeral=1,slots=2,feed=1,tag=1",
+		"semaphore@nl,ephemeral=1,slots=3",
+		"values@nl,ephemeral=1,slots=2",
+	} {
+		sh.MustRun("! true <" + alias)
+		if after := sh.MustRun(show); after != before {
+			t.Fatalf("change times after the refusal of %s = %q, want %q", alias, after, before)
+		}
+	}
+	sh.MustRun("true <empty@nl,ephemeral=1,slots=2 && grep slots=2 empty@nl,status && ! true <empty@nl,ephemeral=0")
+}
