@@ -18,8 +18,8 @@ import (
 //
 //   - Its commit counts as a commit in progress on the lender too, and the lender waits for that
 //     before it releases or weakens the lock.
-//   - The lender ends the loan before it gets a write lock again. The fencing token cannot serve to
-//     tell two such locks apart, because a conversion between PW and EX changes it too.
+//   - The lender ends the loan before it gets a write lock again. A conversion between PW and EX
+//     keeps the lock, its fencing token and the loan.
 //   - A loan starts inside the lender's lockTurnstile, and so never in the middle of an unlock.
 //
 // The mutexes of the two handles are never held together.

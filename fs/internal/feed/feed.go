@@ -1,6 +1,6 @@
 // Package feed implements feeds. A feed is an open file that reports the host's lease and the
 // outcome of many lock requests, so that a program without poll(2) and ioctl(2) can wait for all of
-// them in one read(2). The manual's reference describes the format.
+// them in one read(2). The manual's protocol.md describes the format.
 //
 // A feed queues no events. It only remembers which of its members have changed, and asks for their
 // state when it is read. So it cannot overflow, and after a reload it simply reports all of them
