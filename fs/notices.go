@@ -139,7 +139,9 @@ func (h *handle) Notice(n notice.Notice) {
 	case notice.Blocking:
 		h.notices.isBlocking = true
 		h.notices.add(n)
-		h.fs.hostMounts.emitBlockingEvent(h)
+		if n.Reason == "" { // that of a drain has a reason, and no request
+			h.fs.hostMounts.emitBlockingEvent(h)
+		}
 	case notice.Lost:
 		h.notices.hasLoss = true
 		h.notices.add(n)
