@@ -1,19 +1,29 @@
 # make help lists the targets. To get started, you need only the first group.
 
+# PERCENT scales the default lengths of the random runs, rounding up.
+PERCENT ?= 100
+ifeq ($(shell echo '$(PERCENT)' | grep -x '[1-9][0-9]*'),)
+$(error PERCENT is '$(PERCENT)', but must be a positive integer, such as 10 for a tenth)
+endif
+scaled = $(shell echo $$((($(1) * $(PERCENT) + 99) / 100)))
+
 GO         ?= go
 PREFIX     ?= /usr/local
 SBIN       ?= /sbin
-FUZZTIME   ?= 1m
-HISTORIES  ?= 30m
-OLDER      ?= 5m
-SEARCH     ?= 20m
+FUZZTIME   ?= $(call scaled,60)s
+HISTORIES  ?= $(call scaled,1800)s
+OLDER      ?= $(call scaled,300)s
+SEARCH     ?= $(call scaled,1200)s
 RELEASES   ?=
 SUITE      ?=
-SEEDS      ?= 20000
-SCENARIOS  ?= 1000000
-CLUSTER_SEEDS ?= 2000
+SEEDS      ?= $(call scaled,20000)
+SCENARIOS  ?= $(call scaled,1000000)
+CLUSTER_SEEDS ?= $(call scaled,2000)
 REMOVE     ?= .
-CHAOS      ?= 10
+REMOVE_SEEDS ?= 2000
+CHAOS      ?= $(call scaled,10)
+KEYS       ?= $(call scaled,1000000)
+TARGETS    ?=
 PEERS      ?=
 LOADS      ?=
 DIVIDE     ?= 1
@@ -61,6 +71,10 @@ help: ## show this list
 test-all: test ## run make test, then the linters, the race detector and all other tests on real mounts, as CI does; installs their tools
 	@tests/scripts/all.sh rest
 
+.PHONY: release-check
+release-check: ## run make test-all and every longer run that has no result yet, or else TARGETS, and print a table; PERCENT (100) scales the random runs
+	@tests/scripts/release-check.sh $(TARGETS)
+
 .PHONY: lint
 lint: ## run the linters (golangci-lint, ruff, eslint, shellcheck, actionlint, helm), including on tests, and the type checkers (mypy, tsc)
 	@tests/scripts/lint.sh
@@ -100,14 +114,18 @@ chaos: ## run every workload under every fault, with 1,000 reloads, then the lea
 
 .PHONY: agreement
 agreement: ## check the Python, Node.js and Go packages and their stand-ins against one model, with new random scenarios
-	$(LONG_TEST) -v -run . ./tests/e2e/agreement
+	$(LONG_TEST) -v -run TestStandIns ./tests/e2e/agreement -scenarios $(call scaled,2000)
+	$(LONG_TEST) -v -run . -skip TestStandIns ./tests/e2e/agreement -scenarios $(call scaled,300)
 
 .PHONY: histories
 histories: ## fuzz the state machine for HISTORIES (30m) at the newest format level and OLDER (5m) at each older one, then list unreached statements
 	@tests/scripts/histories.sh $(HISTORIES) $(OLDER)
 
 .PHONY: sim-long
-sim-long: sim-cluster ## run the cluster simulation, and the lock simulation with SEEDS (20000) seeds
+sim-long: sim-cluster sim-locks ## run both simulations
+
+.PHONY: sim-locks
+sim-locks: ## run the lock simulation with SEEDS (20000) seeds
 	LOCKFS_SIM_SEEDS=$(SEEDS) LOCKFS_SIM_FROM=$(SEED) $(LONG_TEST) -run TestSim -v ./lockd/internal/sim
 
 .PHONY: scenarios
@@ -119,12 +137,12 @@ sim-cluster: ## run the real consensus code in simulated time, with CLUSTER_SEED
 	LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) LOCKFS_CLUSTER_FIRST=$(SEED) $(LONG_TEST) -run TestRandomFaults -v ./cluster
 
 .PHONY: sim-corrections
-sim-corrections: ## check that the simulation detects the removal of each raft correction matching REMOVE (all)
-	LOCKFS_CLUSTER_REMOVE='$(REMOVE)' LOCKFS_CLUSTER_SEEDS=$(CLUSTER_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRemovedCorrections -v ./cluster
+sim-corrections: ## check that the simulation detects the removal of each raft correction matching REMOVE (all) within REMOVE_SEEDS (2000) seeds
+	LOCKFS_CLUSTER_REMOVE='$(REMOVE)' LOCKFS_CLUSTER_SEEDS=$(REMOVE_SEEDS) $(GO) test -count=1 -timeout 0 -run TestRemovedCorrections -v ./cluster
 
 .PHONY: deadlocks
 deadlocks: ## run 1000 random multi-host scenarios in simulated time, half of them without a deadlock
-	LOCKFS_DEADLOCK_RUNS=500 LOCKFS_DEADLOCK_FROM=$(SEED) $(LONG_TEST) -run TestRandomDeadlocks -v ./lockd
+	LOCKFS_DEADLOCK_RUNS=$(call scaled,500) LOCKFS_DEADLOCK_FROM=$(SEED) $(LONG_TEST) -run TestRandomDeadlocks -v ./lockd
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME (1m)
@@ -169,6 +187,10 @@ test-ansible: ## run the Ansible playbook on four Debian machines, then the rest
 .PHONY: test-workers
 test-workers: ## cycle 200 transient hosts through 20 names; each must get a lock within 5 s and be removed later; needs root and 12 minutes
 	LOCKFS_TEST_WORKER_NAMES=20 $(GO) test -timeout 0 -count 1 -v -run TestWorkersComeAndGo ./tests/e2e/cluster
+
+.PHONY: test-keys
+test-keys: ## check that KEYS (1000000) keys in an ephemeral directory leave no files or memory behind; needs root
+	LOCKFS_KEYS=$(KEYS) $(GO) test -count=1 -timeout 0 -v -run TestKeysLeaveNothingBehind ./tests/e2e/limits
 
 .PHONY: test-servers
 test-servers: ## run the Python package in gunicorn, uWSGI and Celery through a reload, a restart and a partition; needs root
