@@ -26,7 +26,7 @@ type raft struct {
 	view           *state.View
 	endedSessions  map[uint64]bool
 	lockDelayStart map[uint64]int64 // by inode number
-	hasStaleTime   bool             // an old version has forwarded a clock reading, which can shorten a lock delay
+	staleEntries   map[string]bool  // those that a deposed leader of an old version has forwarded
 
 	term          int
 	leader        *host // nil if there is none
@@ -43,7 +43,10 @@ type uncommittedEntry struct {
 }
 
 func newRaft(s *sim) *raft {
-	return &raft{s: s, state: s.withSteps(state.New()), digests: map[uint64][32]byte{}, endedSessions: map[uint64]bool{}, lockDelayStart: map[uint64]int64{}}
+	return &raft{
+		s: s, state: s.withSteps(state.New()), digests: map[uint64][32]byte{}, endedSessions: map[uint64]bool{},
+		lockDelayStart: map[uint64]int64{}, staleEntries: map[string]bool{},
+	}
 }
 
 // isReachable reports whether a host can vote, follow and lead.
@@ -192,6 +195,10 @@ func (r *raft) commitEntry(entry []byte, since int64) []state.Change {
 			r.checkLockDelay(c.Ino)
 		}
 	}
+	if r.staleEntries[string(entry)] {
+		// The running countdowns may have started over from its old clock reading, and so end early.
+		clear(r.lockDelayStart)
+	}
 
 	for _, h := range s.hosts {
 		if !h.isRelayed() {
@@ -255,11 +262,12 @@ func (r *raft) checkSessionEnd(c *state.Change) {
 // new leader with a different clock took over in the meantime.
 func (r *raft) checkLockDelay(ino uint64) {
 	s := r.s
-	if r.hasStaleTime {
+	start, isChecked := r.lockDelayStart[ino]
+	if !isChecked {
 		return
 	}
 	s.Delays++
-	if was, want := s.now-r.lockDelayStart[ino], time.Second; was < int64(want)*98/100 {
+	if was, want := s.now-start, time.Second; was < int64(want)*98/100 {
 		s.failf("the lock delay of inode %d lasted %v, want %v", ino, time.Duration(was), want)
 	}
 }
@@ -370,11 +378,16 @@ func (h *host) proposeDue() {
 		for _, x := range ended {
 			h.s.tracef("%s: session %d of %s is to end", h.name, x.Session, x.Host)
 		}
+		for _, cmd := range cmds {
+			if op := cmd.GetRenew(); op != nil && h.s.cfg.corruptRenewal != nil {
+				h.s.cfg.corruptRenewal(op)
+			}
+		}
 		entry := state.EncodeEntry(cmds)
 		h.appendEntry(entry)
 		// Up to version 0.9, a deposed leader may forward the entry that it could not append.
 		if h.s.hasOldVersions() && h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
-			h.s.raft.hasStaleTime = true
+			h.s.raft.staleEntries[string(entry)] = true
 			h.schedule(h.s.randomTime(300*ms), func() { h.send(func(to *host) { to.appendEntry(entry) }) })
 		}
 	}

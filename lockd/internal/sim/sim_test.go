@@ -80,6 +80,9 @@ type config struct {
 	cohort         int
 	waitLimit      int64 // mean time for which a process waits
 	reportInterval int64 // interval between reports of a host
+
+	hasLockDelay   bool                 // /slow exists for certain
+	corruptRenewal func(*statepb.Renew) // a deliberate bug in the leaders; nil: none
 }
 
 // event is a function that runs at a given time. Events with the same time run in the order in
@@ -226,7 +229,7 @@ func (s *sim) makeTree() {
 		tmp := mk(state.Root, "tmp", true)
 		xattr(tmp, state.XattrEphemeral, "1")
 	}
-	if s.chance(0.3) {
+	if s.chance(0.3) || s.cfg.hasLockDelay {
 		xattr(mk(state.Root, "slow", false), state.XattrLockDelay, "1")
 	}
 
