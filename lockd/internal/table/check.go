@@ -311,6 +311,9 @@ func (c *checker) checkHead(r *resource) {
 	if !waiting || t.session == 0 || t.isPinned(r) || r.adoptions > 0 {
 		return
 	}
+	if t.awaitsSiblingRetreat(r, head) && !t.isReloading {
+		c.require(r.isBlockedByCeiling(head.Holder), "inode %d: a request for %v waits for tasks that wait for its own", r.ino, head.Wanted)
+	}
 	switch {
 	case t.isPausedAt(head.Holder, r), r.isDeferred:
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.pendingRemovable > 0, t.isBlockedHere(head.Holder, r):

@@ -97,7 +97,7 @@
 //     goes ahead of new requests.
 //   - The owner's other locks on the same resource do block its request. That is a [Deadlock].
 //   - A lock on a directory and one below it do conflict if they name different tasks; see
-//     task_locks.go.
+//     task_locks.go and retreat_tasks.go.
 //
 // # Duties of the caller
 //

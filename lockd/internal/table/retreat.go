@@ -26,12 +26,13 @@ import (
 //
 //   - The conversion belongs to the same process.
 //   - The request converts a lock that already has an intent on r.
-//   - The request's process already holds a lock on r, or a lock with an intent on r.
+//   - The request's process already holds a lock on r, or a lock with an intent on r. For an
+//     exception, see retreat_tasks.go.
 func (t *Table) wouldRetreat(request *Lock, r *resource, conversion *Lock) bool {
 	if request == conversion || (conversion != nil && t.countsAsOwn(conversion, request)) {
 		return false
 	}
-	return !t.convertsAt(request, r)
+	return !t.convertsAt(request, r) || t.findTaskBlocker(request, r, conversion) != nil
 }
 
 // countRetreatingIntents counts the intents on r that waiting requests would give up in favor of
@@ -55,18 +56,33 @@ func (t *Table) countRetreatingIntents(r *resource, conversion *Lock) (n [2]uint
 //
 // The waiting parameter is false if r's queue is empty.
 func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiting bool) bool {
-	if !waiting || !head.Convert {
+	if !waiting {
 		return false
 	}
+	blocking := t.retreatableBlockers(r, head)
+	if blocking == [2]bool{} {
+		return false
+	}
+	if siblings := t.blockedSiblings(r, head.Holder); len(siblings) > 0 {
+		return t.retreatAndGrant(r, head.Holder, blocking, siblings)
+	}
+	return t.retreatAll(r, head.Holder, blocking)
+}
 
-	conversion := head.Holder
+// retreatableBlockers reports whether CR and CW intents, in that order, block a conversion in r's
+// queue. Both are false unless a retreat would remove all of its local blockers.
+func (t *Table) retreatableBlockers(r *resource, waiter queue.Entry[*Lock]) (blocking [2]bool) {
+	if !waiter.Convert {
+		return [2]bool{}
+	}
+
+	conversion := waiter.Holder
 	var retreating [2]uint32
-	var blocking [2]bool
 	for b := range r.q.Blockers(conversion) {
 		switch {
 		case b.Ceiling:
 		case !b.Intent, int(b.Count) > t.waitIntents[r][intentIndex(b.Mode)]:
-			return false
+			return [2]bool{}
 		default:
 			if retreating == [2]uint32{} {
 				retreating = t.countRetreatingIntents(r, conversion)
@@ -74,11 +90,11 @@ func (t *Table) retreatForConversion(r *resource, head queue.Entry[*Lock], waiti
 			i := intentIndex(b.Mode)
 			blocking[i] = b.Count == retreating[i]
 			if !blocking[i] {
-				return false
+				return [2]bool{}
 			}
 		}
 	}
-	return t.retreatAll(r, conversion, blocking)
+	return blocking
 }
 
 // retreatForRecall calls retreatForHost if it is the recalling host's turn and local locks or
@@ -91,7 +107,17 @@ func (t *Table) retreatForRecall(r *resource, use, has queue.Mode) bool {
 	if queue.Compatible(has, wanted) || queue.Compatible(use, wanted) {
 		return false
 	}
-	return t.retreatForHost(r, wanted)
+	head, waiting := r.q.Head()
+	if !t.retreatForHost(r, wanted) {
+		return false
+	}
+	// The requests that have retreated are ahead of the former head, and will block it again. If its
+	// raise started over each time, two hosts could force each other to retreat forever. The gate
+	// prevents that too, but release 0.8 has none.
+	if waiting && !head.Convert && !head.Intent && head.Holder.IsWaiting() {
+		head.Holder.waiting.futileRaiseAt = r
+	}
+	return true
 }
 
 // retreatForHost unblocks another host that wants to lock the directory r, and reports whether it

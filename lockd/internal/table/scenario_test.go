@@ -17,11 +17,12 @@ import (
 // first failure of each kind is shrunk and traced.
 //
 // LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed. A fifth as many
-// more are about the tasks of one process.
+// more are about the tasks of one process, and another fifth about a task that widens its lock.
 func TestScenarios(t *testing.T) {
 	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
 	t.Run("mixed", func(t *testing.T) { runScenarios(t, randomScenario, count) })
 	t.Run("tasks", func(t *testing.T) { runScenarios(t, randomTaskScenario, (count+4)/5) })
+	t.Run("widening", func(t *testing.T) { runScenarios(t, randomWideningScenario, (count+4)/5) })
 }
 
 func runScenarios(t *testing.T, generate func(seed uint64) *scenario, count uint64) {
@@ -47,13 +48,14 @@ func runScenarios(t *testing.T, generate func(seed uint64) *scenario, count uint
 
 func TestScenariosThatHaveFoundBugs(t *testing.T) {
 	for _, seed := range []uint64{
-		309,     // requests pass one that has been stopped just before its grant
-		4473,    // a retreat grants a later request for the directory
-		7317,    // a try-lock enters ahead of a stopped request
-		13661,   // a request advances in the same batch as one that is stopped
-		24005,   // requests that were made together keep forcing each other to retreat
-		3002465, // the same with a host that has no gate
-		5127315, // a reader follows a writer that follows a stopped reader
+		309,        // requests pass one that has been stopped just before its grant
+		4473,       // a retreat grants a later request for the directory
+		7317,       // a try-lock enters ahead of a stopped request
+		13661,      // a request advances in the same batch as one that is stopped
+		24005,      // requests that were made together keep forcing each other to retreat
+		3002465,    // the same with a host that has no gate
+		5127315,    // a reader follows a writer that follows a stopped reader
+		1519455888, // two hosts, one without a gate, keep retreating for each other's blocked requests
 	} {
 		w := newWorld(randomScenario(seed), seed)
 		w.run()
@@ -191,6 +193,43 @@ func randomTaskScenario(seed uint64) *scenario {
 			}
 			p.uses = append(p.uses, u)
 		}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomWideningScenario has one task take a key and then a directory above it. All other tasks and
+// processes take one lock at a time, so there is no deadlock.
+//
+// No other task requests that directory. Its request could count as a conversion too, because of a
+// sibling's key, and the table does not let the later of two such requests go first.
+func randomWideningScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 3))
+	keys := pick(rng, []int{5}, []int{5, 5, 6}, []int{3, 3, 5}, []int{3, 4})
+	nodes := slices.Concat(keys, pick(rng, nil, nil, []int{1}, []int{2}))
+	modes := pick(rng, []queue.Mode{queue.EX}, []queue.Mode{queue.PR, queue.EX})
+	s := &scenario{latency: []int64{ms, pick(rng, ms, 25*ms)}, checksTables: rng.IntN(10) == 0}
+	if rng.IntN(10) == 0 {
+		s.reloadEvery = 300 * ms
+	}
+	randomUse := func(nodes ...int) use {
+		return use{pause: rng.Int64N(200) * ms, node: pick(rng, nodes...), mode: pick(rng, modes...), hold: rng.Int64N(200) * ms}
+	}
+
+	widener := program{isTask: true}
+	for range 2 {
+		key := randomUse(keys...)
+		key.keeps = true
+		widener.uses = append(widener.uses, key, randomUse(1))
+	}
+	s.programs = append(s.programs, widener)
+	for range 1 + rng.IntN(5) {
+		p := program{isTask: rng.IntN(3) > 0, host: pick(rng, 0, 0, 1)}
+		choices := nodes
+		if p.isTask && slices.Contains(nodes, 1) {
+			choices = keys
+		}
+		p.uses = []use{randomUse(choices...), randomUse(choices...)}
 		s.programs = append(s.programs, p)
 	}
 	return s
