@@ -167,6 +167,7 @@ func (r *round) checkWorkers() (restarted bool) {
 func (r *round) awaitProgress() {
 	r.t.Helper()
 	var before []int
+	nextListing := time.Now().Add(listingInterval)
 	harness.WaitUntil(r.t, limit, "each worker makes progress", func() (state string, ok bool) {
 		if r.checkWorkers() || before == nil {
 			before = before[:0]
@@ -176,12 +177,26 @@ func (r *round) awaitProgress() {
 		}
 		for i, w := range r.workers {
 			if w.LineCount() < before[i]+2 || !r.isSuccess(w.LastLine()) {
-				state += w.String() + " makes none\n"
+				state += fmt.Sprintf("%v, as user %d, has printed %d of 2 lines\n", w, w.uid, w.LineCount()-before[i])
 			}
+		}
+		if state != "" && time.Now().After(nextListing) {
+			r.t.Logf("still waiting:\n%s%s", state, r.listLocks())
+			nextListing = time.Now().Add(listingInterval)
 		}
 		return state, state == ""
 	})
 	r.lossHost = -1
+}
+
+// listingInterval gives two listings before a wait fails. They tell a worker that starves while
+// locks change hands from a lock that is stuck.
+const listingInterval = limit * 2 / 5
+
+// listLocks returns the holders and waiters, as a host that has kept its session sees them.
+func (r *round) listLocks() string {
+	host := (r.lossHost + 1) % len(r.cluster.Hosts)
+	return r.cluster.Hosts[host].MustRunScript(r.t, "timeout 10 $BIN ls $M 2>&1 || true")
 }
 
 // isSuccess reports whether a worker's output line indicates a successful step.
