@@ -44,16 +44,13 @@ func OrphanLock(p *state.PersistentLock) StateLock {
 
 // BlockersOf yields the locks and earlier requests that block a reported request, orphan locks
 // first. A process can appear several times. The search below a directory is bounded, and can miss
-// some blockers; see [state.View.Blockers]. Other hosts' requests appear only if nothing else
-// explains the wait.
+// some blockers; see [state.View.Blockers]. Other hosts' requests, and a compatible request that is
+// merely ahead in the queue, appear only if nothing else explains the wait.
 func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 	if rangeWait, ok := findRangeWait(v, w); ok {
 		return conflictingRanges(v, w.Ino, rangeWait)
 	}
-	needed := w.Mode
-	if w.WaitsAt != w.Ino {
-		needed = needed.Intent()
-	}
+	needed := reportedModeAt(w.WaitsAt, w)
 	return func(yield func(StateLock) bool) {
 		isBlocked := false
 		for p := range v.BlockingOrphanLocks(w.WaitsAt, needed) {
@@ -78,8 +75,13 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 				return
 			}
 		}
+		var compatibleAhead *state.Report
 		for r := range v.Blockers(w) {
 			if isStoppedBehind(r, w) {
+				continue
+			}
+			if r.IsWait() && queue.Compatible(reportedModeAt(w.WaitsAt, r), needed) {
+				compatibleAhead = cmp.Or(compatibleAhead, r)
 				continue
 			}
 			isBlocked = true
@@ -91,11 +93,26 @@ func BlockersOf(v *state.View, w *state.Report) iter.Seq[StateLock] {
 			return
 		}
 		for r := range v.ConflictingWaits(w.Ino, w.Mode) {
-			if r.Turn().Before(w.Turn()) && !yield(ReportedLock(v, r)) {
+			if !r.Turn().Before(w.Turn()) {
+				continue
+			}
+			isBlocked = true
+			if !yield(ReportedLock(v, r)) {
 				return
 			}
 		}
+		if !isBlocked && compatibleAhead != nil {
+			yield(ReportedLock(v, compatibleAhead))
+		}
 	}
+}
+
+// reportedModeAt returns the mode that r needs on its resource or on a directory above it.
+func reportedModeAt(ino uint64, r *state.Report) queue.Mode {
+	if ino == r.Ino {
+		return r.Mode
+	}
+	return r.Mode.Intent()
 }
 
 // isStoppedBehind reports whether r is a later request below w's directory that waits at the gate.

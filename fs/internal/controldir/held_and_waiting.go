@@ -278,6 +278,9 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	if lock.PseudoPID != 0 {
 		t.add("unseen", strconv.FormatUint(lock.PseudoPID, 10))
 	}
+	if lock.Task != 0 {
+		t.add("task", strconv.FormatUint(uint64(lock.Task), 10))
+	}
 	t.add("uid", strconv.FormatUint(uint64(lock.UID), 10))
 	addProcessName(t.add, "", lister.Comm(lock))
 	if c.UID == 0 || c.UID == lock.UID {
@@ -291,6 +294,9 @@ func (f *FS) describeLock(t *keyValueLines, c *lockd.Call, lister *lockd.Lister,
 	}
 	if lock.IsOrphan() {
 		t.add("orphan", "1")
+	}
+	if lock.IsLost {
+		t.add("lost", "1")
 	}
 	t.add("since", formatTime(lock.Since))
 	if lock.Range != nil {
