@@ -31,6 +31,9 @@ type Leader struct {
 // Watch yields nil once when it cannot know the value, because the daemon is gone, or because a
 // partition or a frozen daemon has outlasted the host's lease. It continues with the current value
 // after the outage. An error is the last thing that it yields.
+//
+// All of a process's watches of one key share a stream. A watch creates nothing: while the directory
+// is missing, the value is empty.
 func (s *Locks) Watch(ctx context.Context, key string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		err := s.follow(ctx, key, valueSubject, func(state keyState) bool {

@@ -5,60 +5,58 @@ import (
 	"context"
 	"errors"
 	"io"
-	"iter"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/lease"
-	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/boottime"
 )
-
-// follow implements keySource. It leaves all system calls to a keyFollower, so that it can report
-// an unknown state, or end, while the daemon is frozen.
-func (d *keyDirectory) follow(ctx context.Context, name string, s subject) iter.Seq2[keyState, error] {
-	return func(yield func(keyState, error) bool) {
-		ctx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		f := &keyFollower{dir: d, file: filepath.Join(d.path, name), subject: s, reports: make(chan keyReport, 1)}
-		go f.run(ctx)
-
-		r := keyReport{expiry: boottime.Now() + maxAnswerTime}
-		for r.err == nil {
-			r = f.awaitReport(ctx, r.expiry)
-			if !yield(r.state, r.err) {
-				return
-			}
-		}
-	}
-}
 
 // A keyFollower rereads a key after each of its events. Silence proves nothing once the host's
 // lease has expired, so it also repeats its report with each new reading of the lease.
 type keyFollower struct {
+	followedKey
 	dir     *keyDirectory
-	file    string
-	subject subject
-	reports chan keyReport // has the latest report, unless that has been taken
+	reports latestReport
+
+	requestedRead atomic.Uint64 // counts the calls of requestRead
+	wake          chan struct{}
+	currentRead   uint64 // what requestedRead was before the latest read began
+}
+
+func newKeyFollower(d *keyDirectory, key followedKey) *keyFollower {
+	return &keyFollower{followedKey: key, dir: d, reports: make(latestReport, 1), wake: make(chan struct{}, 1)}
+}
+
+// requestRead makes the follower read the key again, and returns the number of that read.
+func (f *keyFollower) requestRead() uint64 {
+	number := f.requestedRead.Add(1)
+	signal(f.wake)
+	return number
 }
 
 type keyReport struct {
 	state  keyState
-	expiry time.Duration // on the boottime clock; 0 for an unknown state
+	read   uint64        // see keyFollower.requestRead
+	expiry time.Duration // on the boottime clock; 0 if the state does not expire
 	err    error
 }
 
-// awaitReport returns the next report, or an unknown state if the last one expires first.
-func (f *keyFollower) awaitReport(ctx context.Context, expiry time.Duration) keyReport {
+// A latestReport has one sender's latest report, unless that has been taken.
+type latestReport chan keyReport
+
+// await returns the next report, or an unknown state if the last one expires first.
+func (reports latestReport) await(ctx context.Context, expiry time.Duration) keyReport {
 	var expired, overdue <-chan time.Time
 	if expiry != 0 {
 		expired = time.After(expiry - boottime.Now())
 	}
 	for ctx.Err() == nil {
 		select {
-		case r := <-f.reports:
+		case r := <-reports:
 			if r.expiry == 0 || r.expiry > boottime.Now() {
 				return r
 			}
@@ -73,23 +71,31 @@ func (f *keyFollower) awaitReport(ctx context.Context, expiry time.Duration) key
 	return keyReport{err: ctx.Err()}
 }
 
-// report never blocks, so that a slow caller cannot keep a dead daemon's stream open.
-func (f *keyFollower) report(r keyReport) {
+// replace never blocks, so that a slow caller cannot keep a dead daemon's stream open.
+func (reports latestReport) replace(r keyReport) {
 	select {
-	case <-f.reports:
+	case <-reports:
 	default:
 	}
-	f.reports <- r
+	reports <- r
+}
+
+func (f *keyFollower) report(r keyReport) {
+	r.read = f.currentRead
+	f.reports.replace(r)
 }
 
 func (f *keyFollower) run(ctx context.Context) {
 	for {
+		f.currentRead = f.requestedRead.Load()
 		err := explainErrno(f.followStream(ctx), connectionErrors)
 		switch {
 		case ctx.Err() != nil:
 			return
 		case errors.Is(err, errReplaced):
-		case isOutage(err), isMissing(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
+		case errors.Is(err, errNoDirectory):
+			f.reportMissingDirectory(ctx)
+		case isOutage(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
 			f.report(keyReport{})
 			select {
 			case <-time.After(outageRetryInterval):
@@ -99,6 +105,28 @@ func (f *keyFollower) run(ctx context.Context) {
 			f.report(keyReport{err: err})
 			return
 		}
+	}
+}
+
+// A missing directory is polled. A stream of its parent would carry the events of all its siblings.
+const (
+	directoryPollInterval = time.Second
+	directoryPollExpiry   = 5 * time.Second
+)
+
+var errNoDirectory = errors.New("the key's directory is missing")
+
+// reportMissingDirectory reports a key without a file, and waits until it is time to look again.
+func (f *keyFollower) reportMissingDirectory(ctx context.Context) {
+	r := keyReport{expiry: boottime.Now() + directoryPollExpiry}
+	if f.subject == valueSubject {
+		r.state = valueState(nil)
+	}
+	f.report(r)
+	select {
+	case <-time.After(directoryPollInterval):
+	case <-f.wake:
+	case <-ctx.Done():
 	}
 }
 
@@ -144,6 +172,9 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 		select {
 		case <-s.events.ready:
 			pause = firstRecheckDelay
+		case <-f.wake:
+			f.currentRead = f.requestedRead.Load()
+			s.isCurrent = false
 		case <-time.After(pause):
 			pause = min(2*pause, s.lease.PollInterval())
 			if f.subject == leaderSubject {
@@ -162,13 +193,15 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	}
 	defer endTurn()
 
-	if !f.dir.isPrepared.Load() || lockfile.CheckMounted(f.dir.path) != nil {
-		if err := f.dir.prepare(); err != nil {
-			return nil, f.dir.explain(err)
-		}
+	if exists, err := f.dir.checkMount(); err != nil {
+		return nil, err
+	} else if !exists {
+		return nil, errNoDirectory
 	}
 	target, err := f.findTarget()
-	if err != nil {
+	if isMissing(err) {
+		return nil, errReplaced
+	} else if err != nil {
 		return nil, err
 	}
 	events, err := openEventsFile(target.path+"@events", nil)

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 
@@ -48,7 +49,8 @@ func (d *keyDirectory) readStatus(ctx context.Context, name string) (fileStatus,
 
 func isMissing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) }
 
-// inspect reads something from a key's file. It returns nil if the key has no file.
+// inspect reads something from a key's file. It returns nil if the key has no file. Unlike a
+// request, it does not create the directory.
 func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -59,9 +61,9 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 		}
 		defer endTurn()
 
-		if !d.isPrepared.Load() {
-			if err := d.prepare(); err != nil {
-				return nil, d.explain(err)
+		if !d.isPrepared.Load() && !d.wasOnMount.Load() {
+			if _, err := d.checkMount(); err != nil {
+				return nil, err
 			}
 		}
 		data, err := retryInterrupted(read)
@@ -69,8 +71,28 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 			return data, explainErrno(err, connectionErrors)
 		}
 		if lockfile.CheckMounted(d.path) != nil { // the file is also missing if the whole mount is
-			return nil, d.explain(d.prepare())
+			_, err := d.checkMount()
+			return nil, err
 		}
 		return nil, nil
 	}, ignore)
+}
+
+// checkMount fails unless the directory, which may be missing, is on a mount that has a lease.
+func (d *keyDirectory) checkMount() (exists bool, _ error) {
+	for path := d.path; ; path = filepath.Dir(path) {
+		_, err := os.Stat(path + "/.lock@nl,nodlckwt") // see prepare
+		if err == nil {
+			err = lockfile.CheckMounted(path)
+		}
+		switch {
+		case err == nil:
+			d.wasOnMount.Store(true)
+			return path == d.path, nil
+		case !isMissing(err):
+			return false, d.explain(err)
+		case path == filepath.Dir(path):
+			return false, errNoLockView
+		}
+	}
 }

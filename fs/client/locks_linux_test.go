@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -148,5 +149,50 @@ func TestWatchFollowsTheNameOfAKey(t *testing.T) {
 	} {
 		fixture.Must(t, exec.Command("sh", "-c", "cd "+dir+" && "+step.script).Run())
 		mustBeValue(t, next(), step.want)
+	}
+}
+
+func TestReadersCreateNoDirectory(t *testing.T) {
+	top, err := os.MkdirTemp(lockView, "tenants")
+	fixture.Must(t, err)
+	locks, err := client.OpenLocks(top+"/acme/settings", client.LocksOptions{KeepValues: true, Lazy: true})
+	fixture.Must(t, err)
+	next := pullValues(t, locks.Watch(t.Context(), "k"))
+	const create = "mkdir -p new/settings && printf 1 >new/settings/k && mv new acme"
+	for _, remove := range []string{"true", "rm -r acme", "mv acme old"} {
+		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+remove).Run())
+		mustBeValue(t, next(), "")
+		_, err = locks.Status(t.Context(), "k")
+		must(t, err, nil)
+		_, err = os.Stat(top + "/acme")
+		must(t, err, fs.ErrNotExist)
+
+		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+create).Run())
+		mustBeValue(t, next(), "1")
+	}
+}
+
+func TestWatchesOfOneKeyShareAStream(t *testing.T) {
+	dir, writer := openNewLocks(t, lockView, client.LocksOptions{})
+	l := mustLockKey(t, writer, "k", client.LockOptions{})
+	var watches []func() []byte
+	for i := range 10 {
+		locks, err := client.OpenLocks(dir, client.LocksOptions{Lazy: true})
+		fixture.Must(t, err)
+		must(t, l.SetValue(fmt.Append(nil, i)), nil)
+		watches = append(watches, pullValues(t, locks.Watch(t.Context(), "k")))
+		for _, next := range slices.Backward(watches) {
+			mustBeValue(t, next(), fmt.Sprint(i))
+		}
+	}
+
+	links, err := filepath.Glob("/proc/self/fd/*")
+	fixture.Must(t, err)
+	streams := slices.DeleteFunc(links, func(link string) bool {
+		target, _ := os.Readlink(link) // it may have been closed
+		return !strings.HasPrefix(target, dir+"/k@events")
+	})
+	if len(streams) != 1 {
+		t.Errorf("%d watches have %d streams, want 1", len(watches), len(streams))
 	}
 }

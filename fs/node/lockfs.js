@@ -10,7 +10,8 @@
 //   conversion      changes a lock's mode under a timeout
 //   wanted          tells a holder that it blocks a request
 //   semaphore       queues for a slot, and slot-search finds one
-//   watch, status   follow a key, and say who holds it
+//   watch           iterates over the states of a key, which follower reads
+//   status          says who holds a key
 //   tasks           tells nested requests from independent ones
 //   fake            a stand-in for everything below, with the rules in fake-queues
 //   directory       requests a key's lock, and decides which errors are worth another attempt

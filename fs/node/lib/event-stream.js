@@ -7,11 +7,11 @@ const { basename, dirname } = require("node:path");
 const { clearTimeout, setTimeout } = require("node:timers");
 
 const { codeOf, systemError, unsupported } = require("./errors.js");
+const { Feed } = require("./feed.js");
 const { parseLines } = require("./lines.js");
 const { Descriptor } = require("./threads.js");
-const { Flag } = require("./waiting.js");
+const { Flag, now } = require("./waiting.js");
 
-/** @import { Feed } from "./feed.js" */
 /** @import { Preparation } from "./preparation.js" */
 /** @import { FeedMember, Subscription } from "./types.js" */
 /** @import { Cancellation } from "./waiting.js" */
@@ -20,6 +20,10 @@ const { Flag } = require("./waiting.js");
 // its list of holders, a new stream can miss a grant, and after a downgrade the feed ignores streams.
 const firstRecheckDelays = { observe: 100, watch: 5000 }; // ms
 const maxRecheckDelay = 5000; // ms
+
+// No event says that a directory above the key was renamed, or that a missing one is back.
+const maxStreamAge = 4000; // ms after which a recheck opens the stream again
+const missingDirectoryDelay = 1000; // ms
 
 const lockEvents = ["granted", "converted", "released", "lost"];
 const ignoredEvents = ["blocking", "deadlock"];
@@ -38,6 +42,7 @@ class EventStream {
 	/** @type {{feed: Feed, tag: number, descriptor: Descriptor} | undefined} */
 	#stream;
 	#isOfDirectory = false;
+	#openedAt = 0;
 	#mustReopen = true;
 	#isRecheckDue = false;
 	/** @type {NodeJS.Timeout | undefined} */
@@ -71,26 +76,35 @@ class EventStream {
 			}
 			if (this.#isRecheckDue) {
 				this.#isRecheckDue = false;
-				this.#mustReopen = this.#isOfDirectory;
+				this.#mustReopen = this.#isOfDirectory || now() - this.#openedAt > maxStreamAge;
 				return;
 			}
 		}
 	}
 
+	wake() {
+		this.#isRecheckDue = true;
+		this.#isReadable.set();
+	}
+
 	async catchUp() {
 		try {
-			const feed = this.#stream?.feed ?? (await this.#preparation.openFeed());
+			const feed = this.#stream?.feed ?? (await this.#openFeed());
 			feed.requireOpen(this.#call);
 			if (feed.isSilent) throw systemError("EIO", this.#path);
 			await feed.checkLease(dirname(this.#path));
-			if (this.#mustReopen) await this.#reopen(feed);
+			if (this.#mustReopen || !this.#stream) await this.#reopen(feed);
 		} catch (error) {
 			const code = codeOf(error);
 			if (code === "EINVAL") throw unsupported(this.#call);
 			if (!["ENOENT", "ENXIO", "ESTALE"].includes(code)) throw error;
-			// The directory or the mount is gone, which the next attempt has to sort out.
 			this.#preparation.forget();
-			throw systemError("ENOTCONN", this.#path);
+			if (code === "ENXIO") throw systemError("ENOTCONN", this.#path); // It is another daemon.
+
+			// The directory or the mount is gone, and the read of the key finds out which.
+			this.#close();
+			this.#mustReopen = false;
+			this.#recheckAfter(missingDirectoryDelay);
 		}
 	}
 
@@ -112,10 +126,14 @@ class EventStream {
 		clearTimeout(this.#recheckTimer);
 		if (this.#stop.isCanceled) return;
 		this.#recheckTimer = setTimeout(() => {
-			this.#isRecheckDue = true;
-			this.#isReadable.set();
+			this.wake();
 			this.#recheckAfter(Math.min(delay * 2, maxRecheckDelay));
 		}, delay).unref();
+	}
+
+	async #openFeed() {
+		const mount = this.#preparation.lastMount ?? (await this.#preparation.findMount());
+		return Feed.of(this.#preparation.path, mount);
 	}
 
 	/** @param {Feed} feed */
@@ -159,6 +177,7 @@ class EventStream {
 			feed.leave(tag);
 			throw error;
 		}
+		this.#openedAt = now();
 		this.#isOfDirectory = path !== this.#path;
 		if (this.#stop.isCanceled) this.#close();
 	}

@@ -17,6 +17,8 @@ const { Flag } = require("./waiting.js");
 /** @implements {LockSource} */
 class FakeDirectory {
 	canStall = false;
+	/** @type {LockSource["followers"]} */
+	followers = new Map();
 	/** @type {Map<string, Buffer>} */
 	values = new Map();
 	/** @type {Set<string>} */
@@ -91,7 +93,11 @@ class FakeDirectory {
 		subscriber.hasChanged.set();
 		this.#subscribers.add(subscriber);
 		stop.onCancel(() => this.#subscribers.delete(subscriber));
-		return { next: () => subscriber.hasChanged.take(), catchUp: async () => {} };
+		return {
+			next: () => subscriber.hasChanged.take(),
+			wake: () => subscriber.hasChanged.set(),
+			catchUp: async () => {},
+		};
 	}
 
 	/** @param {string} path */

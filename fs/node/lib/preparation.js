@@ -43,6 +43,8 @@ let prepareHere;
 class Preparation {
 	/** @type {Mount | undefined} set while the directory counts as prepared */
 	mount;
+	/** @type {Mount | undefined} where the directory was last found to belong, even if it is missing */
+	lastMount;
 	slotCount = 0;
 	#setting;
 	/** @type {Promise<Mount> | undefined} */
@@ -74,6 +76,21 @@ class Preparation {
 	/** Makes the next use prepare the directory again. */
 	forget() {
 		this.mount = undefined;
+		this.lastMount = undefined;
+	}
+
+	/** Checks the mount for a reader, and creates nothing. */
+	async findMount() {
+		try {
+			const lane = this.lastMount?.cluster ?? preparations;
+			const { device, isCurrent } = await lane.run(["findMount", this.path]);
+			this.lastMount = Mount.of(device);
+			this.lastMount.isCurrent = isCurrent;
+			return this.lastMount;
+		} catch (error) {
+			this.forget();
+			throw this.#explain(error);
+		}
 	}
 
 	async openFeed() {
@@ -90,7 +107,7 @@ class Preparation {
 			const lane = this.mount?.cluster ?? preparations;
 			return this.#notePrepared(await lane.run(["prepare", this.path, this.#setting]));
 		} catch (error) {
-			this.mount = undefined;
+			this.forget();
 			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
 			throw this.#explain(error);
 		} finally {
@@ -118,6 +135,7 @@ class Preparation {
 		this.mount = Mount.of(device);
 		this.mount.isCurrent = isCurrent;
 		this.mount.canLend = canLend;
+		this.lastMount = this.mount;
 		return this.mount;
 	}
 

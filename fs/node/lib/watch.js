@@ -1,16 +1,9 @@
-// Follows a key's value or its leader: subscribes to the key's changes, and reads it after each one.
+// The iterators of watch and observe. Those for the same key share a Follower.
 "use strict";
 
-const { explain, isOutage } = require("./errors.js");
+const { Follower } = require("./follower.js");
 const { readLeader } = require("./status.js");
-const {
-	Cancellation,
-	keepAlive,
-	limitRequest,
-	onAbort,
-	outagePause,
-	pause,
-} = require("./waiting.js");
+const { Cancellation, keepAlive, onAbort } = require("./waiting.js");
 
 /** @import { Leader } from "../index.js" */
 /** @import { LockSource } from "./types.js" */
@@ -21,13 +14,17 @@ const {
  * @property {"watch" | "observe"} call
  * @property {(source: LockSource, path: string, stop: Cancellation) => Promise<T | null>} read
  * @property {(state: T) => string} fingerprint is the same for equal states
+ * @property {(state: T) => T} copy lets each iterator's caller change its own result
  */
+
+const endOfWatch = new Error("the watch has ended");
 
 /** @type {Subject<Buffer>} */
 const values = {
 	call: "watch",
 	read: (source, path, stop) => source.readValue(path, stop),
 	fingerprint: (value) => value.toString("latin1"),
+	copy: (value) => Buffer.from(value),
 };
 
 /** @type {Subject<Leader>} */
@@ -35,6 +32,7 @@ const leaders = {
 	call: "observe",
 	read: readLeader,
 	fingerprint: ({ token, value }) => `${token} ${value.toString("latin1")}`,
+	copy: (leader) => ({ ...leader, value: Buffer.from(leader.value) }),
 };
 
 /**
@@ -46,71 +44,39 @@ const leaders = {
  * @param {AbortSignal | undefined} signal
  * @returns {AsyncGenerator<T | null, void, undefined>}
  */
-async function* follow(subject, source, path, signal) {
-	let last;
-	while (!signal?.aborted) {
-		for await (const state of followUntilOutage(subject, source, path, signal)) {
-			const fingerprint = state === null ? null : subject.fingerprint(state);
-			if (fingerprint !== last) yield state;
-			last = fingerprint;
-		}
-	}
-}
-
-/**
- * Yields the state after each change. At an outage, it yields null, and ends when it is time for
- * another attempt.
- * @template T
- * @param {Subject<T>} subject
- * @param {LockSource} source
- * @param {string} path
- * @param {AbortSignal | undefined} signal
- * @returns {AsyncGenerator<T | null, void, undefined>}
- */
-async function* followUntilOutage(subject, source, path, signal) {
+function follow(subject, source, path, signal) {
 	const stop = new Cancellation();
-	const stopListening = onAbort(signal, () => stop.cancel(signal?.reason));
-	const changes = source.subscribe(path, subject.call, stop);
-	let reading;
-	try {
-		for (;;) {
-			await whileAlive(stop.race(changes.next()));
-			reading = changes.catchUp().then(() => subject.read(source, path, stop));
-			yield await stop.race(reading).finally(limitRequest(0, stop));
-		}
-	} catch (error) {
+	const end = () => stop.cancel(endOfWatch);
+
+	async function* generate() {
 		if (signal?.aborted) return;
-		const explained = explain(error, path);
-		if (!isOutage(explained)) throw explained;
-	} finally {
-		stopListening();
-		stop.cancel(new Error("the watch has ended"));
+		const stopListening = onAbort(signal, end);
+		try {
+			const follower = Follower.join(subject, source, path, stop);
+			let last;
+			for (;;) {
+				// Only the wait keeps the process alive, so that an iterator that nobody reads does not.
+				last = await follower.next(last, stop).finally(keepAlive());
+				yield last.state === null ? null : subject.copy(last.state);
+			}
+		} catch (error) {
+			if (error !== endOfWatch) throw error;
+		} finally {
+			stopListening();
+			end();
+		}
 	}
-	yield null;
-	await awaitNextAttempt(reading, signal);
-}
 
-/**
- * Waits for the last call to end, because further ones would pile up on a frozen daemon.
- * @param {Promise<unknown> | undefined} reading
- * @param {AbortSignal | undefined} signal
- */
-async function awaitNextAttempt(reading, signal) {
-	let stopListening = () => {};
-	const isTime = new Promise((/** @type {(result: void) => void} */ resume) => {
-		stopListening = onAbort(signal, resume);
-		void Promise.allSettled([reading, pause(outagePause, signal)]).then(() => resume());
-	});
-	await whileAlive(isTime);
-	stopListening();
-}
-
-/**
- * Keeps the process alive during one wait, so that an iterator that nobody reads does not.
- * @param {Promise<void>} wait
- */
-function whileAlive(wait) {
-	return wait.finally(keepAlive());
+	// A generator queues these calls behind a next() that is waiting, so they end that wait first.
+	const states = generate();
+	for (const name of /** @type {const} */ (["return", "throw"])) {
+		const finish = states[name].bind(states);
+		states[name] = (/** @type {any} */ result) => {
+			end();
+			return finish(result);
+		};
+	}
+	return states;
 }
 
 module.exports = { follow, leaders, values };

@@ -97,6 +97,10 @@ class LockSource(Protocol):
 
 
 class Directory(LockSource, Protocol):
+    """Only a request for a lock creates the directory. Without it, no key has a file."""
+
+    identity: object  # equal for all objects that have the same keys
+
     def is_locked(self, path: str) -> bool: ...
 
     def read_value(self, path: str) -> bytes:

@@ -18,6 +18,7 @@ class FakeDirectory:
 
     def __init__(self, keep_values: bool) -> None:
         self.prefix = ""
+        self.identity = object()
         self._keep_values = keep_values
 
         self.mutex = new_mutex()  # also guards the files

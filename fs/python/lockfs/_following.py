@@ -1,128 +1,256 @@
 """Follows something about a key through outages, for Locks.watch and Locks.observe.
 
-Events only say when to look again. Nothing is open while the body of the application's loop runs,
-so it can break, fork or take its time, and the next result is never stale.
+All iterators that wait for the same thing share one _Follower, and so one stream. Its events only
+say when to look again. An iterator has nothing open while the body of the application's loop runs,
+so that can break, fork or take its time, and the next result is never stale.
 """
 
 from __future__ import annotations
 
+import copy
 import threading
+import time
+from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator
-from typing import Generic, TypeVar
+from functools import partial
+from typing import Any, Generic, TypeVar
 
-from ._backend import Directory, Subscription
-from ._claim import STOP_POLL
+from ._backend import Directory
 from ._errors import DisconnectedError, NotMountedError, translate
 from ._event import Event
-from ._threads import PerProcess, Pool, Turns, sleep
+from ._stops import stop_poller
+from ._threads import Doorbell, Job, PerProcess, Pool, sleep
 
 _T = TypeVar("_T")
+_Read = Callable[[Directory, str], _T]
 
 # Times are in seconds.
-_LOOK_INTERVAL = 1  # No event reports that the lease has expired, or that the daemon is back.
+_TICK = 1
+_LOOK_INTERVAL = 1  # No event reports an expired lease, or that the daemon or a directory is back.
 _MAX_SILENCE = 5  # after which the daemon counts as frozen
 _EVENT_PAUSE = 0.02  # limits the cost of events that change nothing, as in a busy directory
 
 _NOTHING_YET = object()
 
-_pool = PerProcess(lambda: Pool(32))  # of its own, so that followers cannot delay a lock
+
+def read_value(directory: Directory, path: str) -> bytes:
+    return directory.read_value(path)
 
 
 def follow(
-    directory: Directory, path: str, read: Callable[[str], _T], stop: threading.Event | None
+    directory: Directory, path: str, read: _Read[_T], stop: threading.Event | None
 ) -> Generator[_T | None, None, None]:
-    interval = _LOOK_INTERVAL if stop is None else STOP_POLL
     last: object = _NOTHING_YET
     while stop is None or not stop.is_set():
-        change = _NextChange(directory, path, read, last)
+        wait = _Wait(directory, path, read, last)
         try:
-            change.look()
-            while not change.found.wait(interval):
-                if stop is not None and stop.is_set():
-                    return
-                change.note_wait(interval)
+            wait.start()
+            if stop is not None:
+                stop_poller.get().add(wait.ended.set, stop)
+            wait.ended.wait()
         finally:
-            change.close()
-        last = change.result()
-        yield change.result()
+            wait.close()
+            if stop is not None:
+                stop_poller.get().remove(wait.ended.set)
+        if wait.outcome is _NOTHING_YET:
+            return
+        last = wait.outcome
+        yield wait.result()
 
 
 async def follow_async(
-    directory: Directory, path: str, read: Callable[[str], _T]
+    directory: Directory, path: str, read: _Read[_T]
 ) -> AsyncGenerator[_T | None, None]:
     last: object = _NOTHING_YET
     while True:
-        change = _NextChange(directory, path, read, last)
+        wait = _Wait(directory, path, read, last)
         try:
-            change.look()
-            while not await change.found.wait_async(_LOOK_INTERVAL):
-                change.note_wait(_LOOK_INTERVAL)
+            wait.start()
+            await wait.ended.wait_async()
         finally:
-            change.close()
-        last = change.result()
-        yield change.result()
+            wait.close()
+        last = wait.outcome
+        yield wait.result()
 
 
-class _NextChange(Generic[_T]):
-    """One wait for a result that differs from the last one. None stands for "unknown"."""
+class _Wait(Generic[_T]):
+    """One iterator's wait for a result that differs from its last. None stands for "unknown"."""
 
-    def __init__(
-        self, directory: Directory, path: str, read: Callable[[str], _T], last: object
-    ) -> None:
-        self.found = Event()
-        self._path = path
-        self._read = read
-        self._last = last
-        self._outcomes: list[_T | Exception | None] = []  # Only the first one counts.
-        self._since_look = 0.0
-        self._silence = 0.0
-        self._is_closed = False
-        self._turns = Turns()
-        self._subscription: Subscription = directory.subscribe(path, self.look)
+    def __init__(self, directory: Directory, path: str, read: _Read[_T], last: object) -> None:
+        self.directory = directory
+        self.path = path
+        self.read = read
+        self.last = last
+        self.subject = (directory.identity, path, read)
+        self.outcome: Any = _NOTHING_YET  # a result or an exception
+        self.ended = Event()
+        self._dispatcher = _dispatcher.get()
 
-    def look(self) -> None:
-        _pool.get().submit(lambda: self._turns.run(self._do_what_is_due))
-
-    def note_wait(self, seconds: float) -> None:
-        """Count waits instead of reading a clock, so that our own pause is not silence."""
-        self._since_look += seconds
-        self._silence += seconds
-        if self._silence > _MAX_SILENCE:
-            self._offer(None)
-        if self._since_look >= _LOOK_INTERVAL:
-            self._since_look = 0
-            self.look()
-
-    def result(self) -> _T | None:
-        outcome = self._outcomes[0]
-        if isinstance(outcome, Exception):
-            raise outcome
-        return outcome
+    def start(self) -> None:
+        self._dispatcher.submit(partial(self._dispatcher.add, self))
 
     def close(self) -> None:
-        self._is_closed = True
-        self.look()
+        if self.outcome is _NOTHING_YET:
+            self._dispatcher.submit(partial(self._dispatcher.remove, self))
 
-    def _offer(self, outcome: _T | Exception | None) -> None:
-        if outcome != self._last:
-            self._outcomes.append(outcome)
-            self.found.set()
+    def result(self) -> _T | None:
+        if isinstance(self.outcome, Exception):
+            raise copy.copy(self.outcome)  # Each iterator needs its own traceback.
+        result: _T | None = self.outcome
+        return result
 
-    # The remaining methods run on the package's threads.
 
-    def _do_what_is_due(self) -> None:
-        if not self._is_closed and not self.found.is_set():
-            self._offer(self._read_outcome())
-            self._silence = 0
-        if self._is_closed or self.found.is_set():
-            self._subscription.close()
-        else:
-            sleep(_EVENT_PAUSE)
+class _Dispatcher:
+    """Its thread owns all followers. It never calls a daemon, so it can notice a frozen one."""
 
-    def _read_outcome(self) -> _T | Exception | None:
+    def __init__(self) -> None:
+        self.pool = Pool(32)  # of its own, so that followers cannot delay a lock
+        self.followers: dict[object, _Follower] = {}
+        self.has_progress = False  # Some look has ended since the last tick.
+        self._jobs: deque[Job] = deque()
+        self._doorbell = Doorbell()
+
+    def loops(self) -> list[Job]:
+        return [self._serve, self.pool.serve]
+
+    def submit(self, job: Job) -> None:
+        """Only this method is for other threads."""
+        self._jobs.append(job)
+        self._doorbell.ring()
+
+    def add(self, wait: _Wait[Any]) -> None:
+        if wait.subject not in self.followers:
+            self.followers[wait.subject] = _Follower(self, wait)
+        self.followers[wait.subject].add(wait)
+
+    def remove(self, wait: _Wait[Any]) -> None:
+        if follower := self.followers.get(wait.subject):
+            follower.remove(wait)
+
+    def _serve(self) -> None:
+        next_tick_at = 0.0
+        while True:
+            time_left = next_tick_at - time.monotonic()
+            if time_left <= 0:
+                self._tick()
+                next_tick_at = time.monotonic() + _TICK
+            elif self._jobs:
+                job = self._jobs.popleft()
+                job()
+            else:
+                self._doorbell.wait(time_left if self.followers else None)
+
+    def _tick(self) -> None:
+        for follower in list(self.followers.values()):
+            follower.tick()
+        self.has_progress = False
+
+
+_dispatcher = PerProcess(_Dispatcher)
+
+
+class _Follower:
+    """Looks at one key on behalf of all who wait for it to change, until nobody does."""
+
+    def __init__(self, dispatcher: _Dispatcher, first: _Wait[Any]) -> None:
+        self._dispatcher = dispatcher
+        self._subject = first.subject
+        self._path = first.path
+        self._read = partial(first.read, first.directory, first.path)
+        on_change = partial(dispatcher.submit, self._look)
+        self._subscription = first.directory.subscribe(first.path, on_change)
+
+        self._outcome: object = _NOTHING_YET
+        self._new_waits: set[_Wait[Any]] = set()  # The look under way is too old for these.
+        self._served_waits: set[_Wait[Any]] = set()  # It is the first one for these.
+        self._settled_waits: set[_Wait[Any]] = set()  # These already have the latest outcome.
+
+        self._is_looking = False  # also while the look waits for a thread
+        self._is_reading = False
+        self._must_look_again = False
+        self._next_read_at = 0.0
+        self._since_look = 0.0
+        self._silence = 0.0
+
+    def add(self, wait: _Wait[Any]) -> None:
+        self._new_waits.add(wait)
+        self._look()
+
+    def remove(self, wait: _Wait[Any]) -> None:
+        self._new_waits.discard(wait)
+        self._served_waits.discard(wait)
+        self._settled_waits.discard(wait)
+        self._close_if_unused()
+
+    def tick(self) -> None:
+        """Count ticks instead of reading a clock, so that our own pause is not silence."""
+        if not self._is_looking:
+            self._since_look += _TICK
+            if self._since_look >= _LOOK_INTERVAL:
+                self._look()
+        elif self._is_reading or not self._dispatcher.has_progress:
+            self._silence += _TICK
+            if self._silence > _MAX_SILENCE:
+                self._serve_new_waits()
+                self._publish(None)
+
+    def _has_waits(self) -> bool:
+        return bool(self._new_waits or self._served_waits or self._settled_waits)
+
+    def _serve_new_waits(self) -> None:
+        self._served_waits |= self._new_waits
+        self._new_waits.clear()
+
+    def _look(self) -> None:
+        self._must_look_again = self._is_looking
+        if self._has_waits() and not self._is_looking:
+            self._is_looking = True
+            self._serve_new_waits()
+            self._dispatcher.pool.submit(self._read_and_report)
+
+    def _finish_look(self, outcome: object) -> None:
+        self._dispatcher.has_progress = True
+        self._is_looking = False
+        self._since_look = 0
+        self._silence = 0
+        self._publish(outcome)
+        if self._must_look_again:
+            self._look()
+        self._close_if_unused()
+
+    def _publish(self, outcome: object) -> None:
+        if outcome != self._outcome:
+            self._outcome = outcome
+            self._served_waits |= self._settled_waits
+            self._settled_waits.clear()
+        for wait in self._served_waits:
+            if outcome == wait.last:
+                self._settled_waits.add(wait)
+            else:
+                wait.outcome = outcome
+                wait.ended.set()
+        self._served_waits.clear()
+
+    def _close_if_unused(self) -> None:
+        if not self._has_waits() and not self._is_looking:
+            del self._dispatcher.followers[self._subject]
+            self._dispatcher.pool.submit(self._subscription.close)
+
+    # The remaining methods run on the pool's threads.
+
+    def _read_and_report(self) -> None:
+        if 0 < (pause := self._next_read_at - time.monotonic()) <= _EVENT_PAUSE:
+            sleep(pause)
+        self._is_reading = True
+        outcome = self._read_outcome()
+        self._is_reading = False
+        self._next_read_at = time.monotonic() + _EVENT_PAUSE
+        self._dispatcher.submit(partial(self._finish_look, outcome))
+
+    def _read_outcome(self) -> object:
         try:
             self._subscription.renew()
-            return self._read(self._path)
+            return self._read()
         except Exception as error:
             self._subscription.close()  # On a dead mount, it would hold up the next daemon.
             explained = translate(error, self._path)

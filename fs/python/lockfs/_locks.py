@@ -7,14 +7,13 @@ import os
 import threading
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
-from functools import partial
 from typing import TypeVar, overload
 
 from ._backend import DIRECTORY_LOCK, Directory
 from ._claim import OUTAGE_PAUSE, Claim
 from ._errors import DisconnectedError, LostError, NotMountedError, translate
 from ._fake import FakeDirectory
-from ._following import follow, follow_async
+from ._following import follow, follow_async, read_value
 from ._held import Lock
 from ._key_calls import KeyCalls
 from ._keys import Key, key_name
@@ -112,24 +111,22 @@ class Locks(KeyCalls):
         in a partition or while the daemon is down, and the current value afterwards.
         """
         check_stop(stop)
-        return follow(self._directory, self._path_of(key), self._directory.read_value, stop)
+        return follow(self._directory, self._path_of(key), read_value, stop)
 
     def awatch(self, key: Key) -> AsyncGenerator[bytes | None, None]:
         """Like watch, for `async for`."""
-        return follow_async(self._directory, self._path_of(key), self._directory.read_value)
+        return follow_async(self._directory, self._path_of(key), read_value)
 
     def observe(
         self, key: Key, *, stop: threading.Event | None = None
     ) -> Generator[Leader | None, None, None]:
         """Like watch, for the key's leader. None means that there is none, or none is known."""
         check_stop(stop)
-        read = partial(read_leader, self._directory)
-        return follow(self._directory, self._path_of(key), read, stop)
+        return follow(self._directory, self._path_of(key), read_leader, stop)
 
     def aobserve(self, key: Key) -> AsyncGenerator[Leader | None, None]:
         """Like observe, for `async for`."""
-        read = partial(read_leader, self._directory)
-        return follow_async(self._directory, self._path_of(key), read)
+        return follow_async(self._directory, self._path_of(key), read_leader)
 
     @overload
     def lead(

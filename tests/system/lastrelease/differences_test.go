@@ -38,6 +38,11 @@ var differences = []difference{
 		replacements: map[string]string{"2 is held EX by": "2 is held in EX by"},
 	},
 	{
+		test: "TestNodeCoordination", reason: "a watch must not bring back a directory that was deleted",
+		file:         "tests/e2e/apps/node/coordination.test.mjs",
+		replacements: map[string]string{"echo 7 >kept/a": "mkdir kept && echo 7 >kept/a"},
+	},
+	{
 		test: "TestNodeCoordination", reason: timeoutWording,
 		file: "tests/e2e/apps/node/coordination.test.mjs",
 		replacements: map[string]string{

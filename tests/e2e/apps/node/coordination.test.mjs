@@ -520,12 +520,54 @@ mounted("watch follows the name, whatever becomes of its file", async ({ keeper,
 		["mv kept/a kept/b", ""],
 		["mv kept/b kept/a", "6\n"],
 		["rm -r kept", ""],
-		["echo 7 >kept/a", "7\n"],
+		["mkdir kept && echo 7 >kept/a", "7\n"],
 	]) {
 		await run("sh", ["-c", `cd ${top} && { ${script}; }`]);
 		await eventually(async () => String(await next(values)) === expected);
 	}
 	await values.return();
+});
+
+mounted("readers create no directory", async ({ top }) => {
+	const locks = new Locks(`${top}/acme/settings`, { keepValues: true, lazy: true });
+	const values = locks.watch("a");
+	const create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme";
+	for (const script of ["true", create, "rm -r acme", create, "mv acme old", create]) {
+		const change = next(values);
+		await run("sh", ["-c", script], { cwd: top });
+		assert.equal(String(await change), script === create ? "1" : "");
+		assert.deepEqual((await locks.status("a")).holders, []);
+		assert.equal(fs.existsSync(`${top}/acme`), script === create);
+	}
+	await values.return();
+});
+
+mounted("watches of one key share a stream, but no buffer", async ({ keeper, top }) => {
+	const countStreams = async () => {
+		const { stdout } = await run("sh", ["-c", `ls -l /proc/${process.pid}/fd; true`]);
+		return stdout.split(`${top}/kept/a@events`).length - 1;
+	};
+	const watches = [];
+	for (const value of "0123456789") {
+		await write(keeper, "a", value);
+		watches.push(new Locks(`${top}/kept`, { keepValues: true, lazy: true }).watch("a"));
+		for (const buffer of await Promise.all(watches.map(next))) {
+			assert.equal(String(buffer), value);
+			buffer.fill(0);
+		}
+	}
+	await eventually(async () => (await countStreams()) === 1); // A recheck can be replacing it.
+	for (const values of watches) await values.return();
+	await eventually(async () => (await countStreams()) === 0);
+});
+
+both("return and throw end a watch that is waiting", async ({ keeper }) => {
+	const [values, leaders] = [keeper.watch("a"), keeper.observe("a")];
+	await Promise.all([values.next(), leaders.next()]);
+	const waits = Promise.all([values.next(), leaders.next()]);
+	await values.return();
+	await assert.rejects(leaders.throw(new URIError()), URIError);
+	assert.ok((await waits).every(({ done }) => done));
 });
 
 both("observe never shows a former leader's value", async ({ locks, keeper }) => {

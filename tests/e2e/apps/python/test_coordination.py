@@ -551,6 +551,31 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             self.assertRaises(lockfs.BusyError, slots.lock(timeout=0).acquire)
         self.assertEqual(take(slots.lock).slot, 1)
 
+    def test_readers_create_no_directory(self) -> None:
+        locks = lockfs.Locks(self.top / "acme/settings", keep_values=True, lazy=True)
+        values = locks.watch("a")
+        create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme"
+        for remove in ("true", "rm -r acme", "mv acme old"):
+            for script, value in ((remove, b""), (create, b"1")):
+                change = self.pool.submit(next, values)
+                subprocess.run(script, shell=True, cwd=self.top, check=True)
+                self.assertEqual(change.result(), value)
+                self.assertEqual(locks.status("a").holders, [])
+                self.assertEqual((self.top / "acme").exists(), script == create)
+
+    async def test_watches_of_one_key_share_a_stream(self) -> None:
+        self.write("a", b"1")
+        watches = [self.make_locks(keep_values=True).awatch("a") for _ in range(50)]
+        for values in watches:
+            self.assertEqual(await values.__anext__(), b"1")
+        with mock.patch("lockfs._mount.EventStream", wraps=lockfs._mount.EventStream) as streams:
+            changes = asyncio.gather(*(values.__anext__() for values in watches))
+            await asyncio.sleep(0)  # They all start to wait.
+            self.assertEqual(next(self.locks.watch("a")), b"1")
+            self.write("a", b"2")
+            self.assertEqual(set(await changes), {b"2"})
+        self.assertEqual(streams.call_count, 1)
+
     def test_watch_is_woken_by_a_shell(self) -> None:
         values = self.locks.watch("a")
         self.assertEqual(next(values), b"")
