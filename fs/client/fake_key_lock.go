@@ -49,6 +49,15 @@ func (l *fakeLock) taskMember() *taskMember { return l.member }
 
 func (l *fakeLock) watchForLoss() {}
 
+func (l *fakeLock) afterLoss(report func(error)) (stop func()) {
+	stopReport := context.AfterFunc(l.held, func() {
+		if err := l.Err(); err != nil {
+			report(err)
+		}
+	})
+	return func() { stopReport() }
+}
+
 func (l *fakeLock) knownEnd() error { return context.Cause(l.held) }
 
 func (l *fakeLock) Mode() Mode {

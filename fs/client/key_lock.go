@@ -42,6 +42,8 @@ type heldKey interface {
 	taskMember() *taskMember
 	// watchForLoss keeps the result of knownEnd up to date.
 	watchForLoss()
+	// afterLoss calls report on another goroutine if the lock is lost before stop is called.
+	afterLoss(report func(reason error)) (stop func())
 	// knownEnd returns the reason for a loss, ErrUnlocked or nil, without asking the daemon.
 	knownEnd() error
 	// convertKey changes the mode to o.Mode. It waits for a frozen daemon.

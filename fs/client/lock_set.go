@@ -33,13 +33,9 @@ func (s *Locks) LockAll(ctx context.Context, keys []string, o LockOptions) (*Loc
 	defer cancel()
 
 	set := &LockSet{locks: make(map[string]*KeyLock, len(keys))}
-	for _, key := range keys {
-		l, err := s.Lock(ctx, key, o)
-		if err != nil {
-			set.abandon(ctx)
-			return nil, err
-		}
-		set.locks[key] = l
+	if err := s.fillSet(ctx, set, keys, o); err != nil {
+		set.abandon(ctx)
+		return nil, err
 	}
 
 	var limit time.Duration
@@ -52,6 +48,27 @@ func (s *Locks) LockAll(ctx context.Context, keys []string, o LockOptions) (*Loc
 		return nil, s.keyError("lock", "", err)
 	}
 	return set, nil
+}
+
+// fillSet locks the keys in order, and stops waiting as soon as an earlier one is lost.
+func (s *Locks) fillSet(ctx context.Context, set *LockSet, keys []string, o LockOptions) error {
+	untilLoss, endWait := context.WithCancelCause(ctx)
+	defer endWait(nil)
+	for _, key := range keys {
+		l, err := s.Lock(untilLoss, key, o)
+		if err != nil {
+			if untilLoss.Err() != nil && ctx.Err() == nil {
+				return context.Cause(untilLoss)
+			}
+			return err
+		}
+		set.locks[key] = l
+		if len(set.locks) < len(keys) {
+			stop := l.held.afterLoss(func(reason error) { endWait(s.keyError("lock", l.name, reason)) })
+			defer stop()
+		}
+	}
+	return nil
 }
 
 // abandon releases the locks of a failed request, within that request's time. No work was done, so

@@ -110,8 +110,8 @@ func TestLockAllReportsALossDuringItsWait(t *testing.T) {
 
 	<-busy.Blocked()
 	fixture.Must(t, exec.Command(harness.Binary(), "revoke", dir+"/%7E").Run())
-	busy.Unlock()
 	must(t, <-result, client.ErrLost)
+	busy.Unlock()
 	mustLockKey(t, locks, "a", client.LockOptions{Try: true})
 }
 

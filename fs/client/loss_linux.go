@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -61,6 +62,16 @@ func (l *HeldLock) Err() error {
 
 // watchForLoss implements heldKey.
 func (l *HeldLock) watchForLoss() { l.Lost() }
+
+// afterLoss implements heldKey.
+func (l *HeldLock) afterLoss(report func(error)) (stop func()) {
+	watchTimer := time.AfterFunc(watchDelay, l.watchForLoss)
+	stopReport := context.AfterFunc(l.lostCtx, func() { report(context.Cause(l.lostCtx)) })
+	return func() {
+		watchTimer.Stop()
+		stopReport()
+	}
+}
 
 // knownEnd implements heldKey.
 func (l *HeldLock) knownEnd() error {

@@ -47,6 +47,8 @@ class Commit:
         return True
 
     def _not_writable(self) -> LockError:
+        if self._claim.is_lost():
+            return self._claim.loss_error()
         return LockError(f"{self.path}: the lock is shared or was released")
 
 

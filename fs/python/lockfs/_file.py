@@ -48,6 +48,7 @@ class MountedFile:
         self._listener = listener
         self._watcher = watcher.get()
         self._is_granted = False
+        self._is_releasing = False
         self._mode = options.mode
         self._requested_mode = options.mode  # of the last conversion
         self._notices: Notices | None = None  # until somebody is interested
@@ -237,6 +238,7 @@ class MountedFile:
         return True
 
     def release(self) -> bool:
+        self._is_releasing = True
         # A close would release nothing while a forked child has a copy of the descriptor.
         try:
             _ioctl.release(self._fd)
@@ -261,7 +263,7 @@ class MountedFile:
             if self._is_closed:
                 return
             if _has_error(self._fd):
-                self._listener.on_loss(self.path, LOST)
+                self._report_loss(LOST)
             elif self._notices:
                 # The notice may have to wait for a commit, but a loss must not.
                 self._watcher.poll_once(self, self._fd, 0)
@@ -275,7 +277,7 @@ class MountedFile:
                 self._watcher.poll_once(self, self._fd, 0)
                 self._is_polled_for_loss = True
             except OSError:
-                self._listener.on_loss(self.path, LOST)
+                self._report_loss(LOST)
 
     def check_lease(self) -> None:
         with self._mutex:
@@ -286,7 +288,12 @@ class MountedFile:
             except OSError:
                 reason = LOST
             if reason:
-                self._listener.on_loss(self.path, reason)
+                self._report_loss(reason)
+
+    def _report_loss(self, reason: str) -> None:
+        """The result of a release is final. A draining daemon exits right after the last one."""
+        if not self._is_releasing:
+            self._listener.on_loss(self.path, reason)
 
     def check_deadline(self, silence: float) -> None:
         lease = self._directory.lease

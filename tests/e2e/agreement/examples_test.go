@@ -56,6 +56,13 @@ var examples = [][]step{
 		lockStep(1, "a", "ex"), lockStep(2, "a", "ex"), lockStep(3, directoryName, "pr"),
 		{Actor: 3, Op: "cancel"}, {Actor: 1, Op: "leave"}, lockStep(1, "b", "ex"),
 	},
+	{ // A set stops waiting when it loses an earlier key.
+		lockStep(1, "b", "ex"), {Actor: 3, Op: "lockAll", Keys: []string{"a", "b"}, Mode: "ex"}, {Actor: 1, Op: "revoke", Name: "a"},
+	},
+	{ // A write under a lost lock reports the loss, whatever the mode.
+		lockStep(1, "a", "ex"), {Actor: 1, Op: "revoke", Name: "a"}, convertStep(1, "a", "pr"), {Actor: 1, Op: "set", Name: "a"},
+		lockStep(3, "b", "pr"), {Actor: 3, Op: "revoke", Name: "b"}, {Actor: 3, Op: "set", Name: "b"},
+	},
 }
 
 func lockStep(actor int, name, mode string) step {

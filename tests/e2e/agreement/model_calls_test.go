@@ -93,7 +93,6 @@ func (m *model) convert(a *actor, s step) bool {
 		return !s.givesUp()
 	case l.block.isLost():
 		a.finish("lost")
-		l.token = 0 // in Python, even a failed downgrade ends the right to write
 		return l.isLost && !s.givesUp()
 	}
 
@@ -120,7 +119,7 @@ func (m *model) setValue(a *actor, s step) bool {
 		return false
 	case l.block.isLost():
 		a.finish("lost")
-		return l.isLost && l.token != 0
+		return l.isLost
 	case !l.mode.Writes():
 		a.finish("refused")
 	default:
@@ -166,10 +165,7 @@ func (m *model) revoke(a *actor, s step) bool {
 		}
 		l.isLost = true
 		m.release(l)
-
-		// Go's LockAll looks for losses only once it has all keys.
-		owner := l.block.actor
-		if owner.waiting == l || (owner.isWaiting() && m.setup.languageOf(owner.number) != golang) {
+		if owner := l.block.actor; owner.isWaiting() {
 			m.refuse(owner, "lost")
 		}
 	}

@@ -163,9 +163,6 @@ func (m *model) continueBlock(b *block) {
 		b.remaining = b.remaining[1:]
 		b.locks = append(b.locks, l)
 		m.startRequest(l, b.step)
-	case b.isLost():
-		m.releaseAll(b)
-		b.actor.finish("lost")
 	case b.step.CancelAfter > 0:
 		m.releaseAll(b)
 		b.actor.finish("ok", "canceled")

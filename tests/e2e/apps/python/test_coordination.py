@@ -551,6 +551,18 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             self.assertRaises(lockfs.BusyError, slots.lock(timeout=0).acquire)
         self.assertEqual(take(slots.lock).slot, 1)
 
+    def test_daemon_that_exits_right_after_a_release_causes_no_loss(self) -> None:
+        release = lockfs._file.MountedFile.release
+
+        def release_and_see_the_exit(file: Any) -> bool:
+            was_held = release(file)
+            with mock.patch("lockfs._file._has_error", return_value=True):
+                file.check_events()
+            return was_held
+
+        with mock.patch("lockfs._file.MountedFile.release", release_and_see_the_exit):
+            self.assertFalse(take(self.locks.lock, "a").lost.is_set())
+
     def test_readers_create_no_directory(self) -> None:
         locks = lockfs.Locks(self.top / "acme/settings", keep_values=True, lazy=True)
         values = locks.watch("a")
