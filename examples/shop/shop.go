@@ -89,13 +89,18 @@ func (s *shop) callPartner(_ context.Context, lock *client.KeyLock) error {
 	return nil
 }
 
+// lead has a TTL, so that a leader that hangs is replaced.
 func (s *shop) lead(ctx context.Context) error {
-	return s.leaders.Lead(ctx, "shop", func(ctx context.Context, lock *client.KeyLock) error {
+	return s.leaders.LeadWithTTL(ctx, "shop", 10*time.Second, func(ctx context.Context, lock *client.KeyLock) error {
 		if err := lock.SetValue([]byte(s.name)); err != nil {
 			return err
 		}
-		<-ctx.Done()
-		return nil
+		for {
+			time.Sleep(time.Second) // a real leader would do a round of its work here
+			if err := lock.Renew(ctx, 0); err != nil {
+				return err
+			}
+		}
 	})
 }
 

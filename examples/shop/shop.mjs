@@ -45,10 +45,14 @@ function callPartner() {
 	});
 }
 
+/** A leader that hangs stops renewing its lock, and is replaced. */
 function lead() {
-	return leaders.lead("shop", async ({ setValue, signal }) => {
+	return leaders.lead("shop", { ttl: 10_000 }, async ({ setValue, renew, signal }) => {
 		await setValue(name);
-		await aborted(signal);
+		for (;;) {
+			await sleep(1000, undefined, { signal }); // A real leader would do a round of its work here.
+			await renew();
+		}
 	});
 }
 

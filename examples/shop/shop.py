@@ -25,7 +25,7 @@ class Shop:
     async def work(self) -> None:
         await asyncio.gather(
             self.sell(),
-            self.leaders.alead("shop", self.lead),
+            self.leaders.alead("shop", self.lead, ttl=10),
             self.follow_leader(),
             self.follow_banner(),
             self.cache_catalog(),
@@ -48,8 +48,11 @@ class Shop:
             self.say(f"done with slot {lock.slot}")
 
     async def lead(self, lock: lockfs.Lock) -> None:
+        """A leader that hangs stops renewing its lock, and is replaced."""
         await lock.aset_value(self.name.encode())
-        await lock.lost.wait_async()
+        while True:
+            await asyncio.sleep(1)  # A real leader would do a round of its work here.
+            await lock.arenew()
 
     async def follow_leader(self) -> None:
         async for leader in self.leaders.aobserve("shop"):

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"io/fs"
+
+	"github.com/lockfs/lockfs/fs/ioc"
 )
 
 // convertKey implements heldKey.
@@ -33,6 +35,18 @@ func (l *HeldLock) convertKey(ctx context.Context, o LockOptions) error {
 	default:
 		return withoutPath(err)
 	}
+}
+
+// restartTTL implements heldKey. A conversion to the same mode changes only the flags and the TTL.
+func (l *HeldLock) restartTTL(o LockOptions) error {
+	done, err := l.use()
+	if err != nil {
+		return err
+	}
+	defer done()
+	r := ioc.Request{Mode: uint32(l.Mode()), Flags: flagsOf(o), TTL: min(o.TTL, ioc.MaxTime)}
+	_, err = retryInterrupted(func() (ioc.Request, error) { return ioc.Convert(l.fd, r) })
+	return explainErrno(err, heldErrors)
 }
 
 // giveUp implements heldKey.

@@ -28,6 +28,7 @@
 //   - [KeyLock.Blocked] tells a holder that somebody wants its lock, and [KeyLock.Convert] changes
 //     the mode without releasing it.
 //   - [Locks.Lead] elects a leader, and [Locks.Observe] tells other processes who that is.
+//   - [Locks.LeadWithTTL] replaces a leader that stops calling [KeyLock.Renew].
 //   - [Locks.Status] says who holds a key, and how many wait.
 //   - [Slots.Do] lets at most N holders work at a time.
 //

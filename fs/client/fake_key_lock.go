@@ -8,6 +8,8 @@ import (
 	"time"
 )
 
+var errFakeExpiry = fmt.Errorf("%w: its TTL expired", ErrLost)
+
 // A fakeLock is a request to a [FakeLocks], and then its lock. It implements heldKey.
 type fakeLock struct {
 	owner   *FakeLocks
@@ -18,6 +20,7 @@ type fakeLock struct {
 	blocked blockedSignal
 	held    context.Context // canceled with ErrUnlocked, or with the reason for a loss
 	cancel  context.CancelCauseFunc
+	expiry  *time.Timer // set at the grant, if there is a TTL
 
 	// These fields are guarded by owner.mu.
 	mode               Mode // 0 until the grant
@@ -160,8 +163,19 @@ func (l *fakeLock) detectsDeadlocks() bool { return l.options.DetectDeadlocks ||
 
 func (l *fakeLock) startTTL() {
 	if l.options.TTL > 0 {
-		time.AfterFunc(l.options.TTL, func() { l.giveUp(fmt.Errorf("%w: its TTL expired", ErrLost)) })
+		l.expiry = time.AfterFunc(l.options.TTL, func() { l.giveUp(errFakeExpiry) })
 	}
+}
+
+func (l *fakeLock) restartTTL(o LockOptions) error {
+	if !l.expiry.Stop() {
+		<-l.held.Done() // the timer has fired, and is about to end the lock
+	}
+	if err := context.Cause(l.held); err != nil {
+		return err
+	}
+	l.expiry.Reset(o.TTL)
+	return nil
 }
 
 func (l *fakeLock) convertKey(ctx context.Context, o LockOptions) error {

@@ -13,7 +13,7 @@ type KeyLock struct {
 	name       string
 	options    LockOptions
 	held       heldKey
-	conversion chan struct{} // has a value while a conversion is in progress
+	conversion chan struct{} // has a value while a conversion or a renewal is in progress
 
 	// mode is what the application can rely on. The lock is stronger while a late upgrade is undone.
 	mode *atomic.Uint32
@@ -48,6 +48,8 @@ type heldKey interface {
 	knownEnd() error
 	// convertKey changes the mode to o.Mode. It waits for a frozen daemon.
 	convertKey(ctx context.Context, o LockOptions) error
+	// restartTTL makes the lock expire o.TTL from now. It waits for a frozen daemon.
+	restartTTL(o LockOptions) error
 	// giveUp reports the lock as lost.
 	giveUp(reason error)
 	// markUnfinished makes Unlock mark the value invalid, if the mode is PW or EX.

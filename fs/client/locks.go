@@ -63,7 +63,7 @@ type LockOptions struct {
 	Shared  bool          // take PR instead of EX
 	Try     bool          // fail with ErrBusy instead of waiting
 	Timeout time.Duration // fail with ErrTimeout after this time; 0 means no limit
-	TTL     time.Duration // lose the lock this long after the grant; 0 means never
+	TTL     time.Duration // lose the lock this long after the grant or a renewal; 0 means never
 
 	// Mode is one of the six modes. If it is 0, Shared chooses between PR and EX.
 	Mode Mode
@@ -210,8 +210,15 @@ const campaignPause = 200 * time.Millisecond
 // down. The function should return within 2 seconds. After a shutdown or a revocation, the next
 // leader waits for it to return, for at most one session TTL.
 func (s *Locks) Lead(ctx context.Context, key string, work func(context.Context, *KeyLock) error) error {
+	return s.LeadWithTTL(ctx, key, 0, work)
+}
+
+// LeadWithTTL is like [Locks.Lead], but replaces a leader that hangs. The leader loses its lock
+// unless it calls [KeyLock.Renew] at least once per TTL, and its successor does not wait for it.
+// After a revocation, the successor waits for at most a second. A TTL of 0 means none.
+func (s *Locks) LeadWithTTL(ctx context.Context, key string, ttl time.Duration, work func(context.Context, *KeyLock) error) error {
 	for {
-		l, err := s.lockKey(ctx, key, keyRequest{isLeader: true})
+		l, err := s.lockKey(ctx, key, keyRequest{LockOptions: LockOptions{TTL: ttl}, isLeader: true})
 		if err == nil {
 			if err, loss := runAndUnlock(ctx, l, work); loss == nil {
 				return err

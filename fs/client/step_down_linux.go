@@ -16,8 +16,12 @@ var errDraining = fmt.Errorf("%w: the daemon is shutting down", ErrLost)
 // startTerm makes a new lock a leader's, for both Campaign and Locks.Lead. After a revocation or a
 // shutdown, the next holder then waits for Unlock. The start of a shutdown is reported as a loss,
 // although the lock is still held. If the lock is already lost, startTerm unlocks it and fails.
-func (l *HeldLock) startTerm() error {
-	reading, err := lease.Read(l.fd, l.lease.DefaultGrace())
+func (l *HeldLock) startTerm(ttl time.Duration) error {
+	grace := l.lease.DefaultGrace()
+	if ttl > 0 {
+		grace = ioc.NoticeGrace // otherwise the next holder would also wait after the TTL
+	}
+	reading, err := lease.Read(l.fd, grace)
 	if err != nil || reading.State != ioc.Held {
 		l.Unlock()
 		return ErrLost

@@ -18,6 +18,8 @@ export interface LocksOptions {
 }
 
 export interface LeadOptions {
+	/** The lock is lost this many milliseconds after its grant or renewal. By default, it never is. */
+	ttl?: number | undefined;
 	/** Cancels the wait, and later aborts the lock's own signal. It does not release the lock. */
 	signal?: AbortSignal | undefined;
 	/** Fail with a DeadlockError if such requests wait for each other in a cycle. */
@@ -32,8 +34,6 @@ export interface LeadOptions {
 export interface SlotOptions extends LeadOptions {
 	/** How long to wait, in milliseconds. 0 is a try-lock. By default, there is no limit. */
 	timeout?: number | undefined;
-	/** The lock is lost this many milliseconds after it is granted. By default, it never expires. */
-	ttl?: number | undefined;
 }
 
 export interface LockOptions extends SlotOptions {
@@ -112,6 +112,12 @@ export interface Lock {
 	/** Commits a new value, which needs PW or EX. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
 	/**
+	 * Restarts the TTL of a lock that was taken with one, or rejects with a LostError if it is too
+	 * late. The lock then lasts for `ttl` milliseconds from now, by default those of its request.
+	 * Call it from the loop that does the work, because a timer would outlive a hang.
+	 */
+	renew(ttl?: number): Promise<void>;
+	/**
 	 * Changes the mode without releasing the lock, and refreshes `value`, `valid` and `token`. If it
 	 * fails, the lock keeps its mode. Of two readers that both upgrade, one gets a DeadlockError.
 	 */
@@ -152,6 +158,8 @@ export interface LockSet {
 	readonly signal: AbortSignal;
 	/** Returns the lock of one of the keys, with its own token and value. */
 	get(key: Key): Lock;
+	/** Renews each of the locks; see Lock.renew. */
+	renew(ttl?: number): Promise<void>;
 	/** Calls `work` as part of these locks' task; see Lock.run. */
 	run<T>(work: () => T): T;
 	/** Releases all locks, and rejects with a LostError if any was lost. */
@@ -202,6 +210,7 @@ export class Locks {
 	 * Calls `work` once this process is the leader, and returns its result. `work` must stop when
 	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
 	 * again, also through a partition or a daemon restart, and calls `work` when it is elected.
+	 * With a `ttl`, a leader that stops calling `renew` is replaced, and nobody waits for it.
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;

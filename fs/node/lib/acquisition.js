@@ -41,7 +41,7 @@ async function takeLocks(source, paths, options, parents) {
 		cleanups.push(limitRequest(options.timeout, stop));
 		for (path of paths) {
 			const grant = await request(source, path, { task, ...options }, stop);
-			const lock = new Lock(grant, task, { source, signal });
+			const lock = new Lock(grant, task, { source, signal, ttl: options.ttl });
 			locks.push(lock);
 			lock[interruption]().throwIfCanceled();
 			const hasMoreKeys = locks.length < paths.length;

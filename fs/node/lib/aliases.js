@@ -24,12 +24,14 @@ function openCall(path, options, address, { isBackground, isWritable }) {
 	// meanwhile. So a long timeout is left to the caller, who closes the file.
 	if (timeout <= maxOpenTime) alias += `,wait=${Math.ceil(timeout)}ms`;
 	if (ttl < Infinity) alias += `,ttl=${Math.ceil(ttl)}ms`;
-	if (address && isLeader) alias += `,grace=${leaderGrace}ms`;
+	// A grace period would make the successor wait for a leader whose TTL has expired.
+	const hasGrace = isLeader && ttl === Infinity;
+	if (address && hasGrace) alias += `,grace=${leaderGrace}ms`;
 
 	let current = `,replace,checkclose,task=${task.number}`;
 	let previous = ",replace";
 	if (address) current += isBackground ? ",background,blocking" : ",blocking";
-	if (address && !isLeader && (ttl === Infinity || isForSlot)) {
+	if (address && !hasGrace && (ttl === Infinity || isForSlot || isLeader)) {
 		// This gives us a second to hear of a revocation or a shutdown before the next holder starts.
 		// Version 0.8 would take 0.9's spelling for a promise to stop, but it rejects `replace`.
 		current += ",notice";

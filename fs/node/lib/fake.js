@@ -210,8 +210,9 @@ class FakeFile {
 	noteLoss() {
 		this.isLost = true;
 		this.pending?.refuse(systemError("EIO", this.path));
-		// As on a mount, a leader's successor waits for it.
-		if (!this.options.isLeader) void this.close({ isFinished: false });
+		// As on a mount, a leader's successor waits for it, unless it has a TTL.
+		const isAwaited = this.options.isLeader && this.options.ttl === Infinity;
+		if (!isAwaited) void this.close({ isFinished: false });
 		this.#announce();
 	}
 

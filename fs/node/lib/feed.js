@@ -1,5 +1,5 @@
 // A feed is the one file on which the daemon reports its lease, and the grants and losses of all of
-// this process's requests on a mount. A thread blocks on it. See "Feeds" in the manual's reference.
+// this process's requests on a mount. A thread blocks on it. See "Feeds" in the manual's protocol.md.
 "use strict";
 
 const { randomInt } = require("node:crypto");

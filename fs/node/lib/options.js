@@ -10,8 +10,8 @@ const { maxDelay } = require("./waiting.js");
 /** @import { Lock, LockSet } from "./lock.js" */
 /** @import { RequestOptions } from "./types.js" */
 
-const leadOptionNames = ["signal", "detectDeadlocks", "invalidateOnError"];
-const slotOptionNames = ["timeout", "ttl", ...leadOptionNames];
+const leadOptionNames = ["ttl", "signal", "detectDeadlocks", "invalidateOnError"];
+const slotOptionNames = ["timeout", ...leadOptionNames];
 const lockOptionNames = ["shared", ...slotOptionNames, "mode"];
 const directoryOptionNames = [...lockOptionNames, "inherit"];
 
@@ -92,6 +92,7 @@ function splitArguments(rest) {
 }
 
 module.exports = {
+	checkDuration,
 	checkOptionNames,
 	directoryOptionNames,
 	leadOptionNames,

@@ -15,6 +15,7 @@ from ._errors import (
     LockTimeoutError,
     LostError,
     NotMountedError,
+    StoppedError,
     UnsupportedError,
 )
 from ._event import Event
@@ -51,6 +52,7 @@ __all__ = [
     "SlotRequest",
     "Slots",
     "Status",
+    "StoppedError",
     "Sublocks",
     "UnsupportedError",
     "key_name",

@@ -61,6 +61,11 @@ class File(Protocol):
     def is_wanted(self) -> bool:
         """Report whether the lock has blocked a request in its mode, or call on_answer later."""
 
+    def restart_ttl(self, ttl: float) -> None:
+        """Make the lock expire this many seconds from now. It must not be converting."""
+
+    def is_converting(self) -> bool: ...
+
     def start_conversion(self, mode: str, wait: float | None) -> None: ...
 
     def read_conversion(self) -> Grant | None:

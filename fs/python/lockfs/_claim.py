@@ -10,26 +10,24 @@ from __future__ import annotations
 import errno
 import os
 import sys
-import threading
 import time
-from functools import partial
 from typing import NoReturn, Protocol
 
 from ._arrivals import Arrivals, Place
 from ._backend import LOST, File, Grant, LockSource, Request
-from ._errors import DisconnectedError, LockError, LostError, from_errno, translate
+from ._errors import DisconnectedError, LockError, LostError, StoppedError, from_errno, translate
 from ._event import Event
 from ._modes import WRITE_MODES
 from ._options import Options
+from ._stops import stop_poller
 from ._tasks import InheritingMember, TaskMember
-from ._threads import Job, PerProcess, Pool, Turns, sleep, start_thread
+from ._threads import Job, PerProcess, Pool, Turns, sleep
 
 OUTAGE_PAUSE = 0.2  # seconds between two attempts during an outage
 _TIMEOUT_SLACK = 0.25  # how long the daemon may take to report that the timeout has expired
 TRY_LOCK_LIMIT = 15  # A daemon that is running answers a try-lock sooner, even in a partition.
 _MAX_TRY_LOCK_OPENS = 3
 SHORTEST_WAIT = 0.001
-STOP_POLL = 0.05  # seconds; there is no way to wait for a threading.Event and something else
 
 
 class _Pools:
@@ -123,6 +121,8 @@ class Claim:
         """keeps_order is for a thread that can start several requests without waiting."""
         if sys.is_finalizing():
             raise RuntimeError("cannot take a lock while the interpreter shuts down")
+        if self.options.stop and self.options.stop.is_set():
+            raise self._stopped_error()
         self.options.task = self.member.join()
         self._pools = pools.get()
         self._pid = self._pools.pid
@@ -133,7 +133,7 @@ class Claim:
         else:
             self._pools.requests.submit(self._run)
         if self.options.stop:
-            start_thread(partial(self._watch_for_stop, self.options.stop))
+            stop_poller.get().add(self._stop, self.options.stop)
 
     def raise_unless_granted(self) -> None:
         if not self.answered.is_set():
@@ -168,12 +168,17 @@ class Claim:
         elif not self.closed.is_set():
             self._pools.releases.submit(self._run)
         self.member.leave()
+        if self.options.stop and self._pid == os.getpid():
+            stop_poller.get().remove(self._stop)
 
     def is_lost(self) -> bool:
         return self.lost.is_set() and not self._is_stopped
 
     def loss_error(self) -> LostError:
         return LostError(self._loss_message)
+
+    def _stopped_error(self) -> StoppedError:
+        return StoppedError(f"{self.current_path}: the wait for the lock was stopped")
 
     # The files call these methods; see _backend.Listener.
 
@@ -190,15 +195,12 @@ class Claim:
 
     # The remaining methods run on the package's threads.
 
-    def _watch_for_stop(self, stop: threading.Event) -> None:
-        """End a candidate's wait, or make a leader step down, even if the daemon is frozen."""
-        while not stop.is_set():
-            if self._should_end:
-                return
-            sleep(STOP_POLL)
-        self._is_stopped = not self.lost.is_set()
-        self._error = self.loss_error()
-        self.lost.set()
+    def _stop(self) -> None:
+        """End the wait, or make a leader step down, even if the daemon is frozen."""
+        self._error = self._stopped_error()  # It has no effect once the grant was accepted.
+        if self.options.is_leader:
+            self._is_stopped = not self.lost.is_set()
+            self.lost.set()
         self.answered.set()
 
     def explain_failure(self, file: File, error: Exception) -> Exception:

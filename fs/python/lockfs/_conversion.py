@@ -135,6 +135,12 @@ class Conversion:
     # The remaining methods run on the package's threads.
 
     def advance(self, file: File | None) -> bool:
+        is_finished = self._advance(file)
+        if is_finished and self._claim.options.ttl is not None:
+            self._claim.on_answer()  # A renewal may be waiting for this.
+        return is_finished
+
+    def _advance(self, file: File | None) -> bool:
         if file is None:
             self._outcome = self._released_error()
         else:

@@ -17,6 +17,10 @@ class LockTimeoutError(LockError, TimeoutError):
     """The lock was not granted within the timeout."""
 
 
+class StoppedError(LockError):
+    """The request's `stop` event was set before the lock was granted."""
+
+
 class LostError(LockError):
     """The lock was lost while it was held, so another process may have taken it."""
 

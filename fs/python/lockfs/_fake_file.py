@@ -78,6 +78,16 @@ class FakeFile:
     def is_wanted(self) -> bool:
         return self._is_wanted
 
+    def restart_ttl(self, ttl: float) -> None:
+        with self._directory.mutex:
+            self._check_held()
+            if self._ttl_timer:
+                self._ttl_timer.cancel()
+            self._ttl_timer = _Timer(self._directory, ttl, self.lose)
+
+    def is_converting(self) -> bool:
+        return bool(self.wanted_mode)
+
     def start_conversion(self, mode: str, wait: float | None) -> None:
         with self._directory.mutex:
             self._check_held()

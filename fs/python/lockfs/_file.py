@@ -174,6 +174,12 @@ class MountedFile:
             notices.has_gap = False
         return self._mode in notices.blocking_modes
 
+    def restart_ttl(self, ttl: float) -> None:
+        _ioctl.convert(self._fd, self._mode, self._flags(), ttl=ttl)
+
+    def is_converting(self) -> bool:
+        return self._mode != self._requested_mode
+
     def start_conversion(self, mode: str, wait: float | None) -> None:
         self._read_notices().conversion_errno = 0
         self._requested_mode = mode
@@ -311,7 +317,7 @@ class MountedFile:
     def _refresh_lease(self) -> str | None:
         """Return the reason if a leader must step down."""
         if self._options.is_leader:
-            lease = _ioctl.read_lease_as_leader(self._fd)
+            lease = _ioctl.read_lease_as_leader(self._fd, has_ttl=self._options.ttl is not None)
             self._directory.note_lease(lease)
             return _reason_to_step_down(lease)
 

@@ -13,6 +13,7 @@ from ._errors import LockError
 from ._event import Event
 from ._keys import Key, key_name
 from ._options import checked_mode, checked_timeout
+from ._renewal import Renewal
 from ._wanted import WantedWatch
 
 
@@ -86,6 +87,18 @@ class Lock:
         """Like set_value, without blocking the event loop."""
         await Commit(self._claim, self._path, value).run_async()
 
+    def renew(self, ttl: float | None = None) -> None:
+        """Restart the TTL of a lock that was taken with one, or raise LostError if it is too late.
+
+        The lock then lasts for `ttl` seconds from now, by default those of its request. Call this
+        from the loop that does the work, because a thread of its own would outlive a hang.
+        """
+        Renewal(self._claim, self._path, ttl).run()
+
+    async def arenew(self, ttl: float | None = None) -> None:
+        """Like renew, without blocking the event loop."""
+        await Renewal(self._claim, self._path, ttl).run_async()
+
     def convert(self, mode: str, *, timeout: float | None = None) -> None:
         """Change the mode without releasing the lock, and refresh value, valid and token.
 
@@ -131,6 +144,16 @@ class LockSet:
     def __init__(self, claim: Claim) -> None:
         self.lost: Event = claim.lost
         self._locks = {os.path.basename(path): Lock(claim, path) for path in claim.grants}
+
+    def renew(self, ttl: float | None = None) -> None:
+        """Renew each of the locks; see Lock.renew."""
+        for lock in self._locks.values():
+            lock.renew(ttl)
+
+    async def arenew(self, ttl: float | None = None) -> None:
+        """Like renew, without blocking the event loop."""
+        for lock in self._locks.values():
+            await lock.arenew(ttl)
 
     def __getitem__(self, key: Key) -> Lock:
         if key not in self:

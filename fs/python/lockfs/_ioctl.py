@@ -187,14 +187,18 @@ def read_lease(fd: int, grace_ns: int = 0, flags: int = 0) -> Lease:
     )
 
 
-def read_lease_as_leader(fd: int) -> Lease:
-    """Also ask about a drain, and make the next holder wait until the descriptor is closed."""
+def read_lease_as_leader(fd: int, has_ttl: bool) -> Lease:
+    """Also ask about a drain, and make the next holder wait until the descriptor is closed.
+
+    That wait would also follow the end of a TTL, so a leader with one asks only for notice.
+    """
+    grace_ns = _NOTICE_ONLY_NS if has_ttl else _LEADER_GRACE_NS
     try:
-        return read_lease(fd, _LEADER_GRACE_NS, _ASK_DRAIN)
+        return read_lease(fd, grace_ns, _ASK_DRAIN)
     except OSError as error:
         if error.errno != errno.EINVAL:
             raise
-    return read_lease(fd, _LEADER_GRACE_NS)  # lockfs 0.7 cannot report a drain.
+    return read_lease(fd, grace_ns)  # lockfs 0.7 cannot report a drain.
 
 
 def set_value(fd: int, value: bytes) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from collections.abc import Iterable
 
 from ._backend import LockSource
@@ -24,17 +25,21 @@ class KeyCalls:
         ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
+        stop: threading.Event | None = None,
     ) -> LockRequest:
         """Return a request that holds the key's lock during a `with` or `async with` block.
 
         It waits for up to `timeout` seconds: 0 is a try-lock, and None waits indefinitely. With a
-        `ttl`, the lock is lost that many seconds after it is granted. Locks are not reentrant.
+        `ttl`, the lock is lost that many seconds after it is granted or renewed. Setting `stop`
+        ends the wait with StoppedError, and does not affect a holder. Locks are not reentrant.
 
         `mode` is "nl", "cr", "cw", "pr" (the same as shared=True), "pw" or "ex" (the default).
         With `detect_deadlocks`, a wait that is part of a deadlock can fail with DeadlockError.
         With `invalidate_on_error`, the value is marked invalid unless the block ends normally.
         """
-        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        options = checked_options(
+            shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
+        )
         return LockRequest(self._new_claim([self._path_of(key)], options))
 
     def lock_all(
@@ -47,6 +52,7 @@ class KeyCalls:
         ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
+        stop: threading.Event | None = None,
     ) -> LockSetRequest:
         """Like lock, for several keys: the block runs with all of their locks, or not at all.
 
@@ -55,7 +61,9 @@ class KeyCalls:
         """
         if isinstance(keys, (str, bytes, bytearray)):
             raise TypeError("lock_all takes a list of keys; use lock for a single one")
-        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        options = checked_options(
+            shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
+        )
         paths = sorted({self._path_of(key) for key in keys})
         if not paths:
             raise ValueError("lock_all needs at least one key")

@@ -11,7 +11,7 @@ from typing import TypeVar, overload
 
 from ._backend import DIRECTORY_LOCK, Directory
 from ._claim import OUTAGE_PAUSE, Claim
-from ._errors import DisconnectedError, LostError, NotMountedError, translate
+from ._errors import DisconnectedError, LostError, NotMountedError, StoppedError, translate
 from ._fake import FakeDirectory
 from ._following import follow, follow_async, read_value
 from ._held import Lock
@@ -19,7 +19,7 @@ from ._key_calls import KeyCalls
 from ._keys import Key, key_name
 from ._leader import Leader, read_leader
 from ._mount import MountedDirectory
-from ._options import Options, check_stop, checked_options
+from ._options import check_stop, checked_options
 from ._query import Query
 from ._requests import LockRequest
 from ._status import Status
@@ -62,6 +62,7 @@ class Locks(KeyCalls):
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
         inherit: bool = True,
+        stop: threading.Event | None = None,
     ) -> DirectoryRequest:
         """Like lock, for the whole directory, with its keys and subdirectories.
 
@@ -72,7 +73,9 @@ class Locks(KeyCalls):
         inherit=False, nothing else can. Otherwise, so can the caller and the asyncio tasks that it
         starts, even if they later work for others, as the workers of a shared queue do.
         """
-        options = checked_options(shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        options = checked_options(
+            shared, mode, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
+        )
         path = self._directory.prefix + DIRECTORY_LOCK
         member = None if inherit else TaskMember(object())
         return DirectoryRequest(Claim(self._directory, [path], options, member))
@@ -134,6 +137,7 @@ class Locks(KeyCalls):
         key: Key,
         work: Callable[[Lock], _T],
         *,
+        ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
     ) -> _T: ...
@@ -144,6 +148,7 @@ class Locks(KeyCalls):
         key: Key,
         work: Callable[[Lock], _T],
         *,
+        ttl: float | None = None,
         stop: threading.Event | None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
@@ -154,6 +159,7 @@ class Locks(KeyCalls):
         key: Key,
         work: Callable[[Lock], _T],
         *,
+        ttl: float | None = None,
         stop: threading.Event | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
@@ -164,17 +170,20 @@ class Locks(KeyCalls):
         to shut down. The process then campaigns again, also through a partition or a daemon
         restart, and calls work again when it is elected.
 
+        With a `ttl`, a leader that hangs is replaced: it loses the lock unless work calls
+        lock.renew at least that often, and its successor does not wait for it.
+
         Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
         through lock.lost. It returns work's result, or None if the lock was really lost.
         """
         check_stop(stop)
         while stop is None or not stop.is_set():
             lock = None
-            request = self._campaign(key, stop, detect_deadlocks, invalidate_on_error)
+            request = self._campaign(key, ttl, stop, detect_deadlocks, invalidate_on_error)
             try:
                 with request as lock:
                     return work(lock)
-            except _OUTAGE_ERRORS:
+            except (*_OUTAGE_ERRORS, StoppedError):
                 if lock and not lock._claim.is_lost():
                     raise  # The error is about another lock, which work took.
             time.sleep(OUTAGE_PAUSE)
@@ -185,13 +194,14 @@ class Locks(KeyCalls):
         key: Key,
         work: Callable[[Lock], Awaitable[_T]],
         *,
+        ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
     ) -> _T:
         """Like lead, for a coroutine function, which is canceled when it must step down."""
         while True:
             lock = None
-            request = self._campaign(key, None, detect_deadlocks, invalidate_on_error)
+            request = self._campaign(key, ttl, None, detect_deadlocks, invalidate_on_error)
             try:
                 async with request as lock:
                     return await work(lock)
@@ -203,16 +213,15 @@ class Locks(KeyCalls):
     def _campaign(
         self,
         key: Key,
+        ttl: float | None,
         stop: threading.Event | None,
         detect_deadlocks: bool,
         invalidate_on_error: bool,
     ) -> LockRequest:
-        options = Options(
-            is_leader=True,
-            stop=stop,
-            detect_deadlocks=detect_deadlocks,
-            invalidate_on_error=invalidate_on_error,
+        options = checked_options(
+            None, "ex", None, ttl, detect_deadlocks, invalidate_on_error, stop
         )
+        options.is_leader = True
         return LockRequest(Claim(self._directory, [self._path_of(key)], options))
 
 

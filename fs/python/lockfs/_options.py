@@ -19,7 +19,7 @@ class Options:
     detect_deadlocks: bool = False
     invalidate_on_error: bool = False
     is_leader: bool = False
-    stop: threading.Event | None = None  # see Locks.lead
+    stop: threading.Event | None = None  # see Locks.lock and Locks.lead
     task: int = 0  # set when the request starts; see _tasks.py
 
 
@@ -30,6 +30,7 @@ def checked_options(
     ttl: float | None,
     detect_deadlocks: bool,
     invalidate_on_error: bool,
+    stop: threading.Event | None = None,
 ) -> Options:
     if mode is None:
         mode = "pr" if shared else "ex"
@@ -37,9 +38,13 @@ def checked_options(
         mode = checked_mode(mode)
         if shared is not None and bool(shared) != (mode == "pr"):
             raise ValueError(f"mode={mode!r} contradicts shared={shared}; pass only one of them")
-    return Options(
+    options = Options(
         mode, checked_timeout(timeout), _checked_ttl(ttl), detect_deadlocks, invalidate_on_error
     )
+    if stop is not None:
+        check_stop(stop)
+        options.stop = stop
+    return options
 
 
 def checked_mode(mode: str) -> str:
@@ -57,6 +62,10 @@ def checked_timeout(timeout: float | None) -> float | None:
     if not timeout >= 0:  # The negation refuses NaN too.
         raise ValueError(f"timeout must be None or at least 0 seconds, not {timeout}")
     return None if timeout > _MAX_SECONDS else timeout
+
+
+def checked_renewal(ttl: float) -> float:
+    return float(_checked_ttl(ttl) or _MAX_SECONDS)
 
 
 def check_stop(stop: threading.Event | None) -> None:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ._blockers import Blockers
 from ._claim import Claim, patience
-from ._errors import LockTimeoutError
+from ._errors import LockTimeoutError, StoppedError
 from ._event import Event, call_in_loop
 from ._held import Lock, LockSet
 from ._kills import TaskKills, is_kill
@@ -133,7 +133,8 @@ class BaseRequest(ABC, Generic[_Held]):
             return self._accept_grant()
         except BaseException as error:
             self._end()
-            if is_waiting:
+            was_stopped = isinstance(error, StoppedError) and not claim.options.is_leader
+            if is_waiting or was_stopped:
                 claim.closed.wait(_CLEANUP_WAIT)
             elif isinstance(error, LockTimeoutError) and claim.answered.is_set():
                 self._blockers().explain(error)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from typing import NoReturn
 
 from ._backend import LockSource
@@ -66,9 +67,12 @@ class Slots:
         ttl: float | None = None,
         detect_deadlocks: bool = False,
         invalidate_on_error: bool = False,
+        stop: threading.Event | None = None,
     ) -> SlotRequest:
         """Like Locks.lock, for any slot. Waiters are served in the order of their arrival."""
-        options = checked_options(None, None, timeout, ttl, detect_deadlocks, invalidate_on_error)
+        options = checked_options(
+            None, None, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
+        )
         return SlotRequest(Claim(self._semaphore, [self._path], options))
 
 

@@ -2,8 +2,8 @@ package agreement
 
 import "testing"
 
-// examples are the first scenarios of each test. A short run would seldom make them up, and each
-// has shown a bug.
+// examples are the first scenarios of each test. A short run would seldom make them up, and most
+// have shown a bug.
 var examples = [][]step{
 	{ // A writer keeps its token between PW and EX.
 		lockStep(1, "a", "pw"), convertStep(1, "a", "ex"), convertStep(1, "a", "pw"),
@@ -62,6 +62,14 @@ var examples = [][]step{
 	{ // A write under a lost lock reports the loss, whatever the mode.
 		lockStep(1, "a", "ex"), {Actor: 1, Op: "revoke", Name: "a"}, convertStep(1, "a", "pr"), {Actor: 1, Op: "set", Name: "a"},
 		lockStep(3, "b", "pr"), {Actor: 3, Op: "revoke", Name: "b"}, {Actor: 3, Op: "set", Name: "b"},
+	},
+	{ // A renewal keeps the lock wanted, and still marks unfinished work.
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: longTTL, Invalidate: true}, lockStep(2, "a", "ex"),
+		{Actor: 1, Op: "renew", Name: "a"}, {Actor: 1, Op: "expire", Name: "a"}, {Actor: 1, Op: "renew", Name: "a"},
+	},
+	{ // A watch outlasts the one whose stream it shares.
+		lockStep(1, "a", "ex"), {Actor: 2, Op: "watch", Name: "a"}, {Actor: 1, Op: "set", Name: "a", Value: "1"},
+		{Actor: 3, Op: "watch", Name: "a"}, {Actor: 2, Op: "unfollow"}, {Actor: 1, Op: "set", Name: "a", Value: "2"},
 	},
 }
 

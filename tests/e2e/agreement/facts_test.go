@@ -22,8 +22,8 @@ const (
 //	number ID     the number of a slot
 //	status KEY    waiters=N locked=BOOL, and MODE HOST:PID #TOKEN for each holder
 //	value KEY     the value, as read without a lock
-//	watch KEY     all yields so far: value=VALUE, or unknown
-//	observe KEY   all yields so far: HOST:PID #TOKEN value=VALUE, or nobody
+//	watch KEY N   all yields to actor N so far: value=VALUE, or unknown
+//	observe KEY N the same: HOST:PID #TOKEN value=VALUE, or nobody
 type reportedFacts map[string]string
 
 // expectedFacts has the texts that are right for each fact.

@@ -16,9 +16,10 @@ var errWorkFailed = errors.New("the work failed")
 
 // A goActor is a goroutine of the Go driver.
 type goActor struct {
-	scenario   *goScenario
-	calls      chan goCall
-	cancelCall context.CancelFunc
+	scenario        *goScenario
+	calls           chan goCall
+	cancelCall      context.CancelFunc
+	cancelFollowers []context.CancelFunc
 
 	mu           sync.Mutex
 	outcome      string
@@ -82,6 +83,7 @@ func (a *goActor) call(c goCall) error {
 		Mode:              client.Mode(c.mode()),
 		Try:               c.Try,
 		Timeout:           time.Duration(c.Timeout) * time.Millisecond,
+		TTL:               time.Duration(c.TTL) * time.Millisecond,
 		DetectDeadlocks:   c.Detect,
 		InvalidateOnError: c.Invalidate,
 	}
@@ -107,6 +109,10 @@ func (a *goActor) call(c goCall) error {
 		return a.scenario.slots.Do(c.ctx, o, a.workOn(c, slotName))
 	case "convert":
 		return a.convert(c, o)
+	case "renew":
+		return a.findLock(c.Name).Renew(c.ctx, 0)
+	case "expire":
+		return a.findLock(c.Name).Renew(c.ctx, time.Millisecond)
 	case "set":
 		return a.findLock(c.Name).SetValue([]byte(c.Value))
 	default:

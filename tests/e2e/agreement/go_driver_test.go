@@ -26,9 +26,13 @@ func runGoDriver([]string) int {
 		case "revoke":
 			sc.revoke(s)
 		case "watch":
-			sc.goroutines.Go(func() { sc.watch(s.Name) })
+			sc.startFollower(s, sc.watch)
 		case "observe":
-			sc.goroutines.Go(func() { sc.observe(s.Name) })
+			sc.startFollower(s, sc.observe)
+		case "unfollow":
+			for _, cancel := range sc.actors[s.Actor].cancelFollowers {
+				cancel()
+			}
 		case "cancel":
 			sc.actors[s.Actor].cancelCall()
 		default:
@@ -88,23 +92,37 @@ func (sc *goScenario) revoke(s step) {
 	}
 }
 
-func (sc *goScenario) watch(key string) {
-	for value, err := range sc.locks.Watch(sc.ctx, key) {
+func (sc *goScenario) startFollower(s step, follow func(context.Context, step)) {
+	ctx, cancel := context.WithCancel(sc.ctx)
+	a := sc.actors[s.Actor]
+	a.cancelFollowers = append(a.cancelFollowers, cancel)
+	sc.goroutines.Go(func() {
+		follow(ctx, s)
+		sc.mu.Lock()
+		defer sc.mu.Unlock()
+		if ctx.Err() != nil {
+			delete(sc.yields, followerName(s))
+		}
+	})
+}
+
+func (sc *goScenario) watch(ctx context.Context, s step) {
+	for value, err := range sc.locks.Watch(ctx, s.Name) {
 		text := "unknown"
 		if value != nil {
 			text = "value=" + string(value)
 		}
-		sc.noteYield("watch "+key, text, err)
+		sc.noteYield(followerName(s), text, err)
 	}
 }
 
-func (sc *goScenario) observe(key string) {
-	for leader, err := range sc.locks.Observe(sc.ctx, key) {
+func (sc *goScenario) observe(ctx context.Context, s step) {
+	for leader, err := range sc.locks.Observe(ctx, s.Name) {
 		text := "nobody"
 		if leader != nil {
 			text = fmt.Sprintf("%s:%d #%d value=%s", leader.Host, leader.PID, leader.Token, leader.Value)
 		}
-		sc.noteYield("observe "+key, text, err)
+		sc.noteYield(followerName(s), text, err)
 	}
 }
 

@@ -131,6 +131,38 @@ func (m *model) setValue(a *actor, s step) bool {
 	return true
 }
 
+// renew changes nothing that a driver can see: not the token, the order, `wanted` or the marks.
+func (m *model) renew(a *actor, s step) bool {
+	l := a.findLock(s.Name)
+	switch {
+	case l == nil:
+		return false
+	case l.block.step.TTL == 0:
+		a.finish("refused")
+	case l.block.isLost():
+		a.finish("lost")
+		return l.isLost
+	default:
+		a.finish("ok")
+	}
+	return true
+}
+
+// expire renews a lock for one millisecond, which may be over before the call returns.
+func (m *model) expire(a *actor, s step) bool {
+	l := a.findLock(s.Name)
+	if l == nil || l.block.step.TTL == 0 || l.block.isLost() {
+		return false
+	}
+	if l.block.step.Invalidate && l.mode.Writes() {
+		l.file.contents.isInvalid = true
+	}
+	l.isLost = true
+	m.release(l)
+	a.finish("ok", "lost")
+	return true
+}
+
 // leaveBlock ends the innermost block, normally or with an error of the application.
 func (m *model) leaveBlock(a *actor, s step) bool {
 	b := a.blocks[len(a.blocks)-1]
@@ -179,11 +211,18 @@ func (m *model) fileToRevoke(a *actor, s step) *file {
 	return m.files[s.Name]
 }
 
-// follow starts a watcher or an observer in the actor's process, until the end of the scenario.
+// follow starts a watcher or an observer, next to any that other actors have for the same key.
 func (m *model) follow(a *actor, s step) bool {
-	isRunning := slices.ContainsFunc(m.followers, func(f *follower) bool { return f.op == s.Op && f.file.name == s.Name })
-	m.followers = append(m.followers, &follower{op: s.Op, file: m.files[s.Name], process: m.setup.processOf(a.number)})
+	isRunning := slices.ContainsFunc(m.followers, func(f *follower) bool { return followerName(f.step) == followerName(s) })
+	m.followers = append(m.followers, &follower{step: s, file: m.files[s.Name], process: m.setup.processOf(a.number)})
 	return !isRunning
+}
+
+// unfollow ends the actor's watchers and observers while they wait for a change.
+func (m *model) unfollow(a *actor, _ step) bool {
+	count := len(m.followers)
+	m.followers = slices.DeleteFunc(m.followers, func(f *follower) bool { return f.step.Actor == a.number })
+	return len(m.followers) < count
 }
 
 // linger changes nothing. It gives deadlock detection the time to refuse a request by mistake.

@@ -31,7 +31,7 @@ func (m *model) factsOf(process int) expectedFacts {
 	}
 	for _, f := range m.followers {
 		if f.process == process {
-			facts.add(f.op+" "+f.file.name, summarizeYields(f.yields))
+			facts.add(followerName(f.step), summarizeYields(f.yields))
 		}
 	}
 	if m.setup.isStandIn() && m.setup.processes[process].language == python {
@@ -164,16 +164,18 @@ func subsets(items []string, size int) (all [][]string) {
 
 // A follower is a watcher or an observer. It skips no value, because each step waits for it.
 type follower struct {
-	op      string
+	step    step
 	file    *file
 	process int
 	yields  []string
 }
 
+func followerName(s step) string { return fmt.Sprint(s.Op, " ", s.Name, " ", s.Actor) }
+
 func (m *model) updateFollowers() {
 	for _, f := range m.followers {
 		state := "value=" + f.file.contents.value
-		if f.op == "observe" {
+		if f.step.Op == "observe" {
 			state = m.describeLeader(f.file)
 		}
 		f.yields = slices.Compact(append(f.yields, state))

@@ -24,6 +24,11 @@ func (m *model) checkNewRequest(l *lock) {
 		isMoving := other.file != nil && m.queueOf(other) == nil
 		m.rejectIf(isMoving && (other.name == l.name || len(other.block.remaining) > 0))
 
+		// Node.js queues a key's requests with a TTL one at a time.
+		haveTTLs := l.block.step.TTL > 0 && other.block.step.TTL > 0
+		isNode := m.setup.languageOf(l.block.actor.number) == node && !m.setup.isStandIn()
+		m.rejectIf(haveTTLs && isNode && other.name == l.name)
+
 		// The model's queue does not learn of the keys that a task takes while it waits.
 		m.rejectIf(other.name == directoryName && other.block.task == l.block.task)
 

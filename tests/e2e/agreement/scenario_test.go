@@ -13,6 +13,7 @@ const (
 	stepCount  = 24
 	maxNesting = 3
 	slotCount  = 2
+	longTTL    = 3_600_000 // ms
 
 	// A step names a lock by its key, or by one of these.
 	directoryName = "directory"
@@ -45,6 +46,7 @@ type generator struct {
 	keys          []string
 	modes         []string
 	detectPercent int
+	ttlPercent    int
 }
 
 func newScenario(s setup, seed uint64, number int) scenario {
@@ -55,6 +57,7 @@ func newScenario(s setup, seed uint64, number int) scenario {
 	g.keys = []string{"a", "b", "c"}[:1+g.IntN(3)]
 	g.modes = strings.Fields(pick(g, []string{"pr ex", "pr pw ex ex", "cr cw pr pw", "nl cr cw pr pw ex"}))
 	g.detectPercent = pick(g, []int{0, 0, 50, 100})
+	g.ttlPercent = pick(g, []int{0, 70})
 	kinds := g.chooseKinds()
 
 	sc := scenario{keys: g.keys, keepsValues: g.chance(65)}

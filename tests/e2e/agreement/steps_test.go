@@ -25,6 +25,9 @@ type step struct {
 	// the actor leaves the block, or converts back.
 	CancelAfter int `json:"cancelAfter,omitempty"`
 
+	// TTL is in ms. That of a request outlasts the scenario, so only the step "expire" ends one.
+	TTL int `json:"ttl,omitempty"`
+
 	Detect     bool `json:"detect,omitempty"`     // detect_deadlocks
 	Invalidate bool `json:"invalidate,omitempty"` // invalidate_on_error
 	Explicit   bool `json:"explicit,omitempty"`   // inherit=False
@@ -72,12 +75,15 @@ var stepKinds = []stepKind{
 	{op: "lockSlot", percent: 20, weight: 20, suits: (*actor).canNest, draw: drawRequestOptions, apply: (*model).lockSlot},
 	{op: "convert", percent: 60, weight: 14, suits: (*actor).isInBlock, draw: drawConversion, apply: (*model).convert},
 	{op: "set", percent: 70, weight: 8, suits: (*actor).isInBlock, draw: drawValue, apply: (*model).setValue},
+	{op: "renew", percent: 40, weight: 4, suits: (*actor).isInBlock, draw: drawHeldLock, apply: (*model).renew},
+	{op: "expire", percent: 40, weight: 4, suits: (*actor).isInBlock, draw: drawHeldLock, apply: (*model).expire},
 	{op: "leave", percent: 100, weight: 8, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "fail", percent: 60, weight: 5, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "cancel", percent: 100, weight: 2, suits: (*actor).isWaiting, apply: (*model).cancel},
 	{op: "revoke", percent: 35, weight: 3, suits: (*actor).isIdle, draw: drawRevocation, apply: (*model).revoke},
 	{op: "watch", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
 	{op: "observe", percent: 30, weight: 4, suits: (*actor).isIdle, draw: drawKey, apply: (*model).follow},
+	{op: "unfollow", percent: 60, weight: 2, suits: (*actor).isIdle, apply: (*model).unfollow},
 	{op: "linger", percent: 10, weight: 2, suits: (*actor).isWaiting, apply: (*model).linger},
 }
 
@@ -135,6 +141,9 @@ func drawLockDirectory(g *generator, s *step) {
 func drawRequestOptions(g *generator, s *step) {
 	drawPatience(g, s)
 	s.Invalidate = s.CancelAfter == 0 && g.chance(40)
+	if g.chance(g.ttlPercent) {
+		s.TTL = longTTL
+	}
 }
 
 func drawPatience(g *generator, s *step) {

@@ -55,9 +55,13 @@ func (h goHolder) run() {
 func (h goHolder) lockAndWork(ctx context.Context) error {
 	ctx, endCampaign := context.WithCancel(ctx)
 	defer endCampaign()
-	workOnKey := func(ctx context.Context, _ *client.KeyLock) error {
+	workOnKey := func(ctx context.Context, l *client.KeyLock) error {
 		defer endCampaign()
-		return h.work(ctx)
+		return h.work(ctx, l.Renew)
+	}
+	var o client.LockOptions
+	if h.behavior == "renewing" {
+		o.TTL = renewedTTL
 	}
 
 	var lock interface {
@@ -67,31 +71,31 @@ func (h goHolder) lockAndWork(ctx context.Context) error {
 	var err error
 	switch path := filepath.Join(h.dir, h.name); h.name {
 	case "go-key":
-		return h.locks.Do(ctx, h.name, client.LockOptions{}, workOnKey)
+		return h.locks.Do(ctx, h.name, o, workOnKey)
 	case "go-keys":
-		workOnSet := func(ctx context.Context, _ *client.LockSet) error { return h.work(ctx) }
-		return h.locks.DoAll(ctx, []string{"0-" + h.name, h.name}, client.LockOptions{}, workOnSet)
+		workOnSet := func(ctx context.Context, set *client.LockSet) error { return h.work(ctx, set.Renew) }
+		return h.locks.DoAll(ctx, []string{"0-" + h.name, h.name}, o, workOnSet)
 	case "go-directory":
 		tenant, err := client.OpenLocks(path, client.LocksOptions{KeepValues: true})
 		if err != nil {
 			return err
 		}
-		return tenant.DoDirectory(ctx, client.LockOptions{}, workOnKey)
+		return tenant.DoDirectory(ctx, o, workOnKey)
 	case "go-slots":
 		slots, err := client.OpenSlots(path, 1, client.SlotsOptions{})
 		if err != nil {
 			return err
 		}
-		return slots.Do(ctx, client.LockOptions{}, workOnKey)
+		return slots.Do(ctx, o, workOnKey)
 	case "go-converted":
-		return h.locks.Do(ctx, h.name, client.LockOptions{Shared: true}, func(ctx context.Context, l *client.KeyLock) error {
+		return h.locks.Do(ctx, h.name, client.LockOptions{Shared: true, TTL: o.TTL}, func(ctx context.Context, l *client.KeyLock) error {
 			if err := l.Convert(ctx, client.EX, client.ConvertOptions{}); err != nil {
 				return err
 			}
-			return h.work(ctx)
+			return h.work(ctx, l.Renew)
 		})
 	case "go-leader":
-		return h.locks.Lead(ctx, h.name, workOnKey)
+		return h.locks.LeadWithTTL(ctx, h.name, o.TTL, workOnKey)
 	case "go-campaign":
 		lock, err = client.Campaign(ctx, path, []byte("address"))
 	case "go-path":
@@ -107,14 +111,21 @@ func (h goHolder) lockAndWork(ctx context.Context) error {
 	defer lock.Unlock()
 	ctx, cancel := lock.Context(ctx)
 	defer cancel()
-	return h.work(ctx)
+	return h.work(ctx, nil)
 }
 
-func (h goHolder) work(ctx context.Context) error {
+func (h goHolder) work(ctx context.Context, renew func(context.Context, time.Duration) error) error {
 	if h.behavior == "forking" {
 		if err := exec.Command("sleep", "600").Start(); err != nil {
 			return err
 		}
+	}
+	if h.behavior == "renewing" {
+		go func() {
+			for renew(ctx, 0) == nil {
+				time.Sleep(200 * time.Millisecond)
+			}
+		}()
 	}
 	h.note("held")
 	waitForFile(ctx, filepath.Join(h.logs, "finish"))

@@ -25,10 +25,12 @@ import (
 //	ended:CLASS   the call has returned, with "ok" or an error
 //
 // BEHAVIOR is "plain", "impatient" (give up after 5 s), "forking" (start a child under the lock), or
-// "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither).
+// "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither). With
+// "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing.
 type entryPoint struct {
 	language, name     string
 	isLeader           bool
+	isByPath           bool   // such a call takes no TTL
 	file               string // if not empty, NAME is a directory, and this is the locked file in it
 	needsCurrentDaemon bool   // 0.10 or later
 }
@@ -47,10 +49,10 @@ var entryPoints = []entryPoint{
 	{language: "go", name: "go-key"},
 	{language: "go", name: "go-keys"},
 	{language: "go", name: "go-leader", isLeader: true},
-	{language: "go", name: "go-campaign", isLeader: true},
-	{language: "go", name: "go-path"},
-	{language: "go", name: "go-reentrant"},
-	{language: "go", name: "go-slot", file: "1"},
+	{language: "go", name: "go-campaign", isLeader: true, isByPath: true},
+	{language: "go", name: "go-path", isByPath: true},
+	{language: "go", name: "go-reentrant", isByPath: true},
+	{language: "go", name: "go-slot", file: "1", isByPath: true},
 
 	{language: "python", name: "python-directory", file: ".lock", needsCurrentDaemon: true},
 	{language: "python", name: "python-slots", file: "1", needsCurrentDaemon: true},
@@ -66,7 +68,10 @@ var entryPoints = []entryPoint{
 	{language: "go", name: "go-converted"},
 }
 
-const guaranteeTTL = 10 * time.Second
+const (
+	guaranteeTTL = 10 * time.Second // of a session
+	renewedTTL   = 10 * time.Second // of a lock
+)
 
 // A situation is something that happens to all entry points at once.
 type situation struct {
@@ -173,6 +178,23 @@ var situations = map[string]situation{
 			s.finishAfter(guaranteeTTL * 3 / 2)
 		},
 		holder: "ended:ok", leader: "ended:ok",
+	},
+	"renewed TTL": {
+		play: func(s *stage) {
+			s.holdAndRenew()
+			s.finishAfter(renewedTTL)
+		},
+		holder: "ended:ok", leader: "ended:ok",
+	},
+	"expired TTL": {
+		cluster: harness.ClusterOptions{TTL: time.Hour}, // a successor that waited would never start
+		play: func(s *stage) {
+			s.holdAndRenew()
+			s.shell.MustRun("kill -STOP " + s.pids)
+			s.await("next")
+			s.shell.MustRun("kill -CONT " + s.pids)
+		},
+		holder: "next told ended:LostError", leader: "next told stopped",
 	},
 	"paused process": {
 		cluster: harness.ClusterOptions{TTL: guaranteeTTL},
@@ -302,6 +324,12 @@ func (s *stage) start(behavior string) {
 func (s *stage) hold(behavior string) {
 	s.start(behavior)
 	s.queueNextHolders()
+}
+
+// holdAndRenew is like hold, for the entry points that can have a TTL.
+func (s *stage) holdAndRenew() {
+	s.entryPoints = slices.DeleteFunc(s.entryPoints, func(e entryPoint) bool { return e.isByPath })
+	s.hold("renewing")
 }
 
 // wait makes each entry point wait for a lock that the returned shell holds.

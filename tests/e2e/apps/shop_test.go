@@ -61,6 +61,15 @@ func TestShop(t *testing.T) {
 		output.skipToEnd()
 	}
 
+	// A leader that hangs is replaced, and follows its successor once it runs again.
+	hung := workers[leader]
+	hung.shell.MustRun("kill -STOP " + hung.pid)
+	others := slices.DeleteFunc(slices.Collect(maps.Keys(workers)), func(name string) bool { return name == leader })
+	leader = output.await("the leader is (" + strings.Join(others, "|") + ")\n")[1]
+	hung.shell.MustRun("kill -CONT " + hung.pid)
+	awaitAll("the leader is " + leader)
+	output.skipToEnd()
+
 	// The leader most likely dies with an order and a slot.
 	output.await(leader + ": calling")
 	victim := workers[leader]

@@ -34,6 +34,8 @@ function describeHolder({ host, pid, token }) {
 
 class Actor {
 	explicitLock;
+	/** @type {AsyncGenerator[]} */
+	followers = [];
 	#scenario;
 	#outcome = "ok";
 	/** @type {{signal: AbortSignal, locks: Record<string, lockfs.Lock>}[]} */
@@ -89,9 +91,9 @@ class Actor {
 
 	async #call(step) {
 		const { locks, slots, actors } = this.#scenario;
-		const { name, keys, mode, detect = false, invalidate = false } = step;
+		const { name, keys, mode, ttl, detect = false, invalidate = false } = step;
 		const limits = { timeout: step.try ? 0 : step.timeout, signal: this.#controller.signal };
-		const options = { ...limits, detectDeadlocks: detect, invalidateOnError: invalidate };
+		const options = { ...limits, ttl, detectDeadlocks: detect, invalidateOnError: invalidate };
 		const locker = step.through ? actors.get(step.through).explicitLock : locks;
 		const workOn = (lockName) => (lock) => this.#runBlock(step, lock, { [lockName]: lock });
 
@@ -109,6 +111,10 @@ class Actor {
 				return slots.using(options, workOn("slot"));
 			case "convert":
 				return this.#convert(step, limits);
+			case "renew":
+				return this.#findLock(name).renew();
+			case "expire":
+				return this.#findLock(name).renew(1);
 			case "set":
 				return this.#findLock(name).setValue(step.value ?? "");
 			default:
@@ -171,6 +177,8 @@ class Scenario {
 				return void this.#follow(step, (leader) =>
 					leader ? `${describeHolder(leader)} value=${leader.value}` : "nobody",
 				);
+			case "unfollow":
+				return this.actors.get(step.actor).followers.forEach((states) => states.return());
 			case "cancel":
 				return this.actors.get(step.actor).cancel();
 			default:
@@ -193,12 +201,13 @@ class Scenario {
 		else this.locks.revoke(name);
 	}
 
-	async #follow({ op, name }, describe) {
-		const yields = [];
-		this.#yields.set(`${op} ${name}`, yields);
-		for await (const state of this.locks[op](name, { signal: this.closing.signal })) {
-			yields.push(describe(state));
-		}
+	async #follow({ op, name, actor }, describe) {
+		const fact = `${op} ${name} ${actor}`;
+		const states = this.locks[op](name, { signal: this.closing.signal });
+		this.actors.get(actor).followers.push(states);
+		this.#yields.set(fact, []);
+		for await (const state of states) this.#yields.get(fact).push(describe(state));
+		this.#yields.delete(fact);
 	}
 
 	async #report({ keys = [] }) {

@@ -40,6 +40,7 @@ class Actor:
         self.outcome = "ok"
         self.blocks: list[Block] = []
         self.explicit_lock: Any = None
+        self.followers: list[asyncio.Task[None]] = []
         self.steps: asyncio.Queue[Step] = asyncio.Queue()
         self.timer: asyncio.TimerHandle | None = None
         self.task = asyncio.create_task(self.serve())
@@ -91,6 +92,10 @@ class Actor:
     async def call(self, step: Step) -> None:
         if step["op"] == "set":
             await self.find_lock(step["name"]).aset_value(step.get("value", "").encode())
+        elif step["op"] == "renew":
+            await self.find_lock(step["name"]).arenew()
+        elif step["op"] == "expire":
+            await self.find_lock(step["name"]).arenew(0.001)
         elif step["op"] == "convert":
             await self.convert(step)
         else:
@@ -109,6 +114,7 @@ class Actor:
     def request(self, step: Step) -> Any:
         options = {
             "timeout": timeout_of(step),
+            "ttl": step["ttl"] / 1000 if "ttl" in step else None,
             "detect_deadlocks": "detect" in step,
             "invalidate_on_error": "invalidate" in step,
         }
@@ -194,10 +200,11 @@ class Scenario:
             await self.close()
         elif step["op"] == "revoke":
             self.revoke(step)
-        elif step["op"] == "watch":
-            self.tasks.append(asyncio.create_task(self.watch(step["name"])))
-        elif step["op"] == "observe":
-            self.tasks.append(asyncio.create_task(self.observe(step["name"])))
+        elif step["op"] in ("watch", "observe"):
+            self.start_follower(step)
+        elif step["op"] == "unfollow":
+            for task in self.actors[step["actor"]].followers:
+                task.cancel()
         elif step["op"] == "cancel":
             self.actors[step["actor"]].task.cancel()
         else:
@@ -218,13 +225,19 @@ class Scenario:
         else:
             self.locks.revoke(step["name"])
 
-    async def watch(self, key: str) -> None:
-        yields = self.yields.setdefault(f"watch {key}", [])
+    def start_follower(self, step: Step) -> None:
+        fact = f"{step['op']} {step['name']} {step['actor']}"
+        follow = self.watch if step["op"] == "watch" else self.observe
+        task = asyncio.create_task(follow(step["name"], self.yields.setdefault(fact, [])))
+        task.add_done_callback(lambda _: self.yields.pop(fact))
+        self.tasks.append(task)
+        self.actors[step["actor"]].followers.append(task)
+
+    async def watch(self, key: str, yields: list[str]) -> None:
         async for value in self.locks.awatch(key):
             yields.append("unknown" if value is None else f"value={value.decode()}")
 
-    async def observe(self, key: str) -> None:
-        yields = self.yields.setdefault(f"observe {key}", [])
+    async def observe(self, key: str, yields: list[str]) -> None:
         async for leader in self.locks.aobserve(key):
             if leader:
                 yields.append(f"{describe_holder(leader)} value={leader.value.decode()}")

@@ -491,6 +491,27 @@ both("status lists holders, and counts waiters", async ({ locks }) => {
 	for (const reader of held) await reader.release();
 });
 
+both("a renewal reaches every key of a set", async ({ locks }) => {
+	const held = await locks.acquireAll(["a", "b"], { ttl: 3_600_000 });
+	await assert.rejects(held.renew(0), RangeError);
+	await held.renew(1).catch((error) => assert.ok(error instanceof LostError, error));
+	await locks.usingAll(["a", "b"], () => {});
+	await assert.rejects(held.release(), LostError);
+});
+
+both("a leader whose TTL expires is replaced, and campaigns again", async ({ locks }) => {
+	let terms = 0;
+	await locks.lead("a", { ttl: 3_600_000 }, async ({ renew }) => {
+		terms++;
+		if (terms === 1) {
+			await renew(1);
+			await locks.using("a", () => {});
+		}
+		await renew();
+	});
+	assert.equal(terms, 2);
+});
+
 both("watch yields the current value, and then each different one", async ({ keeper }) => {
 	const stop = new AbortController();
 	const values = keeper.watch("a:1", { signal: stop.signal });

@@ -8,14 +8,15 @@ import { Locks, Slots } from "../../../../fs/node/lockfs.js";
 const [directory, logs, behavior, ...names] = process.argv.slice(2);
 const locks = new Locks(directory, { keepValues: true });
 const timeout = behavior === "impatient" ? 5000 : undefined;
+const ttl = behavior === "renewing" ? 10_000 : undefined;
 const timeToStop = 500;
 let heldCount = 0;
 
 /** @type {(key: string, event: string) => void} */
 const note = (key, event) => appendFileSync(`${logs}/${key}`, `${event}\n`);
 
-/** @type {(key: string, signal: AbortSignal) => Promise<void>} */
-async function work(key, signal) {
+/** @type {(key: string, held: {signal: AbortSignal, renew: () => Promise<void>}) => Promise<void>} */
+async function work(key, { signal, renew }) {
 	if (behavior === "forking") spawn("sleep", ["600"]);
 	note(key, "held");
 	heldCount++;
@@ -25,6 +26,7 @@ async function work(key, signal) {
 	while (!signal.aborted) {
 		if (existsSync(`${logs}/finish`)) return;
 		await sleep(200, undefined, { signal }).catch(() => {});
+		if (ttl) await renew().catch(() => {}); // A loss also aborts the signal.
 	}
 	note(key, "told");
 	await sleep(timeToStop);
@@ -33,26 +35,26 @@ async function work(key, signal) {
 
 /** @type {Record<string, (key: string) => Promise<void>>} */
 const entryPoints = {
-	"node-key": (key) => locks.using(key, { timeout }, ({ signal }) => work(key, signal)),
+	"node-key": (key) => locks.using(key, { timeout, ttl }, (held) => work(key, held)),
 	"node-keys": (key) =>
-		locks.usingAll([`0-${key}`, key], { timeout }, ({ signal }) => work(key, signal)),
+		locks.usingAll([`0-${key}`, key], { timeout, ttl }, (held) => work(key, held)),
 	"node-directory": (key) =>
 		new Locks(`${directory}/${key}`, { keepValues: true }).usingDirectory(
-			{ timeout },
-			({ signal }) => work(key, signal),
+			{ timeout, ttl },
+			(held) => work(key, held),
 		),
 	"node-slots": (key) =>
-		new Slots(`${directory}/${key}`, 1).using({ timeout }, ({ signal }) => work(key, signal)),
+		new Slots(`${directory}/${key}`, 1).using({ timeout, ttl }, (held) => work(key, held)),
 	"node-converted": (key) =>
-		locks.using(key, { mode: "pr", timeout }, async ({ convert, signal }) => {
-			await convert("ex", { timeout });
-			await work(key, signal);
+		locks.using(key, { mode: "pr", timeout, ttl }, async (held) => {
+			await held.convert("ex", { timeout });
+			await work(key, held);
 		}),
 	"node-leader": (key) => {
 		const campaign = new AbortController();
 		if (timeout) setTimeout(() => campaign.abort(), timeout);
-		return locks.lead(key, { signal: campaign.signal }, async ({ signal }) => {
-			await work(key, signal);
+		return locks.lead(key, { signal: campaign.signal, ttl }, async (held) => {
+			await work(key, held);
 			campaign.abort();
 		});
 	},

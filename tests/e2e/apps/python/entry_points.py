@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 import lockfs
@@ -17,6 +18,7 @@ locks = lockfs.Locks(sys.argv[1], keep_values=True)
 logs = Path(sys.argv[2])
 behavior = sys.argv[3]
 timeout = 5 if behavior == "impatient" else None
+ttl = 10 if behavior == "renewing" else None
 TIME_TO_STOP = 0.5
 
 
@@ -36,21 +38,27 @@ def is_finished() -> bool:
     return (logs / "finish").exists()
 
 
-def work(key: str, lost: threading.Event) -> None:
+def work(key: str, held: lockfs.Lock | lockfs.LockSet) -> None:
     begin(key)
-    while not lost.wait(0.2):
+    while not held.lost.wait(0.2):
         if is_finished():
             return
+        if ttl:
+            with suppress(lockfs.LostError):
+                held.renew()
     note(key, "told")
     time.sleep(TIME_TO_STOP)
     note(key, "stopped")
 
 
-async def async_work(key: str) -> None:
+async def async_work(key: str, held: lockfs.Lock | lockfs.LockSet) -> None:
     begin(key)
     try:
-        while not is_finished():  # noqa: ASYNC110
+        while not is_finished():
             await asyncio.sleep(0.2)
+            if ttl:
+                with suppress(lockfs.LostError):
+                    await held.arenew()
     except asyncio.CancelledError:
         note(key, "told")
         await asyncio.sleep(TIME_TO_STOP)
@@ -59,20 +67,20 @@ async def async_work(key: str) -> None:
 
 
 def python_key(key: str) -> None:
-    with locks.lock(key, timeout=timeout) as lock:
-        work(key, lock.lost)
+    with locks.lock(key, timeout=timeout, ttl=ttl) as lock:
+        work(key, lock)
 
 
 def python_acquire(key: str) -> None:
-    request = locks.lock(key, timeout=timeout)
-    work(key, request.acquire().lost)
+    request = locks.lock(key, timeout=timeout, ttl=ttl)
+    work(key, request.acquire())
     request.release()
 
 
 def python_keys(key: str) -> None:
     count = 100 if behavior == "busy" else 1
-    with locks.lock_all([*range(count), key], timeout=timeout) as held:
-        work(key, held.lost)
+    with locks.lock_all([*range(count), key], timeout=timeout, ttl=ttl) as held:
+        work(key, held)
 
 
 def python_leader(key: str) -> None:
@@ -81,65 +89,65 @@ def python_leader(key: str) -> None:
         threading.Timer(timeout, stop.set).start()
 
     def serve_one_term(lock: lockfs.Lock) -> None:
-        work(key, lock.lost)
+        work(key, lock)
         stop.set()
 
-    locks.lead(key, serve_one_term, stop=stop)
+    locks.lead(key, serve_one_term, ttl=ttl, stop=stop)
 
 
 async def asyncio_key(key: str) -> None:
-    async with locks.lock(key, timeout=timeout):
-        await async_work(key)
+    async with locks.lock(key, timeout=timeout, ttl=ttl) as lock:
+        await async_work(key, lock)
 
 
 async def asyncio_keys(key: str) -> None:
-    async with locks.lock_all([f"0-{key}", key], timeout=timeout):
-        await async_work(key)
+    async with locks.lock_all([f"0-{key}", key], timeout=timeout, ttl=ttl) as lock:
+        await async_work(key, lock)
 
 
 async def asyncio_leader(key: str) -> None:
-    async def serve_one_term(_: lockfs.Lock) -> None:
+    async def serve_one_term(lock: lockfs.Lock) -> None:
         try:
-            await async_work(key)
+            await async_work(key, lock)
         except asyncio.CancelledError:
             asyncio.get_running_loop().call_soon(campaign.cancel)
 
-    campaign = asyncio.create_task(locks.alead(key, serve_one_term))
+    campaign = asyncio.create_task(locks.alead(key, serve_one_term, ttl=ttl))
     await asyncio.wait_for(campaign, timeout)
 
 
 def python_directory(key: str) -> None:
     tenant = lockfs.Locks(Path(sys.argv[1], key), keep_values=True)
-    with tenant.lock_directory(timeout=timeout) as lock:
-        work(key, lock.lost)
+    with tenant.lock_directory(timeout=timeout, ttl=ttl) as lock:
+        work(key, lock)
 
 
 def python_slots(key: str) -> None:
-    with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout) as lock:
-        work(key, lock.lost)
+    with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout, ttl=ttl) as lock:
+        work(key, lock)
 
 
 def python_converted(key: str) -> None:
-    with locks.lock(key, mode="pr", timeout=timeout) as lock:
+    with locks.lock(key, mode="pr", timeout=timeout, ttl=ttl) as lock:
         lock.convert("ex", timeout=timeout)
-        work(key, lock.lost)
+        work(key, lock)
 
 
 async def asyncio_directory(key: str) -> None:
     tenant = lockfs.Locks(Path(sys.argv[1], key), keep_values=True)
-    async with tenant.lock_directory(timeout=timeout):
-        await async_work(key)
+    async with tenant.lock_directory(timeout=timeout, ttl=ttl) as lock:
+        await async_work(key, lock)
 
 
 async def asyncio_slots(key: str) -> None:
-    async with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout):
-        await async_work(key)
+    async with lockfs.Slots(Path(sys.argv[1], key), 1).lock(timeout=timeout, ttl=ttl) as lock:
+        await async_work(key, lock)
 
 
 async def asyncio_converted(key: str) -> None:
-    async with locks.lock(key, mode="pr", timeout=timeout) as lock:
+    async with locks.lock(key, mode="pr", timeout=timeout, ttl=ttl) as lock:
         await lock.aconvert("ex", timeout=timeout)
-        await async_work(key)
+        await async_work(key, lock)
 
 
 def run(key: str, entry_point: Callable[[str], object]) -> None:

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from concurrent.futures import Executor, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -239,6 +240,56 @@ class Wanted:
             lock.wanted.wait()
 
 
+class Renewals:
+    def test_renewal_reaches_every_key_of_a_set(self) -> None:
+        with self.assertRaises(lockfs.LostError), self.locks.lock_all(["a", "b"], ttl=3600) as held:
+            self.assertRaises(ValueError, held.renew, 0)
+            held.renew(1)
+            self.elsewhere(take, self.locks.lock_all, ["a", "b"])
+
+    async def test_renewal_waits_for_a_conversion(self) -> None:
+        with self.locks.lock("a", shared=True), self.locks.lock("a", shared=True, ttl=3600) as lock:
+            conversion = asyncio.create_task(lock.aconvert("ex", timeout=0.2))
+            await asyncio.sleep(0)
+            await lock.arenew()
+            with self.assertRaises(lockfs.LockTimeoutError):
+                await conversion
+        self.assertRaisesRegex(lockfs.LockError, "was released", lock.renew)
+
+    def test_leader_whose_ttl_expires_campaigns_again(self) -> None:
+        terms = itertools.count(1)
+
+        def serve(lock: lockfs.Lock) -> int:
+            term = next(terms)
+            if term == 1:
+                lock.renew(0.001)
+                lock.lost.wait()
+            lock.renew()
+            return term
+
+        self.assertEqual(self.locks.lead("a", serve, ttl=3600), 2)
+
+
+class Stops:
+    def test_stop_ends_a_wait_and_leaves_a_holder_alone(self) -> None:
+        for request in (
+            partial(self.locks.lock, "a"),
+            partial(self.locks.lock_all, ["a"]),
+            self.locks.lock_directory,
+            self.make_slots(1).lock,
+        ):
+            stop = threading.Event()
+            with request(stop=stop) as held:
+                waiter = self.pool.submit(take, request, stop=stop)
+                lock = held["a"] if isinstance(held, lockfs.LockSet) else held
+                lock.wanted.wait()
+                stop.set()
+                self.assertRaises(lockfs.StoppedError, waiter.result)
+                self.assertFalse(held.lost.is_set())
+            self.assertRaises(lockfs.StoppedError, take, request, stop=stop)
+            take(request)
+
+
 class Deadlocks:
     def expect_deadlock_with(self, rival: Executor) -> None:
         with self.locks.lock("a") as lock:
@@ -443,7 +494,9 @@ class Order:
         await asyncio.gather(*(reader.arelease() for reader in readers))
 
 
-class Contract(Directories, Order, Modes, Wanted, Deadlocks, Marks, Semaphores, Following):
+class Contract(
+    Directories, Order, Modes, Wanted, Renewals, Stops, Deadlocks, Marks, Semaphores, Following
+):
     def setUp(self) -> None:
         self.locks = self.make_locks(keep_values=True)
         self.pool = ThreadPoolExecutor(4)
