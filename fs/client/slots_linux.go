@@ -96,5 +96,5 @@ func (d *slotDirectory) await(ctx context.Context, terms slotTerms) (*HeldLock, 
 	if errors.Is(err, unix.EAGAIN) && !d.files.hasLease() { // it has expired during the try-lock
 		err = unix.EIO
 	}
-	return l, explainErrno(err, keyErrors)
+	return l, explainRefusal(err, d.files.path, keyErrors)
 }

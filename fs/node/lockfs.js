@@ -7,6 +7,7 @@
 //   sublocks        takes keys under the lock on their directory
 //   options, modes  check their arguments
 //   acquisition     takes locks under a timeout, and obstacles says what was in the way
+//   refusals        explains a missing permission, a shutdown or a limit
 //   conversion      changes a lock's mode under a timeout
 //   wanted          tells a holder that it blocks a request
 //   semaphore       queues for a slot, and slot-search finds one

@@ -54,7 +54,7 @@ const directoryErrors = {
 	EPERM: [LockError, "only the directory's owner can make it ephemeral; chown it"],
 	ENOTEMPTY: [
 		LockError,
-		"it has files to keep; delete unused ones, use a new directory, or keepValues: true",
+		"it has files to keep; pass keepValues: true, or give the keys a new directory",
 	],
 	EEXIST: [LockError, "it is ephemeral and cannot keep values; use a new directory"],
 };

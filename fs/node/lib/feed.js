@@ -8,7 +8,7 @@ const { setTimeout } = require("node:timers");
 const { codeOf, DisconnectedError, unsupported } = require("./errors.js");
 const { parseLines } = require("./lines.js");
 const { Lane, pools, sharedNumber, ThreadError } = require("./threads.js");
-const { Deadline } = require("./waiting.js");
+const { Deadline, within } = require("./waiting.js");
 
 /** @import { Mount } from "./mount.js" */
 /** @import { FeedMember, FeedReport, ReportedGrant } from "./types.js" */
@@ -21,6 +21,8 @@ const maxIdleTime = 1000; // ms
 const safetyMargin = 1 / 40;
 const timeToAnswer = 1 / 10;
 const maxGrace = 1 / 5;
+
+const maxReportDelay = 1000; // ms; a daemon that is running reports four times as often
 
 const leaderGrace = 2000; // ms that a leader has to stop
 const leaseIsEnding = "this host's lease is about to expire";
@@ -40,6 +42,9 @@ class Feed {
 	#shouldStop = sharedNumber();
 	#lastTag = 0;
 	#wasUsed = false;
+	#isDraining = false;
+	/** @type {((isDraining: boolean) => void)[]} */
+	#drainQuestions = [];
 	/** @type {Map<number, FeedMember>} */
 	#members = new Map();
 	/** @type {(() => void)[]} delivers grants, and what must not overtake them */
@@ -102,6 +107,26 @@ class Feed {
 	 */
 	async checkLease(directory) {
 		if (!this.hasLease) await this.mount.cluster.run(["readFile", `${directory}/.lock`]);
+	}
+
+	/**
+	 * Resolves to undefined if the daemon does not tell. A refusal can overtake the report of a drain,
+	 * so only the next report can rule one out.
+	 * @returns {Promise<boolean | undefined>}
+	 */
+	async askIfDraining() {
+		if (this.#isDraining) return true;
+		if (!this.isOpen) return undefined;
+		return within(maxReportDelay, new Promise((answer) => this.#drainQuestions.push(answer)));
+	}
+
+	/**
+	 * Lets explainFailure find the cause of ENOLCK, once the request is not going to be repeated.
+	 * @param {unknown} error
+	 */
+	annotate(error) {
+		if (codeOf(error) !== "ENOLCK") return error;
+		return Object.assign(/** @type {Error} */ (error), { feed: this });
 	}
 
 	/** @param {string} feature what cannot do without a feed */
@@ -211,6 +236,7 @@ class Feed {
 	#end() {
 		this.isOpen = false;
 		this.retire();
+		this.#noteDraining(true); // To a request that was refused, the daemon has finished its drain.
 		this.#deadline.stop();
 		this.#leaderDeadline.stop();
 		this.#members.forEach((member) => member.noteFeedEnd());
@@ -278,7 +304,14 @@ class Feed {
 		this.#deadline.extend(deadline, ttl * timeToAnswer);
 		this.mount.isLinearizable = fields.linearizable === "1";
 		this.mount.spareWaiters = Number(fields.spare ?? Infinity);
-		if (fields.draining === "1") this.#deposeLeaders("the daemon is shutting down");
+		this.#noteDraining(fields.draining === "1");
+		if (this.#isDraining) this.#deposeLeaders("the daemon is shutting down");
+	}
+
+	/** @param {boolean} isDraining */
+	#noteDraining(isDraining) {
+		this.#isDraining = isDraining;
+		while (this.#drainQuestions.length > 0) this.#drainQuestions.pop()?.(isDraining);
 	}
 
 	/** @param {string} reason */

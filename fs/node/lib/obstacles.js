@@ -4,9 +4,11 @@
 const { codeOf, explain, LockTimeoutError } = require("./errors.js");
 const { queueName } = require("./keys.js");
 const { areCompatible, intents } = require("./modes.js");
+const { noLocksError } = require("./refusals.js");
 const { within } = require("./waiting.js");
 
 /** @import { Mode } from "../index.js" */
+/** @import { Feed } from "./feed.js" */
 /** @import { FileStatus, Grantor, ListedLock } from "./types.js" */
 
 const maxInquiryTime = 100; // ms by which a timeout may be delayed
@@ -22,6 +24,10 @@ const maxNamedLocks = 3;
  * @param {Mode} [ownMode] the old mode of a conversion
  */
 async function explainFailure(error, source, path, mode, ownMode) {
+	if (codeOf(error) === "ENOLCK") {
+		const { feed } = /** @type {{feed?: Feed}} */ (error); // See Feed.annotate.
+		return noLocksError(path, await feed?.askIfDraining());
+	}
 	const explained = /** @type {Error} */ (explain(error, path));
 	if (codeOf(error) !== "ETIMEDOUT") return explained;
 	const status = await source.quickStatus(path);

@@ -12,10 +12,10 @@ const {
 	explain,
 	NotMountedError,
 	semaphoreErrors,
-	systemError,
 } = require("./errors.js");
 const { Feed } = require("./feed.js");
 const { Mount } = require("./mount.js");
+const { askIfDrainingSync, noLocksError, permissionError } = require("./refusals.js");
 const { prepareSource } = require("./thread-source.js");
 const { Lane, pools } = require("./threads.js");
 
@@ -23,7 +23,7 @@ const { Lane, pools } = require("./threads.js");
 
 const sharingTime = 1000; // ms
 
-const directoryDenied = "this user cannot create or write the directory; check its owner and mode:";
+const directoryDenied = "this user cannot create or write the directory";
 const notEphemeral =
 	"had other programs' files, so it is not ephemeral, and key files will pile up; " +
 	"give the keys a directory of their own";
@@ -109,9 +109,19 @@ class Preparation {
 		} catch (error) {
 			this.forget();
 			if (codeOf(error) === "EIO") throw error; // A request outlasts a partition.
+			if (codeOf(error) === "ENOLCK") throw noLocksError(this.path, await this.#askIfDraining());
 			throw this.#explain(error);
 		} finally {
 			this.#preparing = undefined;
+		}
+	}
+
+	async #askIfDraining() {
+		try {
+			const feed = await Feed.of(this.path, await this.findMount());
+			return await feed.askIfDraining();
+		} catch {
+			return undefined;
 		}
 	}
 
@@ -121,6 +131,7 @@ class Preparation {
 		try {
 			this.#notePrepared(prepareHere(this.path, this.#setting));
 		} catch (error) {
+			if (codeOf(error) === "ENOLCK") throw noLocksError(this.path, askIfDrainingSync(this.path));
 			throw this.#explain(error);
 		}
 	}
@@ -145,7 +156,7 @@ class Preparation {
 	 */
 	#explain(error) {
 		const code = codeOf(error);
-		if (code === "EACCES") return systemError(code, this.path, directoryDenied);
+		if (code === "EACCES") return permissionError(directoryDenied, this.path);
 		const explanations = this.#setting.startsWith("slots=") ? semaphoreErrors : directoryErrors;
 		const explained = /** @type {Error} */ (explain(error, this.path, explanations));
 		const example = code === "ENOTEMPTY" && findFileToKeep(this.path);

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 
+from ._refusals import explain_no_locks
+
 
 class LockError(Exception):
     """The base of this package's errors. Others, such as a missing permission, are OSErrors."""
@@ -67,7 +69,7 @@ DIRECTORY_ERRORS: _Meanings = {
     errno.EPERM: (LockError, "only the directory's owner can make it ephemeral; chown it"),
     errno.ENOTEMPTY: (
         LockError,
-        "it has files to keep; delete unused ones, use a new directory, or keep_values=True",
+        "it has files to keep; pass keep_values=True, or give the keys a new directory",
     ),
     errno.EEXIST: (LockError, "it is ephemeral and cannot keep values; use a new directory"),
 }
@@ -75,6 +77,8 @@ DIRECTORY_ERRORS: _Meanings = {
 
 def from_errno(code: int, path: str, meanings: _Meanings = REQUEST_ERRORS) -> LockError:
     error_class, text = meanings[code]
+    if code == errno.ENOLCK:
+        text = explain_no_locks(path) or text
     return error_class(f"{path}: {text}")
 
 

@@ -187,6 +187,10 @@ def read_lease(fd: int, grace_ns: int = 0, flags: int = 0) -> Lease:
     )
 
 
+def is_draining(fd: int) -> bool:
+    return read_lease(fd, flags=_ASK_DRAIN).is_draining
+
+
 def read_lease_as_leader(fd: int, has_ttl: bool) -> Lease:
     """Also ask about a drain, and make the next holder wait until the descriptor is closed.
 

@@ -108,6 +108,15 @@ func (c clients) expect(prefixes ...string) {
 	}
 }
 
+func (c clients) mustHavePrinted(want string) {
+	c.t.Helper()
+	for name, log := range c.logs {
+		if text := readFile(c.t, log); !strings.Contains(text, want) {
+			c.t.Errorf("%s printed %q, want %q", name, text, want)
+		}
+	}
+}
+
 func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)

@@ -32,12 +32,27 @@ func TestDrainDeposesOnlyLeaders(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed")
 	shell.MustRun("touch $T/draining")
 	latecomers.expect("ready", "DisconnectedError")
+	latecomers.mustHavePrinted("is shutting down; try again")
+	starters := startClients(t, d, "lock $M/orders $L 600 / /")
+	starters.expect("DisconnectedError")
+	starters.mustHavePrinted("is shutting down; try again")
 
 	shell.MustRun("touch $T/end")
 	holders.expect("ready", "held", "released")
 	d.WaitExit(3 * time.Minute)
 	d.Start()
 	leaders.expect("ready", "leader", "deposed", "leader")
+}
+
+func TestLimitIsNotBlamedOnAShutdown(t *testing.T) {
+	t.Parallel()
+	oneWaiter := func(int, string) []string { return []string{"--max-waiters", "1"} }
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: oneWaiter}).Hosts[0]
+	refused := startClients(t, d, "lock $M/kept a 600 $T/full /")
+	refused.expect("ready")
+	d.Shell(t).MustRun("exec 8<$M/kept/a@ex,create 9<$M/kept/a@ex,async,nodlckwt; touch $T/full")
+	refused.expect("ready", "DisconnectedError")
+	refused.mustHavePrinted(": a lock limit was reached")
 }
 
 func TestRevokedLeaderExcludesOthersUntilItHasStopped(t *testing.T) {

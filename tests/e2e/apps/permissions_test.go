@@ -138,9 +138,9 @@ func TestErrorsNameWhatIsInTheWay(t *testing.T) {
 	shell.MustRun("echo 5 >$M/used/total; echo 5 >$M/kept/plain; echo 5 >$M/kept/shared@ex,create")
 	for _, l := range languages(t) {
 		lock := asMember(1000) + l.client + " lock "
-		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "(found total)")
-		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots", "write the directory")
-		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain", "the key's file")
+		mustFailWith(t, shell, lock+"$M/used a 600 / /", "files to keep", "give the keys a new directory", "(found total)")
+		mustFailWith(t, shell, lock+"$M/roots a 600 / /", "/roots has mode 0755 and owner 0:0", "user 1000", "write the directory")
+		mustFailWith(t, shell, lock+"$M/kept plain 600 / /", "/kept/plain has mode 0644 and owner 0:0", "the key's file")
 		shell.MustRun(lock + "$M/kept shared 600 / /")
 	}
 }
