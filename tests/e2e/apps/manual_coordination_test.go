@@ -31,6 +31,7 @@ tenant, order_id, address = "a:b", "7", "web1"
 ship, migrate, call_partner, run_due_jobs = map(app, ["ship", "migrate", "call", "jobs"])
 connect, show, fill_cache, drop_cache = map(app, ["connect", "show", "fill", "drop"])
 roll_back, upgrade_schema = map(app, ["roll-back", "upgrade"])
+async def run_next_job(token): run_due_jobs(token)
 %s
 %s`
 	nodeCoordination = `import { spawnSync } from "node:child_process";
@@ -42,6 +43,7 @@ const app = (name) => (...args) => {
 const [tenant, orderId, address] = ["a:b", "7", "web1"];
 const [ship, migrate, callPartner, runJobsUntil] = ["ship", "migrate", "call", "jobs"].map(app);
 const [connect, show, fillCache, dropCache] = ["connect", "show", "fill", "drop"].map(app);
+const runNextJob = runJobsUntil;
 %s
 %s`
 	goCoordination = `package main
@@ -58,6 +60,7 @@ func ship(_ context.Context, id string) error { return app("ship", id) }
 func migrate(_ context.Context, id string) error { return app("migrate", id) }
 func callPartner(_ context.Context, slot int) error { return app("call", slot) }
 func runJobsUntil(_ context.Context, token uint64) error { return app("jobs", token) }
+var runNextJob = runJobsUntil
 func connect(address string) { app("connect", address) }
 func show(banner string) { app("show", banner) }
 func fillCache(value []byte) { app("fill", string(value)) }
@@ -93,6 +96,11 @@ var coordinationChecks = map[string]coordinationCheck{
 		app:    `[ $2 -gt 0 ] && echo "$(cat leaders/scheduler) $(mode leaders/scheduler)" && exit 3`,
 		script: "example",
 		want:   "web1 EX\n",
+	},
+	"Replace a leader that hangs": {
+		app:    `grep -c ^ttl= ../.lockfs/held/shop/leaders/scheduler/EX*; mkdir first-round 2>/dev/null || exit 3`,
+		script: "example",
+		want:   "1\n1\n",
 	},
 	"Follow the leader": {
 		app:    `echo "$*"; exit 3`,
