@@ -23,10 +23,12 @@ def read_leader(directory: Directory, path: str) -> Leader | None:
     while holder := _exclusive_holder(report):
         if report.writer != holder or not report.is_valid:
             return Leader(b"", holder.host, holder.pid, holder.token)
+        generation = report.generation
         value = directory.read_value(path)
-        # If the same lock is still held, nobody else can have written in between.
+        # The same holder is not enough, because the list of holders can lag behind the value.
         report = directory.read_report(path)
-        if report.writer and report.writer.token == holder.token and report.is_valid:
+        is_same_writer = report.writer is not None and report.writer.token == holder.token
+        if is_same_writer and report.generation == generation and report.is_valid:
             return Leader(value, holder.host, holder.pid, holder.token)
     return None
 

@@ -36,6 +36,7 @@ class Report:
     """All that the daemon says about a file. The defaults describe a key without a file."""
 
     has_file: bool = False
+    generation: int = 0
     is_valid: bool = True
     waiters: int = 0
     holders: list[Holder] = field(default_factory=list)
@@ -55,6 +56,7 @@ def parse_report(text: bytes) -> Report:
         fields = dict(_parse_field(word) for word in rest.split())
         if kind == b"file":
             report.has_file = True
+            report.generation = int(fields["generation"])
             report.is_valid = fields["valid"] == "1"
             report.waiters = int(fields["waiters"])
         elif kind == b"held":
