@@ -3,7 +3,11 @@ package agreement
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
 // scenario gets into one of them. The last rule in checkNewRequest avoids a known defect instead.
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+)
 
 func (m *model) rejectIf(isUnpredictable bool) {
 	if isUnpredictable {
@@ -23,6 +27,9 @@ func (m *model) checkNewRequest(l *lock) {
 		// same step has set in motion.
 		isMoving := other.file != nil && m.queueOf(other) == nil
 		m.rejectIf(isMoving && (other.name == l.name || len(other.block.remaining) > 0))
+
+		// A conversion from NL may stay behind another host's request; see "Exceptions to the order".
+		m.rejectIf(m.setup.hasSeveralHosts() && l.mode == queue.NL && conflicts(l, other, other.request))
 
 		// Node.js queues a key's requests with a TTL one at a time.
 		haveTTLs := l.block.step.TTL > 0 && other.block.step.TTL > 0

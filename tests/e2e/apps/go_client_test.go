@@ -14,11 +14,11 @@ import (
 	"github.com/lockfs/lockfs/fs/client"
 )
 
-// runGoClient is the main function of the Go client program. It implements the lock, lead and
-// contend commands; see [language]. Its other commands are described at their functions.
+// runGoClient is the main function of the Go client program. It implements the lock, lead, yield
+// and contend commands; see [language]. Its other commands are described at their functions.
 func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{
-		"lock": lockInGo, "lead": leadInGo, "contend": contendInGo, "nest": nestInGo,
+		"lock": lockInGo, "lead": leadInGo, "yield": yieldInGo, "contend": contendInGo, "nest": nestInGo,
 		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
 	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
@@ -84,6 +84,22 @@ func leadInGo(locks *client.Locks, args []string) error {
 		fmt.Println("deposed")
 		return nil
 	})
+}
+
+func yieldInGo(locks *client.Locks, args []string) error {
+	ttl, err := time.ParseDuration(args[1] + "s")
+	if err != nil {
+		return err
+	}
+	err = locks.Do(context.Background(), args[0], client.LockOptions{Shared: true, TTL: ttl}, func(_ context.Context, l *client.KeyLock) error {
+		fmt.Println("held")
+		<-l.Blocked()
+		return nil
+	})
+	if err == nil {
+		fmt.Println("released")
+	}
+	return err
 }
 
 func contendInGo(locks *client.Locks, args []string) error {

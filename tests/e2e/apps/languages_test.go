@@ -34,6 +34,8 @@ func TestMain(m *testing.M) {
 //	                                  once END exists, releases it and prints "released"
 //	lead DIR KEY                      prints "leader" whenever it is elected, and "deposed"
 //	                                  whenever it loses leadership
+//	yield DIR KEY TTL                 prints "held", and "released" once the lock has been wanted;
+//	                                  TTL is in seconds, and 0 means none
 //	contend DIR VECTORS LOGS ROUNDS   locks each key, and writes its fencing token twice to
 //	                                  LOGS/N, where N is the key's index
 //

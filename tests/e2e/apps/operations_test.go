@@ -44,6 +44,21 @@ func TestDrainDeposesOnlyLeaders(t *testing.T) {
 	leaders.expect("ready", "leader", "deposed", "leader")
 }
 
+func TestDrainSetsWanted(t *testing.T) {
+	t.Parallel()
+	longDrain := func(int, string) []string { return []string{"--drain", "10m"} }
+	d := harness.StartCluster(t, harness.ClusterOptions{Hosts: 1, Args: longDrain}).Hosts[0]
+	plain := startClients(t, d, "yield $M/kept catalog 0")
+	withTTL := startClients(t, d, "yield $M/kept catalog 3600")
+	plain.expect("ready", "held")
+	withTTL.expect("ready", "held")
+
+	d.Terminate()
+	plain.expect("ready", "held", "released")
+	withTTL.expect("ready", "held", "released")
+	d.WaitExit(3 * time.Minute)
+}
+
 func TestLimitIsNotBlamedOnAShutdown(t *testing.T) {
 	t.Parallel()
 	oneWaiter := func(int, string) []string { return []string{"--max-waiters", "1"} }

@@ -23,6 +23,14 @@ const commands = {
 		console.log("released");
 	},
 
+	async yield(locks, key, ttl) {
+		await locks.using(key, { shared: true, ttl: ttl * 1000 || undefined }, async ({ wanted }) => {
+			console.log("held");
+			await once(wanted, "abort");
+		});
+		console.log("released");
+	},
+
 	async locked(locks, ...keys) {
 		for (const key of keys) console.log(String(await locks.locked(key)));
 	},

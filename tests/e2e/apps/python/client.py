@@ -64,6 +64,20 @@ async def async_lead(locks, key):
     await locks.alead(key, work)
 
 
+def sync_yield(locks: lockfs.Locks, key: str, ttl: str) -> None:
+    with locks.lock(key, shared=True, ttl=int(ttl) or None) as lock:
+        say("held")
+        lock.wanted.wait()
+    say("released")
+
+
+async def async_yield(locks: lockfs.Locks, key: str, ttl: str) -> None:
+    async with locks.lock(key, shared=True, ttl=int(ttl) or None) as lock:
+        say("held")
+        await lock.wanted.wait_async()
+    say("released")
+
+
 def read_keys(vectors):
     with open(vectors) as file:
         return [vector["key"] for vector in json.load(file)]
