@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/run"
 	"github.com/lockfs/lockfs/fs/ioc"
@@ -74,6 +76,10 @@ func commitValues(dir string, files []ioc.FileUpdate, waiting run.WaitFlags) err
 	perm, err := lockfile.NewFilePerm()
 	if err != nil {
 		return exit.Of("commit", dir, err)
+	}
+
+	for _, file := range files {
+		control.NoteKeyFile("commit", strings.TrimRight(dir, "/")+"/"+file.Name)
 	}
 
 	fd, err := run.JoinOrLock("commit", dir, waiting)

@@ -36,7 +36,8 @@ below it, and without PATH it covers the whole tree and the hosts. It exits afte
 after COUNT with -n; with -f it keeps running. Notices about locks on other hosts arrive in log
 order, beginning shortly after events starts. Notices for files that you cannot stat are omitted.
 If a file is removed or replaced, events continues with the next file of that name. If it is
-renamed, events also follows it to its new name.
+renamed, events also follows it to its new name. A directory is followed only to its new name, and
+events fails once it is removed. events creates nothing.
 
 The event types are granted, blocking, converted, released, deadlock, lost, value, invalid, created,
 removed, renamed, jeopardy, safe, leader, host-joined, host-left and overflow. "overflow n=N" means
@@ -82,7 +83,7 @@ line with a count, n. Byte-range locks are not recorded.`,
 			count = -1
 		}
 
-		m, path, err := control.Find("events", firstArgument(args))
+		m, path, err := control.FindKey("events", firstArgument(args))
 		if err != nil {
 			return err
 		}
@@ -103,7 +104,7 @@ line with a count, n. Byte-range locks are not recorded.`,
 				return &exit.Error{Op: "events", Path: m.PathInMount(path), What: "the directory has been removed",
 					Do: "watch the directory above it instead", Code: exit.NoInput, Err: err}
 			case err != nil:
-				return exit.Of("events", m.PathInMount(path), err)
+				return m.LookupError("events", m.PathInMount(path), path, err)
 			case isAboutContact(event) && path != "" && !follow:
 				// A script that waits for an event on PATH must not take this for one.
 				output.Linef(cmd.ErrOrStderr(), "lockfs: events %s: %s", m.PathInMount(path), contactMessages[event.Kind])

@@ -65,6 +65,7 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 	if err != nil {
 		return err
 	}
+	control.NoteKeyFile("events", m.PathInMount(rel)) // either name can have a history without a file
 	lines, err := m.History("events", since, "/"+rel)
 	if err != nil {
 		return err

@@ -58,13 +58,13 @@ ENDS is the time until the lock expires, and NOTE is its note.`,
 // listLocks returns the held locks and waiting requests at or below path. If this host has lost
 // contact with its cluster, the list may be stale, and the fault result describes the problem.
 func listLocks(op, path string) (locks []control.Lock, fault string, err error) {
-	m, rel, err := control.Find(op, path)
+	m, rel, err := control.FindKey(op, path)
 	if err != nil {
 		return nil, "", err
 	}
 	fault = m.DescribeLostContact()
 	if _, err := m.IsDir(rel); err != nil {
-		return nil, "", exit.Of(op, path, err)
+		return nil, "", m.LookupError(op, path, rel, err)
 	}
 
 	held, err := m.Held(rel)

@@ -30,7 +30,7 @@ func findResource(op, path string) (r resource, err error) {
 	}
 	r.isDir, err = r.mount.IsDir(r.path)
 	if err != nil {
-		return r, exit.Of(op, path, err)
+		return r, r.mount.LookupError(op, path, r.path, err)
 	}
 	if control.IsLockFile(r.mount.PathInMount(r.path)) {
 		r.path, r.isDir = strings.TrimPrefix(filepath.Dir("/"+r.path), "/"), true
@@ -38,12 +38,12 @@ func findResource(op, path string) (r resource, err error) {
 	return r, nil
 }
 
-// findTreePath is like control.Find, but also accepts a path as the listings print it.
+// findTreePath is like control.FindKey, but also accepts a path as the listings print it.
 func findTreePath(op, path string) (control.Mount, string, error) {
-	m, rel, err := control.Find(op, path)
+	m, rel, err := control.FindKey(op, path)
 	if errors.Is(err, lockfile.ErrNotMounted) {
 		if inMount, exists := findListedPath(op, path); exists {
-			return control.Find(op, inMount)
+			return control.FindKey(op, inMount)
 		}
 	}
 	return m, rel, err
@@ -69,7 +69,9 @@ func findListedPath(op, path string) (inMount string, exists bool) {
 			return m.PathInMount(rel), true
 		}
 	}
-	return "", false
+	inMount = m.PathInMount(filepath.Clean(path))
+	_, isKey := control.KeyFile(inMount)
+	return inMount, isKey
 }
 
 // listing returns the directory, relative to .lockfs/held and .lockfs/waiting, that lists the

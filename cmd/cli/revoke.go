@@ -65,7 +65,7 @@ the command is dead: it frees the lock even without a response.`,
 			return err
 		}
 		if len(held) == 0 {
-			printUnlocked(cmd.OutOrStdout(), args[0], r)
+			printUnlocked(cmd.OutOrStdout(), r)
 		}
 		return r.revokeLocks(cmd, held, *force)
 	}
@@ -74,13 +74,15 @@ the command is dead: it frees the lock even without a response.`,
 
 // printUnlocked tells the user that the resource has no lock to revoke. If a directory above the
 // resource or a file below it is locked, the message says so instead of calling the resource free.
-func printUnlocked(w io.Writer, path string, r resource) {
-	switch s, err := findBlockers("revoke", path); {
+func printUnlocked(w io.Writer, r resource) {
+	switch s, err := findBlockers(r); {
 	case err != nil:
 		output.Linef(w, "/%s has no lock of its own", r.path)
 	case len(s.Above)+len(s.Below) > 0:
 		output.Linef(w, "/%s has no lock of its own; revoke leaves the locks above it (%d) and below it (%d), which lockfs why shows",
 			r.path, len(s.Above), len(s.Below))
+	case !s.isFree():
+		output.Linef(w, "/%s has no lock of its own; lockfs why shows the requests that wait", r.path)
 	default:
 		output.Linef(w, "/%s is free", r.path)
 	}

@@ -49,7 +49,7 @@ func Main() int {
 	root := build()
 	root.SetArgs(os.Args[1:])
 	command, err := root.ExecuteC()
-	explainFullDisk(err)
+	err = explainRefusal(err)
 	if awaited {
 		exit.Report(os.Stdout, err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/control"
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/lockd/queue"
 )
 
 func whyCommand() *cobra.Command {
@@ -26,23 +27,37 @@ func whyCommand() *cobra.Command {
 lock on PATH itself, on a directory above it or, for a directory, on a file below it. If a blocking
 process is itself waiting, why follows the chain to its end. A host that is partitioned from its
 cluster cannot tell whether PATH is free. For a persistent slot, why shows the host that it belongs
-to, and tells you if that host is no longer in the cluster.`,
+to, and tells you if that host is no longer in the cluster.
+
+A chain leaves out requests that are unlikely to keep a process from releasing its lock, such as a
+standby's campaign: those that it made before it got the lock and, for a process on this host, those
+of its other tasks. A revoked lock is shown as lost while its holder is given time to stop. Other
+hosts than the holder's can tell that only for a PW or EX lock on the file PATH.`,
 		Example: `  lockfs why /locks/db/orders`,
 		Args:    argumentCount(1, 1, "PATH"),
-		Annotations: exitCodes("0   PATH is held or requested", "1   PATH is free", "65  no permission to see the locks on PATH",
+		Annotations: exitCodes("0   PATH, or a directory above it, is held or requested", "1   PATH is free", "65  no permission to see the locks on PATH",
 			"66  PATH cannot be opened", "69  PATH is not in a lockfs mount, or its daemon is not running",
 			"74  no lock is known, and this host cannot reach its cluster"),
 	}
 	asJSON := jsonFlag(cmd.Flags())
 
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		r, err := findBlockers("why", args[0])
+		about, err := findResource("why", args[0])
 		if err != nil {
 			return explainDenial(err)
+		}
+		r, err := findBlockers(about)
+		if err != nil {
+			return explainDenial(exit.Of("why", args[0], err))
 		}
 
 		if len(r.Waiting) > 0 && r.staleReason == "" {
 			r.SilentHost = control.FindSilentHost(r.mount.PathInMount(strings.TrimPrefix(r.Path, "/")))
+		}
+		if r.staleReason == "" && r.SilentHost == "" {
+			for i := range r.Held {
+				r.mount.ProbeLoss(&r.Held[i])
+			}
 		}
 
 		isFree := r.isFree()
@@ -78,6 +93,8 @@ type lockReport struct {
 	Above    []control.Lock `json:"above"` // locks on the resource's ancestors
 	Below    []control.Lock `json:"below"` // locks inside the resource, if it is a directory
 	Obstacle string         `json:"obstacle,omitempty"`
+	// WaitingAbove has the requests for the resource's ancestors that a new request would wait for.
+	WaitingAbove []control.Lock `json:"waiting-above,omitempty"`
 	// SilentHost does not respond, and holds up the queue until its session expires.
 	SilentHost string `json:"silent-host,omitempty"`
 
@@ -87,15 +104,11 @@ type lockReport struct {
 }
 
 func (r lockReport) isFree() bool {
-	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below) == 0
+	return len(r.Held)+len(r.Waiting)+len(r.Above)+len(r.Below)+len(r.WaitingAbove) == 0
 }
 
-// findBlockers builds the report for path from the held locks and waiting requests that affect it.
-func findBlockers(op, path string) (r lockReport, err error) {
-	about, err := findResource(op, path)
-	if err != nil {
-		return r, err
-	}
+// findBlockers builds a resource's report from the held locks and waiting requests that affect it.
+func findBlockers(about resource) (r lockReport, err error) {
 	m, rel := about.mount, about.path
 	r = lockReport{Path: "/" + rel, Bytes: control.NonUTF8("/" + rel), staleReason: m.DescribeLostContact(), Above: []control.Lock{}, Below: []control.Lock{}}
 	r.mount, r.Obstacle = m, m.DescribeBlocker(m.PathInMount(rel), false)
@@ -103,7 +116,7 @@ func findBlockers(op, path string) (r lockReport, err error) {
 	if about.isDir {
 		r.Below, err = m.Held(rel)
 		if err != nil {
-			return r, exit.Of(op, path, err)
+			return r, err
 		}
 		// Remove the directory's own locks from r.Below. If the directory is named .lock, the
 		// listing also contains its parent's locks, so remove those too.
@@ -115,23 +128,28 @@ func findBlockers(op, path string) (r lockReport, err error) {
 
 	r.Held, err = about.holders()
 	if err != nil {
-		return r, exit.Of(op, path, err)
+		return r, err
 	}
 	r.Waiting, err = m.WaitingAt(about.listing())
 	if err != nil {
-		return r, exit.Of(op, path, err)
+		return r, err
 	}
 	r.Waiting = about.ownLocks(r.Waiting)
 	r.allWaiting, err = m.Waiting("")
 	if err != nil {
-		return r, exit.Of(op, path, err)
+		return r, err
+	}
+	for _, l := range r.allWaiting {
+		if isAbove(resourcePath(l), r.Path) && !queue.Compatible(l.Mode, queue.EX.Intent()) {
+			r.WaitingAbove = append(r.WaitingAbove, l)
+		}
 	}
 
 	for up := rel; up != ""; {
 		up = strings.TrimPrefix(filepath.Dir("/"+up), "/")
 		above, err := resource{mount: m, path: up, isDir: true}.holders()
 		if err != nil {
-			return r, exit.Of(op, path, err)
+			return r, err
 		}
 		r.Above = append(r.Above, above...)
 	}
@@ -156,6 +174,9 @@ func (r lockReport) print(w io.Writer, now time.Time) error {
 			fmt.Fprintf(b, "  %s is in a lock delay after the failure of a host\n", output.Printable(at))
 		}
 		chains.printBlockers(l)
+	}
+	for _, l := range r.WaitingAbove {
+		chains.printRequestAbove(l)
 	}
 
 	for _, l := range r.Above {
@@ -201,6 +222,10 @@ func (r lockReport) describeHeld(now time.Time, l control.Lock) string {
 	}
 	if l.IsOrphan() {
 		return fmt.Sprintf("has an orphan lock %s, left by %s %s ago; adopt or revoke it", l.ModeText(), describeHolder(l), control.Age(now, l.Since))
+	}
+	if l.IsLost() {
+		return fmt.Sprintf("was held %s by %s, which has lost it; the next holder waits while that process is given time to stop",
+			l.ModeText(), describeHolder(l))
 	}
 	return fmt.Sprintf("is held %s by %s%s%s", l.ModeText(), describeHolder(l), heldSince(now, l), l.NoteSuffix())
 }

@@ -21,11 +21,12 @@ const (
 )
 
 // chainPrinter prints the chains of processes that block the requests for one resource, as shown by
-// `lockfs why`. It expands each process and each request only once, so the output is linear in the
-// number of requests.
+// `lockfs why`. It expands each request only once, so the output is linear in the number of
+// requests.
 type chainPrinter struct {
-	out *bufio.Writer
-	now time.Time
+	out       *bufio.Writer
+	now       time.Time
+	conflicts conflictFinder
 
 	// waitsOf maps a process (HOST:PID) to the waiting requests that may keep it from releasing its
 	// locks. These are its own requests, and those of processes that have inherited its locks.
@@ -34,7 +35,7 @@ type chainPrinter struct {
 	// it.
 	holders   map[string]bool
 	ahead     map[string]bool     // processes whose request for the resource was printed
-	followed  map[string]bool     // processes whose own waiting requests were printed
+	followed  map[requestKey]bool // requests that were printed as part of a chain
 	explained map[requestKey]bool // requests whose blockers were printed, or will be
 	// lastBlockers lists the processes that block the previously printed request, except those that
 	// are merely queued ahead of it.
@@ -47,10 +48,13 @@ type requestKey struct {
 	place int
 }
 
+func keyOf(request control.Lock) requestKey { return requestKey{request.Path, request.QueuePosition} }
+
 func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrinter {
 	p := &chainPrinter{
 		out: out, now: now, waitsOf: map[string][]control.Lock{},
-		holders: map[string]bool{}, ahead: map[string]bool{}, followed: map[string]bool{}, explained: map[requestKey]bool{},
+		conflicts: conflictFinder{mount: r.mount, nearby: map[string]map[string][]control.Lock{}},
+		holders:   map[string]bool{}, ahead: map[string]bool{}, followed: map[requestKey]bool{}, explained: map[requestKey]bool{},
 	}
 
 	for _, l := range r.allWaiting {
@@ -69,7 +73,7 @@ func newChainPrinter(out *bufio.Writer, now time.Time, r lockReport) *chainPrint
 		p.holders[l.HolderName()] = true
 	}
 	for _, l := range r.Waiting {
-		p.explained[requestKey{l.Path, l.QueuePosition}] = true
+		p.explained[keyOf(l)] = true
 	}
 	return p
 }
@@ -96,7 +100,7 @@ func (p *chainPrinter) printBlockers(l control.Lock) {
 	if len(blockers) > fewBlockers && slices.Equal(blockers, p.lastBlockers) {
 		p.printLine(1, "blocked by the same %d processes", len(blockers))
 	} else {
-		p.printChains(blockers, 1)
+		p.printChains(l, blockers, 1)
 	}
 	switch {
 	case len(ahead) == 1:
@@ -108,28 +112,86 @@ func (p *chainPrinter) printBlockers(l control.Lock) {
 	p.ahead[l.HolderName()], p.lastBlockers = true, blockers
 }
 
-// printChains prints the blocking processes at the given indentation level. If a blocker is itself
-// waiting, it recursively prints what blocks that process.
-func (p *chainPrinter) printChains(blockers []string, level int) {
+// printRequestAbove prints a request for a directory above the resource, unless a chain has shown it.
+func (p *chainPrinter) printRequestAbove(l control.Lock) {
+	if p.explained[keyOf(l)] {
+		return
+	}
+	p.explained[keyOf(l)] = true
+	p.printLine(0, "%s waits for %s on %s above it%s", describeHolder(l), l.ModeText(), output.Printable(l.Path), heldSince(p.now, l))
+	p.printBlockers(l)
+}
+
+// printChains prints the processes that block a request, at the given indentation level. If a
+// blocker is itself held up, it recursively prints what blocks that process.
+func (p *chainPrinter) printChains(request control.Lock, blockers []string, level int) {
 	for _, by := range blockers {
 		name := processName(by)
-		if p.followed[name] {
-			p.printLine(level, "blocked by %s, which waits as shown above", output.Printable(by))
-			continue
+		held := p.conflicts.heldBy(name, request)
+		waits := p.relevantWaits(name, request, held)
+		line := "blocked by " + output.Printable(by) + p.describeLocksElsewhere(request, held)
+		hasNewWait := slices.ContainsFunc(waits, func(l control.Lock) bool { return !p.followed[keyOf(l)] })
+		if len(waits) > 0 && !hasNewWait {
+			line += ", which waits as shown above"
 		}
-		p.printLine(level, "blocked by %s", output.Printable(by))
-		if level >= maxChain {
-			continue
-		}
-		for _, next := range p.waitsOf[name] {
-			p.followed[name] = true
-			p.printLine(level+1, "%s waits for %s on %s%s", next.HolderName(), next.ModeText(), output.Printable(next.Path), heldSince(p.now, next))
-			if key := (requestKey{next.Path, next.QueuePosition}); !p.explained[key] {
-				p.explained[key] = true
-				p.printChains(next.BlockedBy(), level+2)
-			}
+		p.printLine(level, "%s", line)
+		if level < maxChain {
+			p.printWaits(waits, level+1)
 		}
 	}
+}
+
+func (p *chainPrinter) printWaits(waits []control.Lock, level int) {
+	for _, l := range waits {
+		key := keyOf(l)
+		if p.followed[key] {
+			continue
+		}
+		p.followed[key] = true
+		p.printLine(level, "%s waits for %s on %s%s", l.HolderName(), l.ModeText(), output.Printable(l.Path), heldSince(p.now, l))
+		if !p.explained[key] {
+			p.explained[key] = true
+			p.printChains(l, l.BlockedBy(), level+1)
+		}
+	}
+}
+
+// relevantWaits returns the waits of a process that explain why it blocks a request: those that
+// delay the release of its conflicting locks or, if it holds none, its conflicting requests. If
+// neither can be found, it returns all of them.
+func (p *chainPrinter) relevantWaits(process string, request control.Lock, held []control.Lock) (waits []control.Lock) {
+	hasConflict := len(held) > 0
+	for _, l := range p.waitsOf[process] {
+		if len(held) == 0 && !areCompatible(request, l) {
+			hasConflict = true
+			if l.Path != request.Path || l.QueuePosition < request.QueuePosition {
+				waits = append(waits, l)
+			}
+		} else if len(held) > 0 && mayDelayRelease(l, held) {
+			waits = append(waits, l)
+		}
+	}
+	if !hasConflict {
+		return p.waitsOf[process]
+	}
+	return waits
+}
+
+// describeLocksElsewhere names the oldest of a blocker's locks, unless that is on the requested
+// resource itself. Of the keys that block a directory, the oldest is the likeliest to be stuck.
+func (p *chainPrinter) describeLocksElsewhere(request control.Lock, held []control.Lock) string {
+	if len(held) == 0 {
+		return ""
+	}
+	oldest := slices.MinFunc(held, func(a, b control.Lock) int { return a.Since.Compare(b.Since) })
+	if resourcePath(oldest) == resourcePath(request) {
+		return ""
+	}
+	text := fmt.Sprintf("holding %s on %s%s", oldest.ModeText(), output.Printable(oldest.Path), heldSince(p.now, oldest))
+	if len(held) > 1 {
+		text += fmt.Sprintf(", and %d more", len(held)-1)
+	}
+	return " (" + text + ")"
 }
 
 func (p *chainPrinter) printLine(level int, format string, args ...any) {

@@ -77,6 +77,12 @@ func FindSilentHost(path string) string {
 	return computedAttribute(path, "silent-waiter")
 }
 
+// FenceRefusal returns why this host could not fence the caller as a holder of path, or "".
+func FenceRefusal(path string) string {
+	_, reason, _ := strings.Cut(computedAttribute(path, "fencing"), " refused: ")
+	return reason
+}
+
 func describeUnresponsiveHost(name string) string {
 	return "the host " + output.Printable(name) + " holds it and does not answer; the lock is released when that host's session expires"
 }

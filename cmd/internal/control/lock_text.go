@@ -69,14 +69,18 @@ func (l Lock) User() string {
 	if l.UID == "" {
 		return "-"
 	}
-	if name, known := users.Load(l.UID); known {
+	return userName(l.UID)
+}
+
+func userName(uid string) string {
+	if name, known := users.Load(uid); known {
 		return name.(string)
 	}
-	name := l.UID
-	if u, err := user.LookupId(l.UID); err == nil {
+	name := uid
+	if u, err := user.LookupId(uid); err == nil {
 		name = output.Printable(u.Username)
 	}
-	users.Store(l.UID, name)
+	users.Store(uid, name)
 	return name
 }
 

@@ -143,7 +143,7 @@ func checkCanInvite(m *daemon.Membership) error {
 		return nil
 	case m.HasOwnCertificates:
 		return &exit.Error{What: "this cluster has certificates of its own, and no secret", Code: exit.Refused,
-			Do: `make a certificate for the new host with lockfs cert host, or see "Move to a secret" in the manual`}
+			Do: `make a certificate for the new host with lockfs cert host, or see lockfs help cluster move-to-a-secret`}
 	case m.Tree.Hosts > 1:
 		return &exit.Error{What: "the hosts of this cluster have no secret, and a host with one could not talk to them", Code: exit.Refused,
 			Do: "stop all of them, give them the same --secret-file from lockfs keygen, and start them again"}

@@ -51,7 +51,7 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 	if err != nil {
 		return acquiredLock{}, err
 	}
-	if control.IsLockFile(file) {
+	if control.IsLockFile(file) || isMissingDirectory(path) {
 		return acquiredLock{}, noBytesError(path)
 	}
 

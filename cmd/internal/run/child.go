@@ -39,7 +39,7 @@ func (o *options) runCommand(path string, argv []string) error {
 	case !o.schedule.period.IsZero():
 		return o.runOncePer(path, argv)
 	case o.unlock:
-		return executeUnlocked(path, argv)
+		return o.executeUnlocked(path, argv)
 	case o.byteRange.isWanted:
 		acquire = o.acquireRange
 	case o.slots > 0:

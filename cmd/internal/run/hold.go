@@ -24,7 +24,8 @@ import (
 const holdHelp = `hold takes the lock on PATH and exits. The lock stays held without a process, even across reboots,
 until it expires or you release it. Anyone who waits for the lock or lists it sees your user name,
 the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
-and locks a directory with everything below it. It requires read and write permission.
+and locks a directory with everything below it. A PATH that ends with a slash is created as a
+directory. hold requires read and write permission.
 
 Pass --owner or set LOCKFS_OWNER wherever jobs or people share an account, as on a CI runner or
 under sudo. A hold with an owner can be extended, released or adopted only by the same user with the
@@ -167,6 +168,9 @@ func holdFileOf(path string) (string, error) {
 
 // takeHold takes a new hold, or replaces the duration and note of the caller's existing one.
 func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
+	if err := o.ensureDirectory(path); err != nil {
+		return err
+	}
 	file, err := holdFileOf(path)
 	if err != nil {
 		return err
@@ -214,6 +218,7 @@ func (o *holdOptions) releaseHold(path string) error {
 		if !isFirst && isNoHold(err) {
 			return nil
 		} else if err != nil {
+			control.NoteKeyFile("hold", file)
 			return o.reclaimError(path, file, err)
 		}
 		_, err = WithSignalsBlocked(func() (any, error) { return nil, ioc.EndPersistence(fd) })

@@ -360,6 +360,7 @@ func (j *periodicJob) notStartedError(err error) error {
 		return &exit.Error{Op: "run", Path: j.path, What: "the cluster has not confirmed the record of the start", Do: j.adviseOnUsedPeriod(), Code: exit.Lost}
 	case errors.Is(err, errHasRun), hasLostRace:
 		j.explainSkip()
+		j.warnUnlessWritable()
 		return nil
 	case errors.Is(err, errPeriodOver) && j.retriesFailed:
 		return &exit.Error{Op: "run", Path: j.path, What: "the period has ended without a successful run", Code: int(waiting.ConflictCode),
@@ -404,6 +405,18 @@ func (j *periodicJob) explainSkip() {
 		text += ", and was interrupted"
 	}
 	j.note(text + "; to allow another run: true >" + j.path)
+}
+
+// warnUnlessWritable tells a user who could never run the job. As long as another host is always
+// first, nothing else would show that this one is no fallback.
+func (j *periodicJob) warnUnlessWritable() {
+	const warning = "lockfs: run %s: the job was skipped, but this user could never run it: %s"
+	switch err := unix.Faccessat(unix.AT_FDCWD, j.path, unix.W_OK, unix.AT_EACCESS); {
+	case errors.Is(err, unix.EACCES):
+		output.Linef(os.Stderr, warning, j.path, "that requires write permission; "+control.DescribeAccess(j.path))
+	case errors.Is(err, unix.EROFS):
+		output.Linef(os.Stderr, warning, j.path, "the mount is read-only")
+	}
 }
 
 func (j *periodicJob) describeLastStart() string {

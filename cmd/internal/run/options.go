@@ -32,7 +32,8 @@ type options struct {
 	supervised    supervise.Job // the command, once it is being executed
 	isQuietIfBusy bool          // the caller, not requestError, reports a busy lock
 
-	hasWarnedOfKey bool // see warnOfUnescapedKey
+	hasWarnedOfKey   bool // see warnOfUnescapedKey
+	hasWarnedOfSlash bool // see warnOfFileWithSlash
 
 	reentrant bool
 	byteRange byteRange

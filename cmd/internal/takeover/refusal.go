@@ -24,7 +24,7 @@ func (a *handoverAttempt) checkRequest(r *Request, pid int) Response {
 		answer.Superseded = true
 	case a.Node.IsQuarantined():
 		answer.Refused = "this host is in quarantine, because its state differs from the leader's"
-		answer.Do = "see lockfs help backup"
+		answer.Do = "see lockfs help recovery recover-a-host-whose-state-differs"
 	case a.IsOutsideService(pid):
 		answer.Refused = "the running daemon is a systemd service, and systemd could neither monitor nor stop a daemon outside the service"
 		answer.Do = "run lockfs reload or systemctl reload lockfs"

@@ -25,12 +25,12 @@ func newMonitor(args []string, s selection) (*monitor, error) {
 		w.givenPath = args[0]
 	}
 	var err error
-	w.mount, w.path, err = control.Find("top", w.givenPath)
+	w.mount, w.path, err = control.FindKey("top", w.givenPath)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := w.mount.IsDir(w.path); err != nil {
-		return nil, exit.Of("top", w.givenPath, err)
+		return nil, w.mount.LookupError("top", w.givenPath, w.path, err)
 	}
 	return w, nil
 }

@@ -14,10 +14,46 @@ type difference struct {
 	replacements map[string]string // each old text must occur once
 }
 
+const permissionWording = "a permission error names the mode and the owner"
+
 const timeoutWording = "all packages explain a timeout in the same words"
 
 // differences applies to release 0.10. Empty it when you record the next one.
 var differences = []difference{
+	{
+		test: "TestScripts/hold", reason: permissionWording,
+		file: "tests/e2e/cli/testdata/hold.txtar",
+		replacements: map[string]string{
+			"read and write permission, in every mode": "read and write permission, in every mode" +
+				"; the file has mode 0644 and belongs to root:root",
+		},
+	},
+	{
+		test: "TestScripts/run_persistent", reason: permissionWording,
+		file: "tests/e2e/cli/testdata/run_persistent.txtar",
+		replacements: map[string]string{
+			"or the owner of the file": "or the owner of the file" +
+				"; the file has mode 0644 and belongs to root:root",
+			"needs write permission, in every mode": "needs write permission, in every mode" +
+				"; the file has mode 0644 and belongs to root:root",
+		},
+	},
+	{
+		test: "TestScripts/commit", reason: permissionWording,
+		file: "tests/e2e/cli/testdata/commit.txtar",
+		replacements: map[string]string{
+			"EX require write permission": "EX require write permission" +
+				"; the directory has mode 0755 and belongs to root:root",
+			"requires read permission\nexit code 65\nlockfs: commit host1/m/team": "requires read permission" +
+				"; the file has mode 0600 and belongs to root:staff\nexit code 65\nlockfs: commit host1/m/team",
+			"requires read permission\nexit code 65\nlockfs: commit host-squash": "requires read permission" +
+				"; the file has mode 0600 and belongs to root:staff\nexit code 65\nlockfs: commit host-squash",
+			"open/roots: no permission; setting a value requires write permission, and a condition requires read permission": "open/roots: no permission; setting a value requires write permission, and a condition requires read permission" +
+				"; the file has mode 0644 and belongs to root:root",
+			"requires read permission\nexit code 65\nexit code 65\nroots": "requires read permission" +
+				"; the file has mode 0644 and belongs to root:root\nexit code 65\nexit code 65\nroots",
+		},
+	},
 	{
 		test: "TestFailedConversionKeepsTheMode", reason: timeoutWording,
 		file:         "fs/client/conversion_test.go",

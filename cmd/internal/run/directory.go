@@ -1,0 +1,122 @@
+package run
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// This file creates the directory for a PATH that ends with a slash.
+
+func isSpelledAsDirectory(path string) bool {
+	return strings.HasSuffix(path, "/") || strings.HasSuffix(path, "/.")
+}
+
+// isMissingDirectory reports whether path ends with a slash, and nothing has that name.
+func isMissingDirectory(path string) bool {
+	return isSpelledAsDirectory(path) && errors.Is(unix.Stat(path, new(unix.Stat_t)), unix.ENOENT)
+}
+
+// warnOfFileWithSlash warns if path ends with a slash, but is a file. That is no error, because
+// version 0.10 creates a file for such a path, and scripts must keep excluding those that use it.
+func (o *options) warnOfFileWithSlash(path, file string) {
+	if info, err := os.Stat(file); err == nil && !info.IsDir() && !o.hasWarnedOfSlash {
+		o.hasWarnedOfSlash = true
+		output.Linef(os.Stderr, "lockfs: %s %s: this locks a file, not a directory; remove the file, or omit the slash", o.commandName, path)
+	}
+}
+
+// ensureDirectory creates path as a directory if it is missing and ends with a slash.
+func (o *options) ensureDirectory(path string) error {
+	if !isSpelledAsDirectory(path) || o.isAdoption() {
+		return nil
+	}
+	dir, err := pathInMount(path)
+	if err != nil {
+		return err
+	}
+	if target, isLink := missingTarget(dir); isLink {
+		return o.ensureDirectory(target + "/")
+	}
+
+	err = unix.Stat(dir, new(unix.Stat_t))
+	if errors.Is(err, unix.ENOENT) {
+		_, err = o.openWithTimeout(func() (int, error) {
+			return WithSignalsBlocked(func() (int, error) { return 0, o.makeDirectory(dir) })
+		})
+	}
+	if errors.Is(err, errNoResponse) {
+		return o.requestError(dir, err)
+	} else if err != nil {
+		return fileError(dir, err)
+	}
+	o.warnOfFileWithSlash(path, dir)
+	return nil
+}
+
+// makeDirectory creates dir as the application that uses its parent would. Otherwise, an operator's
+// hold on a new tenant would leave a directory in which the application cannot lock anything.
+func (o *options) makeDirectory(dir string) error {
+	if err := lockfile.CheckCreation(dir); err != nil {
+		return err
+	}
+	parentFD, err := unix.Open(filepath.Dir(dir), unix.O_PATH|unix.O_DIRECTORY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return &fs.PathError{Op: "open", Path: dir, Err: err}
+	}
+	defer unix.Close(parentFD)
+	var parent unix.Stat_t
+	if err := unix.Fstat(parentFD, &parent); err != nil {
+		return &fs.PathError{Op: "open", Path: dir, Err: err}
+	}
+
+	isSticky := parent.Mode&unix.S_ISVTX != 0
+	belongsToTeam := parent.Mode&unix.S_ISGID != 0 && !isSticky
+	// A mount that squashes root may not let it write there.
+	isRootVisiting := os.Geteuid() == 0 && parent.Uid != 0 && unix.Access(filepath.Dir(dir), unix.W_OK) == nil
+	if isRootVisiting && !isSticky {
+		restore := actAsOwnerOf(&parent)
+		defer restore()
+	}
+	mode := uint32(0o777)
+	if belongsToTeam {
+		mode = parent.Mode & 0o777
+		umask := unix.Umask(0)
+		defer unix.Umask(umask)
+	}
+
+	if err := unix.Mkdirat(parentFD, filepath.Base(dir), mode); errors.Is(err, unix.EEXIST) {
+		return nil
+	} else if err != nil {
+		return &fs.PathError{Op: "create", Path: dir, Err: err}
+	}
+	if hasOtherWriters := parent.Mode&0o022 != 0; hasOtherWriters && !belongsToTeam {
+		output.Linef(os.Stderr, "lockfs: %s %s: created the directory; if another user's application will use it, chown it to that user",
+			o.commandName, dir)
+	}
+	return nil
+}
+
+// actAsOwnerOf makes the calling goroutine of a root process access files as a directory's owner.
+// A chown(2) afterward would not do: the application could find the new directory too early, and
+// the owner could put one of root's in its place.
+func actAsOwnerOf(dir *unix.Stat_t) (restore func()) {
+	runtime.LockOSThread()
+	// These calls report no errors. If they have no effect, the directory belongs to root.
+	_ = unix.Setfsgid(int(dir.Gid))
+	_ = unix.Setfsuid(int(dir.Uid))
+	return func() {
+		_ = unix.Setfsuid(os.Geteuid())
+		_ = unix.Setfsgid(os.Getegid())
+		_ = unix.Prctl(unix.PR_SET_DUMPABLE, 1, 0, 0, 0) // the change has restricted /proc/PID, which the daemon reads
+		runtime.UnlockOSThread()
+	}
+}
