@@ -139,6 +139,14 @@ func (d *deadlockDetector) confirmSuspicion(id uint64, times cycleTimes, woken c
 	}
 }
 
+// deadlockWatch is deadlockDetector's part of a waiter.
+type deadlockWatch struct {
+	taskWatch *taskWatch // see watchTaskWait; may be nil
+	// selfDeadlockSince is the time at which the requesting process was found to be deadlocked with
+	// itself. It is 0 if no such deadlock has been found.
+	selfDeadlockSince int64
+}
+
 // cycleTimes is what the host remembers between the checks of one suspected cycle.
 type cycleTimes struct {
 	firstSeen  int64
@@ -289,7 +297,7 @@ type localCyclePart struct {
 	// wait that has a timeout, or to a local lock that has a TTL.
 	timedLinks          []int
 	ignoresDeadlockWait bool // a local request has set IgnoresDeadlockWait
-	isSelfDeadlock      bool // see waiter.selfDeadlockSince
+	isSelfDeadlock      bool // see deadlockWatch.selfDeadlockSince
 	// isSearching is set while the host is still looking for a waiting process's own locks. Finding
 	// one may let that process jump the queue, which can resolve the suspected deadlock. The host
 	// delays its reply until then, because a denial would give every host the work of finding other
@@ -317,8 +325,8 @@ func (d *deadlockDetector) localPartOf(x *state.Suspicion) (p localCyclePart, ex
 					previous := (i + len(x.Links) - 1) % len(x.Links)
 					p.timedLinks = append(p.timedLinks, previous)
 				}
-				p.isSearching = p.isSearching || w.stopSearch != nil || w.isKeyPaused
-				p.isSelfDeadlock = w.selfDeadlockSince != 0 && len(x.Links) == 1
+				p.isSearching = p.isSearching || w.search.stop != nil || w.isKeyPaused
+				p.isSelfDeadlock = w.deadlock.selfDeadlockSince != 0 && len(x.Links) == 1
 			} else if waits.wait != nil {
 				p.ignoresDeadlockWait = p.ignoresDeadlockWait || waits.wait.ignoresDeadlockWait
 			}

@@ -145,8 +145,8 @@ func (d *deadlockDetector) watchTaskWait(l *Lock) {
 	if w == nil || l.tgid == 0 || d.cfg.DeadlockWait < 0 {
 		return
 	}
-	w.taskWatch = &taskWatch{task: taskOf(l)}
-	w.taskWatch.timer = time.AfterFunc(d.cfg.DeadlockWait, func() { d.checkTaskWait(l, w) })
+	w.deadlock.taskWatch = &taskWatch{task: taskOf(l)}
+	w.deadlock.taskWatch.timer = time.AfterFunc(d.cfg.DeadlockWait, func() { d.checkTaskWait(l, w) })
 }
 
 func (d *deadlockDetector) checkTaskWait(l *Lock, w *waiter) {
@@ -155,8 +155,8 @@ func (d *deadlockDetector) checkTaskWait(l *Lock, w *waiter) {
 	if d.phase == phaseClosed || !w.isPendingOn(l) {
 		return
 	}
-	d.taskWaits.add(w.taskWatch.task, l)
-	w.taskWatch.timer.Reset(taskCycleInterval)
+	d.taskWaits.add(w.deadlock.taskWatch.task, l)
+	w.deadlock.taskWatch.timer.Reset(taskCycleInterval)
 
 	if own, _ := d.findSelfDeadlock(l); own != nil && w.isConversion && isBreakableConversionCycle(l, own) {
 		return // watchSelfDeadlock has the state break this one, so that it is listed
@@ -171,8 +171,8 @@ func (d *deadlockDetector) checkTaskWait(l *Lock, w *waiter) {
 
 // stopTaskWatch must be called when l's request stops waiting.
 func (d *deadlockDetector) stopTaskWatch(l *Lock, w *waiter) {
-	if w.taskWatch != nil {
-		w.taskWatch.timer.Stop()
-		d.taskWaits.remove(w.taskWatch.task, l)
+	if w.deadlock.taskWatch != nil {
+		w.deadlock.taskWatch.timer.Stop()
+		d.taskWaits.remove(w.deadlock.taskWatch.task, l)
 	}
 }

@@ -62,7 +62,7 @@ func (l *Lock) fencedHolder() *FencedHolder {
 
 // isFencing reports whether the table has granted the lock but its holder is still being registered
 // with the guard.
-func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.isFencing }
+func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.fence.isPending }
 
 // needsGuard reports whether l's holder must be registered with the guard before l is granted in
 // the given mode.
@@ -126,14 +126,23 @@ func (h *Host) fenceGrant(l *Lock, isConversion bool) {
 		return
 	}
 
-	w.isFencing = true
-	l.ensureRare().isAdopting = w.isAdoption
+	w.fence.isPending = true
+	l.ensureRare().isAdopting = w.fence.isAdoption
 	w.markActive()
 	h.reporter.removeWait(&w.report)
 	x := h.describeLockHolder(l, l.entry.Mode)
 	x.Token = l.entry.Token
 	x.Requested = cmp.Or(time.Duration(w.report.since), x.Requested)
 	h.holders.Register(x, fencedGrant{host: h, lock: l, wait: w, isConversion: isConversion})
+}
+
+// fenceWait describes a grant that is delayed until the guard has been told about the holder. See
+// fenceGrant.
+type fenceWait struct {
+	isPending    bool // granted by the table, but still waiting for the guard
+	isAdoption   bool
+	isPersistent bool   // persistent before the conversion, or after the adoption
+	converter    uint32 // the thread that requested the conversion
 }
 
 // fencedGrant implements holders.Grant.
@@ -145,8 +154,8 @@ type fencedGrant struct {
 }
 
 func (g fencedGrant) CompleteHolder(x *FencedHolder) {
-	if g.wait.converter != 0 {
-		x.PID = cmp.Or(g.host.processes().Tgid(g.wait.converter), x.PID)
+	if g.wait.fence.converter != 0 {
+		x.PID = cmp.Or(g.host.processes().Tgid(g.wait.fence.converter), x.PID)
 	}
 }
 
@@ -158,7 +167,7 @@ func (g fencedGrant) Finish(x *FencedHolder) {
 	h, l := g.host, g.lock
 	l.ensureRare().fencedHolder = x
 	l.rare.isAdopting = false
-	if g.wait.isAdoption && !g.wait.isPersistent {
+	if g.wait.fence.isAdoption && !g.wait.fence.isPersistent {
 		h.table.EndPersistence(&l.entry)
 	}
 	h.finishGrant(l, g.isConversion)
@@ -169,7 +178,7 @@ func (g fencedGrant) Finish(x *FencedHolder) {
 // the request was a conversion, the lock falls back to the strongest mode that is covered by both
 // the old mode and the new one.
 func (h *Host) undoGrant(l *Lock, err error) {
-	held, wasPersistent := l.Mode(), l.wait.isPersistent
+	held, wasPersistent := l.Mode(), l.wait.fence.isPersistent
 	h.finishWait(l, err)
 	if held == queue.None {
 		h.releaseOrOrphan(l)

@@ -51,7 +51,7 @@ func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
 		return
 	}
 	hasLeftQueue := w.order != 0 && !l.entry.IsWaiting()
-	if hasLeftQueue || l.entry.IsPersisting() || w.isFencing {
+	if hasLeftQueue || l.entry.IsPersisting() || w.fence.isPending {
 		return
 	}
 	h.table.Cancel(&l.entry)
@@ -66,7 +66,7 @@ func (w *waiter) isPendingOn(l *Lock) bool { return !w.finished && l.wait == w }
 func (h *Host) finishWait(l *Lock, err error) {
 	w := l.wait
 	h.ownLocks.dropWait(l)
-	h.memory.Set(&w.charge, 0)
+	h.memory.Set(&w.search.charge, 0)
 	l.wait = nil
 	if w.isBeyondLimit {
 		l.entry.Flags &^= queue.NoQueue
@@ -78,8 +78,8 @@ func (h *Host) finishWait(l *Lock, err error) {
 	w.finished = true
 	w.err = err
 	w.markActive()
-	if w.stopSearch != nil {
-		close(w.stopSearch)
+	if w.search.stop != nil {
+		close(w.search.stop)
 	}
 	if w.timeout != nil {
 		w.timeout.Stop()

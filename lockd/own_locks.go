@@ -58,6 +58,18 @@ func (f *ownLockFinder) dropWait(l *Lock) { f.waiting.drop(l) }
 // waitCountOf returns the number of a process's waiting requests.
 func (f *ownLockFinder) waitCountOf(process uint32) int { return f.waiting.byProcess[process].Len() }
 
+// ownLockSearch is ownLockFinder's part of a waiter.
+type ownLockSearch struct {
+	process            uint32        // the request's key in waitingLocks
+	owner              uint32        // the process found by the last search; 0 if unknown
+	stop               chan struct{} // closed when the request finishes; nil if no search runs
+	needsAnotherSearch bool          // the search goroutine must search again
+	needsLongSearch    bool          // a short search was not enough
+	isDetached         bool          // see searchAsDetachedHeir
+	hasSample          bool          // the last search may have returned only a sample
+	charge             memory.Charge // memory charged for a long list of own locks
+}
+
 // conflictingLock is a lock that may block a request. It includes the lock's descriptor, which is
 // used to find out which process holds the lock.
 type conflictingLock struct {
@@ -75,15 +87,15 @@ type conflictingLock struct {
 // the mount keep reading requests (see Call.Park).
 func (f *ownLockFinder) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRivals int) (own table.OwnLocks, isComplete bool) {
 	w := l.wait
-	pid := cmp.Or(w.owner, l.tgid, l.entry.PID) // an asynchronous request's thread may have exited
+	pid := cmp.Or(w.search.owner, l.tgid, l.entry.PID) // an asynchronous request's thread may have exited
 	if c != nil && c.PID != 0 {
 		pid = c.PID
 	}
 
-	w.hasSample = false
+	w.search.hasSample = false
 	limits := inspectLimits{files: maxRivals, crowdSize: fewConflicts + 1, freeScanSize: CrowdSize, uid: l.entry.UID}
 	seen := make(map[*table.Lock]bool)
-	isDetached := w.isDetached
+	isDetached := w.search.isDetached
 	// A try-lock is never reported, so check here whether its process is a detached heir.
 	mayBeDetached := !isDetached && w.flags&queue.NoQueue != 0 && f.table.PotentialConflictCount(&l.entry, mode) >= reportCrowdSize
 	rivals := f.findNewConflicts(l, mode, nil, seen)
@@ -113,13 +125,13 @@ func (f *ownLockFinder) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRi
 		if l.wait != w {
 			break // finished or withdrawn meanwhile
 		}
-		w.owner = by.process
-		w.isDetached = w.isDetached || isDetached
+		w.search.owner = by.process
+		w.search.isDetached = w.search.isDetached || isDetached
 		hasManyRivals := f.table.PotentialConflictCount(&l.entry, mode) > fewConflicts
 		if hasManyRivals && (l.entry.Task == 0 || l.tgid == by.process) {
 			by.processIndex = f.processLocks.updateProcessIndex(by.process, l.entry.UID)
 			own.Index = cmp.Or(by.processIndex, own.Index)
-			w.hasSample = true
+			w.search.hasSample = true
 		}
 		if l.wait != w {
 			break // updateProcessIndex also releases the mutex
@@ -154,10 +166,10 @@ func (f *ownLockFinder) collectOwnLocks(c *Call, l *Lock, mode queue.Mode, maxRi
 func (f *ownLockFinder) limitOwnLocks(l *Lock, own []*table.Lock) []*table.Lock {
 	w := l.wait
 	if !f.View().HasChildren(l.entry.Ino) {
-		own, w.hasSample = f.table.SampleOwnLocks(&l.entry, own), true
+		own, w.search.hasSample = f.table.SampleOwnLocks(&l.entry, own), true
 	}
-	w.charge.UID = l.entry.UID
-	if f.memory.TrySet(&w.charge, len(own)*ownLockBytes) != nil {
+	w.search.charge.UID = l.entry.UID
+	if f.memory.TrySet(&w.search.charge, len(own)*ownLockBytes) != nil {
 		f.host.withdrawRequest(l, w, memory.ErrLimit)
 	}
 	return own

@@ -62,40 +62,40 @@ func (f *ownLockFinder) startSearch(l *Lock) {
 	if w == nil || w.isKeyPaused || f.phase == phaseClosed || l.entry.PID == 0 {
 		return
 	}
-	w.needsAnotherSearch = true
-	if w.stopSearch != nil {
+	w.search.needsAnotherSearch = true
+	if w.search.stop != nil {
 		return
 	}
 
-	w.stopSearch = make(chan struct{})
-	wait := awaitTurnUntil(w.stopSearch)
+	w.search.stop = make(chan struct{})
+	wait := awaitTurnUntil(w.search.stop)
 	isWaiting := func() bool { return l.wait == w && l.entry.IsWaiting() && f.phase != phaseClosed }
 	search := func(maxRivals int) {
-		w.needsAnotherSearch = false
+		w.search.needsAnotherSearch = false
 		if !isWaiting() {
 			return
 		}
 		own, isComplete := f.collectOwnLocks(nil, l, l.entry.Wanted, maxRivals)
-		w.needsAnotherSearch = w.needsAnotherSearch || !isComplete
+		w.search.needsAnotherSearch = w.search.needsAnotherSearch || !isComplete
 		if isComplete && isWaiting() {
 			f.table.SetOwnLocks(&l.entry, own)
 			f.host.collectTableOutput()
 			f.host.scheduleSharedOvertake(l)
 		}
-		w.needsLongSearch = !isComplete
+		w.search.needsLongSearch = !isComplete
 	}
 
 	f.goroutines.Go(func() {
 		f.mu.Lock()
 		defer f.host.unlock()
-		for w.needsAnotherSearch && isWaiting() {
-			if w.needsLongSearch {
+		for w.search.needsAnotherSearch && isWaiting() {
+			if w.search.needsLongSearch {
 				f.runInTurn(nil, l, &f.longTurns, wait, func() { search(math.MaxInt) })
 			} else { // take a turn, because a reload starts a search for every request
 				f.runInTurn(nil, l, &f.shortTurns, wait, func() { search(fewConflicts) })
 			}
 		}
-		w.stopSearch = nil
+		w.search.stop = nil
 	})
 }
 
@@ -106,8 +106,8 @@ func (f *ownLockFinder) startSearch(l *Lock) {
 //
 // Only the first call for each request has any effect.
 func (f *ownLockFinder) searchAsDetachedHeir(l *Lock) {
-	if w := l.wait; w != nil && !w.isDetached {
-		w.isDetached = true
+	if w := l.wait; w != nil && !w.search.isDetached {
+		w.search.isDetached = true
 		f.startSearch(l)
 	}
 }

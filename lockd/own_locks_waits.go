@@ -56,17 +56,17 @@ func (w *waitingLocks) add(l *Lock) {
 	if !l.wait.isFromOpen {
 		w.byFile.add(l.File, l)
 	}
-	l.wait.process = l.tgid
-	w.byProcess.add(l.wait.process, l)
-	w.byTarget.add(waitTarget{l.wait.process, l.entry.Ino}, l)
+	l.wait.search.process = l.tgid
+	w.byProcess.add(l.wait.search.process, l)
+	w.byTarget.add(waitTarget{l.wait.search.process, l.entry.Ino}, l)
 }
 
 func (w *waitingLocks) drop(l *Lock) {
 	w.byFile.drop(l.File, l)
-	w.byProcess.drop(l.wait.process, l)
-	w.byTarget.drop(waitTarget{l.wait.process, l.entry.Ino}, l)
-	if w.byProcess[l.wait.process].Len() == 0 {
-		delete(w.truncatedLists, l.wait.process)
+	w.byProcess.drop(l.wait.search.process, l)
+	w.byTarget.drop(waitTarget{l.wait.search.process, l.entry.Ino}, l)
+	if w.byProcess[l.wait.search.process].Len() == 0 {
+		delete(w.truncatedLists, l.wait.search.process)
 	}
 }
 

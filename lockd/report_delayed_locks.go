@@ -133,7 +133,7 @@ func (rp *reporter) addDelayedLocks(x *unsentReport) {
 
 	// The state ignores a process's own locks when it looks for cycles. To have it record a
 	// self-deadlock, report the blocking lock as if it belonged to an ancestor.
-	if l := x.wait.lock; l != nil && l.wait.selfDeadlockSince != 0 {
+	if l := x.wait.lock; l != nil && l.wait.deadlock.selfDeadlockSince != 0 {
 		if own := rp.table.SelfDeadlock(&l.entry); own != nil {
 			r.Tgid = 0
 			r.Holds = converted

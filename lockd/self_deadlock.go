@@ -61,7 +61,7 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 			before = own
 			begin = d.cfg.Now()
 			if l.wait != nil {
-				l.wait.selfDeadlockSince = 0
+				l.wait.deadlock.selfDeadlockSince = 0
 			}
 		}
 		hasWaitElapsed := d.cfg.DeadlockWait >= 0 && d.cfg.Now()-begin >= int64(d.cfg.DeadlockWait)
@@ -93,7 +93,7 @@ func (d *deadlockDetector) watchSelfDeadlock(l *Lock) {
 
 func (d *deadlockDetector) stopSelfDeadlockWatch(l *Lock) {
 	l.isSelfDeadlockWatched = false
-	if l.wait != nil && l.wait.hasSample {
+	if l.wait != nil && l.wait.search.hasSample {
 		d.ownLocks.startSearch(l)
 	}
 }
@@ -117,7 +117,7 @@ type selfDeadlockCheck struct {
 // that Config.DeadlockWait applies to the request and has elapsed. Planning an inspection can use
 // up the turn of the request's group. The caller must hold the mutex.
 func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) selfDeadlockCheck {
-	waits := d.ownLocks.waitCountOf(l.wait.process)
+	waits := d.ownLocks.waitCountOf(l.wait.search.process)
 	check := selfDeadlockCheck{
 		isOverdueCycle: isOverdue && isBreakableConversionCycle(l, own),
 		uid:            l.entry.UID,
@@ -127,7 +127,7 @@ func (d *deadlockDetector) planSelfDeadlockCheck(l, own *Lock, isOverdue bool) s
 		interval:       suspicionTick * time.Duration(1+waits/waitsPerTick),
 	}
 	if waits > fewWaits {
-		check.group = processCheck{process: l.wait.process}
+		check.group = processCheck{process: l.wait.search.process}
 	}
 
 	isCheapToCheck := l.entry.IsHeld() && waits <= fewWaits
@@ -189,10 +189,10 @@ const selfDeadlockReportTimeout = time.Second
 // example because there is no quorum.
 func (d *deadlockDetector) breakSelfDeadlock(l, own *Lock) {
 	switch victim := youngerWait(l, own); {
-	case victim.wait.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:
-		victim.wait.selfDeadlockSince, victim.wait.report.isOutdated = max(d.cfg.Now(), 1), true
+	case victim.wait.deadlock.selfDeadlockSince == 0 && d.table.SelfDeadlock(&victim.entry) != nil && len(d.suspicions) < fewSuspicions:
+		victim.wait.deadlock.selfDeadlockSince, victim.wait.report.isOutdated = max(d.cfg.Now(), 1), true
 		d.reporter.reportNow()
-	case victim.wait.selfDeadlockSince == 0 || d.cfg.Now()-victim.wait.selfDeadlockSince >= int64(selfDeadlockReportTimeout):
+	case victim.wait.deadlock.selfDeadlockSince == 0 || d.cfg.Now()-victim.wait.deadlock.selfDeadlockSince >= int64(selfDeadlockReportTimeout):
 		d.failYoungerWait(l, own)
 	}
 }
