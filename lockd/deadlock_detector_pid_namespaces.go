@@ -50,14 +50,6 @@ func (d *deadlockDetector) noteOtherNamespaceRequest(l *Lock) {
 		"values", "marked invalid, unless the writer calls fsync before it closes", "waits", "between such processes "+waits)
 }
 
-// OtherNamespaceRequests returns the number of lock requests from processes in other PID
-// namespaces.
-func (h *Host) OtherNamespaceRequests() uint64 {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.deadlocks.otherNamespaceRequests()
-}
-
 func (d *deadlockDetector) otherNamespaceRequests() uint64 { return d.otherNamespace.requests }
 
 func (d *deadlockDetector) exportTo(x *Handover) { x.LastUnseen = d.otherNamespace.lastPseudoPID }

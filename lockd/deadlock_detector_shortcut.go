@@ -16,7 +16,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
@@ -66,23 +65,6 @@ func (d *deadlockDetector) hasWaitingAncestor(x *state.Suspicion, part localCycl
 			continue
 		}
 		if slices.Contains(next.HeldByParents, link.Blocker) && d.reporter.hasWaitOf(lock.Tgid) {
-			return true
-		}
-	}
-	return false
-}
-
-// hasWaitOf reports whether a process has a reported request that takes part in deadlock detection.
-// In a crowd of requests, it checks only some. The caller must not hold the mutex.
-func (rp *reporter) hasWaitOf(pid uint32) bool {
-	rp.mu.Lock()
-	defer rp.mu.Unlock()
-	v := rp.View()
-	looks := 0
-	for t := rp.reportedWaits.First(); t != nil && looks < CrowdSize; t = t.links.Next() {
-		looks++
-		r := v.Report(state.ReportKey{Ino: t.ino(), Session: rp.session.id(), ID: t.id})
-		if r != nil && r.Tgid == pid && r.Flags&queue.NoDlckWt == 0 {
 			return true
 		}
 	}

@@ -30,56 +30,6 @@ const (
 	maxHolderRounds    = 3  // how often a question follows a lock that has moved to another host
 )
 
-// AskForHolders asks the hosts that may have unreported locks on a resource, so that [Lister.Locks]
-// and [Host.EachLockMode] include those locks. For a host that does not answer in time or is too
-// old, they go by its reports alone.
-func (h *Host) AskForHolders(c *Call, ino uint64) {
-	if h.CheckLease() == nil {
-		h.holderQueries.ask(c, ino)
-	}
-}
-
-// LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
-// which the replicated state has from the start.
-func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error) {
-	if err := h.awaitCloses(ctx, ino); err != nil {
-		return nil, err
-	}
-
-	var infos []LockInfo
-	base := h.bootWallTime()
-	h.lockAndUpdateTime()
-	looks := 0
-	for t := range h.table.ConflictingLocks(ino, queue.EX) {
-		looks++
-		if looks > maxHoldersAnswered {
-			break
-		}
-		if t.User.(*Lock).isHeldByProgram() && t.Flags&queue.Persistent == 0 {
-			infos = append(infos, h.lockInfo(t, base))
-		}
-	}
-	h.unlock()
-
-	answer := h.describeForOtherHost(infos)
-	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
-	return answer, nil
-}
-
-// describeForOtherHost adds the processes to local locks, and keeps only what an answer carries.
-func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
-	lister := h.NewLister()
-	lister.addProcesses(infos)
-	answer := make([]LockInfo, len(infos))
-	for i, l := range infos {
-		answer[i] = LockInfo{
-			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
-			PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: lister.Comm(&l),
-		}
-	}
-	return answer
-}
-
 // holderQueries asks other hosts for their holders, and keeps the answers briefly. Its methods do
 // not need core.mu.
 type holderQueries struct {

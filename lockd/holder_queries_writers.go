@@ -14,7 +14,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/queue"
@@ -43,122 +42,6 @@ type Authorship struct {
 	Generation uint64
 	IsAuthor   bool
 	UsedAt     int64
-}
-
-// firstCommit records the first commit during the write lock that has the given token. A
-// conversion between PW and EX keeps the token, and any other way to those modes changes it.
-type firstCommit struct {
-	token uint64
-	index uint64
-}
-
-// firstCommitIndex returns the log index of the first commit during l's current write lock, or 0.
-func (l *Lock) firstCommitIndex() uint64 {
-	if l.rare == nil || !l.entry.Mode.Writes() || l.rare.firstCommit.token != l.entry.Token {
-		return 0
-	}
-	return l.rare.firstCommit.index
-}
-
-// noteCommit records that the value was committed at the given log index, while l was its writer.
-func (l *Lock) noteCommit(index uint64) {
-	if l.firstCommitIndex() == 0 {
-		l.ensureRare().firstCommit = firstCommit{token: l.entry.Token, index: index}
-	}
-}
-
-// hasCommitIn reports whether v includes a commit that was made during the lock.
-func (l *LockInfo) hasCommitIn(v *state.View) bool {
-	return l.FirstCommit != 0 && l.FirstCommit <= v.Index()
-}
-
-// FindAuthor returns the token of the PW or EX lock during which n's value in v was committed. It
-// returns 0 if that lock is not among the holders, or if its host does not answer. The holders must
-// have been listed after v was taken.
-//
-// Reports lag, so the writer's host may answer that the lock has been released or passed on.
-// FindAuthor returns the holders with that correction.
-func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo) (token uint64, corrected []*LockInfo) {
-	i := slices.IndexFunc(holders, func(l *LockInfo) bool { return l.Mode.Writes() })
-	if i < 0 || n.Generation == 0 {
-		return 0, holders
-	}
-
-	writer := holders[i]
-	isAuthor := writer.hasCommitIn(v)
-	if writer.session != 0 && h.CheckLease() == nil {
-		c.ParkOnce()
-		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer)
-	}
-	if writer == nil {
-		return 0, slices.Delete(holders, i, i+1)
-	}
-	holders[i] = writer
-	if !isAuthor {
-		return 0, holders
-	}
-	return writer.Token, holders
-}
-
-// LocalWriter answers another host's FindAuthor. It returns nil if there is no PW or EX lock.
-func (h *Host) LocalWriter(ctx context.Context, q WriterQuery) (*LockInfo, error) {
-	if err := h.proposer.awaitHandled(ctx, q.Index); err != nil {
-		return nil, err
-	}
-
-	var infos []LockInfo
-	h.lockAndUpdateTime()
-	session := h.session.id()
-	if l := h.writerOf(q.Ino); l != nil {
-		infos = append(infos, h.lockInfo(&l.entry, h.bootWallTime()))
-	}
-	h.unlock()
-
-	switch {
-	case session != q.Session:
-		return nil, errSessionLost // its locks exclude others until it ends in the state
-	case infos == nil:
-		return nil, nil
-	}
-	return &h.describeForOtherHost(infos)[0], nil
-}
-
-// writerOf returns the local PW or EX lock on a resource, or nil. It prefers a lock to its
-// substitute.
-func (h *Host) writerOf(ino uint64) (writer *Lock) {
-	h.mu.AssertHeld()
-	for t := range h.table.ConflictingLocks(ino, queue.PR) {
-		if !t.Mode.Writes() {
-			return nil // a CW lock excludes writers
-		}
-		writer = t.User.(*Lock)
-		if !writer.lost.Load() {
-			break
-		}
-	}
-	return writer
-}
-
-// noteCommit tells a resource's local writer that the step to v has committed its value.
-func (h *Host) noteCommit(ino uint64, v *state.View) {
-	if l := h.writerOf(ino); l != nil {
-		l.noteCommit(v.Index())
-	}
-}
-
-// importFirstCommit restores what the previous daemon knew about the commits during l.
-func (h *Host) importFirstCommit(l *Lock, x *LockHandover) {
-	if x.FirstCommit != 0 {
-		l.noteCommit(x.FirstCommit)
-	}
-	if x.TracksCommits || !l.entry.Mode.Writes() {
-		return
-	}
-	v := h.View()
-	grantedAt := h.bootWallTime().Add(time.Duration(l.entry.Since))
-	if n := v.Node(l.entry.Ino); n != nil && seemsCommittedSince(n, grantedAt) {
-		l.noteCommit(v.Index())
-	}
 }
 
 // seemsCommittedSince goes by wall clocks, which is all that there is for a lock that was granted

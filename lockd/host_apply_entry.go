@@ -67,13 +67,6 @@ func (h *Host) RenewLease(session uint64, stamp int64) {
 	}
 }
 
-// applyContext describes the log entry that a change belongs to.
-type applyContext struct {
-	laterChanges  []state.Change // the changes that follow in the entry
-	oldView, view *state.View    // the state before and after the entry
-	isOwnSession  bool           // for SessionEnded: the session belonged to this daemon instance
-}
-
 // handleChange dispatches one change to the component that it concerns, and then passes it to the
 // table and the notifier.
 func (h *Host) handleChange(c *state.Change, at applyContext) {
@@ -132,3 +125,23 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 	h.table.ApplyChange(*c)
 	h.notifier.publishChange(c, at)
 }
+
+// OnChange registers f to be called with the changes of every applied entry or snapshot. It must be
+// called before Start.
+//
+// f runs on the apply goroutine, before the callers of the entry's commands are woken, so it must
+// be fast and must not block. from[i] is the Call.Origin of the caller whose command caused
+// changes[i], or nil if no caller on this host did. from may be shorter than changes. Both slices
+// are valid only during the call.
+func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)) {
+	h.observers.add(f)
+}
+
+// AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
+// returned so far. That can take a long time after a snapshot is restored. If AwaitObservers has to
+// block, it first calls the wait function, so that a FUSE handler can park.
+func (h *Host) AwaitObservers(wait func()) { h.observers.await(wait) }
+
+// LastSkippedIndex returns the log index of the last snapshot or reload. The OnChange callbacks get
+// the changes of every later entry.
+func (h *Host) LastSkippedIndex() uint64 { return h.observers.lastSkippedIndex() }

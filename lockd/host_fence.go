@@ -29,11 +29,15 @@ type (
 // holdersHost implements holders.Host.
 type holdersHost struct{ *Host }
 
-func (h holdersHost) Lock()          { h.mu.Lock() }
-func (h holdersHost) Unlock()        { h.unlock() }
-func (h holdersHost) AssertHeld()    { h.mu.AssertHeld() }
+func (h holdersHost) Lock() { h.mu.Lock() }
+
+func (h holdersHost) Unlock() { h.unlock() }
+
+func (h holdersHost) AssertHeld() { h.mu.AssertHeld() }
+
 func (h holdersHost) AssertNotHeld() { h.mu.AssertNotHeld() }
-func (h holdersHost) UpdateTime()    { h.updateTime() }
+
+func (h holdersHost) UpdateTime() { h.updateTime() }
 
 func (h holdersHost) Go(f func()) bool {
 	h.mu.AssertHeld()
@@ -50,19 +54,6 @@ func (h holdersHost) WarnLater(msg string, args ...any) {
 }
 
 func (h holdersHost) UnlockRanges(key holders.RangeOwner) { h.ranges.unlockAll(key) }
-
-// fencedHolder returns the holder registered with the guard for l, or nil. The caller must hold
-// core.mu.
-func (l *Lock) fencedHolder() *FencedHolder {
-	if l.rare == nil {
-		return nil
-	}
-	return l.rare.fencedHolder
-}
-
-// isFencing reports whether the table has granted the lock but its holder is still being registered
-// with the guard.
-func (l *Lock) isFencing() bool { return l.wait != nil && l.wait.fence.isPending }
 
 // needsGuard reports whether l's holder must be registered with the guard before l is granted in
 // the given mode.

@@ -1,4 +1,5 @@
-// This file suspends the host so that a new daemon can take over. See handover.go for the steps.
+// This file suspends the host and exports its state for a new daemon. See handover.go for the
+// steps.
 
 package lockd
 
@@ -151,4 +152,34 @@ func (h *Host) Abandon() {
 	})
 	h.mu.Unlock()
 	h.applyMu.Unlock()
+}
+
+// Export returns the host's state for the new daemon. The host must be suspended.
+func (h *Host) Export() Handover {
+	x := Handover{
+		HostLocks:    h.table.ExportHostLocks(),
+		LastOrder:    h.lastOrder,
+		Leaving:      make(map[uint64][]LockHandover),
+		FencedRanges: h.holders.ExportRanges(),
+	}
+	h.session.exportTo(&x)
+	h.proposer.exportTo(&x)
+	h.notifier.exportTo(&x)
+	h.remoteNotices.exportTo(&x)
+	h.reporter.exportTo(&x)
+	h.threads.exportTo(&x)
+	h.deadlocks.exportTo(&x)
+	h.holderQueries.exportTo(&x)
+
+	for t := range h.table.AllLocks() {
+		switch l := t.User.(*Lock); {
+		case t.IsBecomingOrphan():
+			x.Leaving[t.Ino] = append(x.Leaving[t.Ino], l.Export())
+		case l.wait == nil:
+		case !l.async:
+			x.Waits = append(x.Waits, WaitHandover{Thread: l.wait.tid, Ino: t.Ino, Since: l.wait.report.since, ReportID: l.wait.report.id})
+		}
+	}
+	h.ranges.exportTo(&x)
+	return x
 }

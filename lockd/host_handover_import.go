@@ -205,18 +205,6 @@ func (h *Host) takeHandedOverWait(thread uint32, ino uint64, want *Range) *WaitH
 	return &w
 }
 
-// matches reports whether w waits on ino for the given byte range or, if want is nil, for an
-// ordinary lock.
-func (w *WaitHandover) matches(ino uint64, want *Range) bool {
-	if w.Ino != ino {
-		return false
-	}
-	if want == nil {
-		return w.Range == nil
-	}
-	return w.Range != nil && w.Range.Want == *want
-}
-
 // HandedOverRange reports whether the given thread was waiting for range r before the reload. If
 // so, the caller can resume the wait by passing the returned range to LockRange. It must do so
 // before FinishReload, which cancels unclaimed waits.

@@ -61,31 +61,6 @@ func (h *Host) CheckKey(c *Call, ino, key uint64) (p *state.PersistentLock, leas
 	return h.persistent.checkKey(c, ino, key)
 }
 
-func (ps *persistentLocks) checkKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
-	if ps.isDenyingKeys() {
-		return nil, 0, ErrNoKey
-	}
-
-	// Read the lease before the state. If the state then shows the lock in our session, the lock
-	// cannot have become an orphan before the renewal that this lease is based on.
-	leaseLeft = ps.host.LeaseLeft()
-	if p = ps.View().FindKeyedLock(ino, key); p == nil {
-		// ErrNoKey makes the caller terminate its command, so it must not be based on a stale view.
-		if _, err := ps.host.Barrier(c); err != nil {
-			return nil, 0, err
-		}
-		p = ps.View().FindKeyedLock(ino, key)
-	}
-
-	switch {
-	case p == nil || p.UID != c.user():
-		return nil, 0, ErrNoKey
-	case p.Session != ps.host.Session():
-		return p, 0, nil
-	}
-	return p, leaseLeft, nil
-}
-
 // recordOf returns the state's record of a local persistent lock, or nil.
 func (h *Host) recordOf(l *Lock) *state.PersistentLock {
 	h.mu.AssertHeld()
@@ -125,3 +100,24 @@ func (h *Host) SetQuarantined(isQuarantined bool) {
 // KeyCheckTime is long enough for every holder of a keyed lock to notice a revocation. Holders find
 // out by polling CheckKey.
 const KeyCheckTime = 2 * time.Second
+
+// A HoldClaim selects which of the calling user's holds ReclaimHold adopts.
+type HoldClaim struct {
+	Ino           uint64
+	Label         state.HoldLabel // the caller's label; its owner must match the hold's
+	AllowsAnyHost bool            // also match holds that were taken on other hosts
+	Flags         queue.Flags
+}
+
+// ReclaimHold adopts one of the caller's holds, preferring one taken on this host. The lock stays
+// persistent. It returns ErrNoKey if there is no such hold, and otherwise the same errors as
+// Reclaim.
+func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
+	return h.persistent.reclaimHold(c, l, claim)
+}
+
+// Reclaim adopts a keyed lock returned by CheckKey. The lock stays persistent and keeps its token.
+// Reclaim returns ErrBusy if a session still holds the lock, or during a lock delay.
+func (h *Host) Reclaim(c *Call, l *Lock, p *state.PersistentLock, flags queue.Flags) error {
+	return h.persistent.reclaim(c, l, p, Adoption{Request: Request{Flags: flags}})
+}

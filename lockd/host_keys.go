@@ -1,8 +1,12 @@
-// This file acts on what package keys finds out about ephemeral files.
+// This file creates, reserves and deletes the ephemeral files of keys; see also package keys.
 
 package lockd
 
 import (
+	"cmp"
+	"errors"
+	"time"
+
 	"github.com/lockfs/lockfs/lockd/internal/keys"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
@@ -51,4 +55,59 @@ func (h *Host) sweepAbandonedKeys(now int64) {
 func newUnusedNull(ino uint64) *statepb.Command {
 	step := &statepb.Step{Ino: ino, Want: uint32(queue.NL), Flags: uint32(queue.Expedite)}
 	return &statepb.Command{Op: &statepb.Command_Acquire{Acquire: &statepb.Acquire{Steps: []*statepb.Step{step}}}}
+}
+
+// IsReleasingLazily reports whether a lazy release of this host's lock on an ephemeral file is
+// still pending. The host's view shows the file until the release is applied. Any command executed
+// after this call is applied after the release.
+func (h *Host) IsReleasingLazily(file uint64) bool {
+	_, found := h.proposer.findLazyRelease(file)
+	return found
+}
+
+// AwaitLazyReleases proposes the pending lazy release of a file, and waits until it is applied. If
+// ino is a directory, it does so for all files in that directory. Without a quorum, it gives up
+// once the release is older than Config.OpTimeout, and the files may or may not still exist. It
+// returns false only if the caller is interrupted.
+func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
+	r, found := h.proposer.findLazyRelease(ino)
+	if !found {
+		return true
+	}
+	left := h.cfg.OpTimeout - time.Duration(h.cfg.Now()-r.queuedAt)
+	if left <= 0 {
+		return true
+	}
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: left, cancel: c.Done()})
+	return !errors.Is(err, ErrInterrupted)
+}
+
+// MakeForLock executes a Make command for a caller that is about to lock the file. Unlike Execute,
+// it waits as a lock request does: until the caller is interrupted (ErrInterrupted) or the timeout
+// expires (ErrTimeout). The timeout may be Forever. A timeout of 0 waits at most Config.OpTimeout,
+// and not at all if the lease has expired; the error is then ErrNoQuorum.
+//
+// An error does not guarantee that the file was not created. If the name already existed, or an
+// earlier attempt in this call created it, the error is state.Exists and the result contains the
+// inode number.
+func (h *Host) MakeForLock(c *Call, op *statepb.Make, timeout time.Duration) (Result, error) {
+	if timeout == 0 && h.CheckLease() != nil {
+		return Result{}, ErrNoQuorum
+	}
+	start := time.Now()
+	remaining := func() time.Duration { return cmp.Or(timeout, h.cfg.OpTimeout) - time.Since(start) }
+	for left := remaining(); left > 0; left = remaining() {
+		// Bound each attempt, because execute cannot be interrupted while it waits for the user's
+		// window, and notices that the disk has filled up only when it times out.
+		limits, attempted := waitLimits{timeout: min(left, h.cfg.OpTimeout), cancel: c.Done()}, time.Now()
+		res, err := h.proposer.execute(c, &statepb.Command{Op: &statepb.Command_Make{Make: op}}, &pendingCommand{}, limits)
+		timedOut := errors.Is(err, ErrNoQuorum) && time.Since(attempted) >= limits.timeout
+		if !timedOut && !errors.Is(err, errResultMissed) {
+			return res, err
+		}
+	}
+	if timeout == 0 {
+		return Result{}, ErrNoQuorum
+	}
+	return Result{}, ErrTimeout
 }

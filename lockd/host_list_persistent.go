@@ -9,10 +9,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// IsOrphan reports whether the lock has outlived its process. If so, Since is the time at which it
-// became an orphan.
-func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
-
 // HoldOptionsOf returns the options of a hold or keyed lock, or nil for any other lock. It also
 // returns the lock's expiry time, which is zero if it has none.
 func (h *Host) HoldOptionsOf(l *LockInfo) (*state.HoldOptions, time.Time) {
@@ -44,18 +40,6 @@ func (h *Host) withPersistentLocks(infos []LockInfo, ino uint64) []LockInfo {
 		}
 	}
 	return infos
-}
-
-func (c *core) persistentInfo(p *state.PersistentLock) LockInfo {
-	info := LockInfo{
-		Ino: p.Ino, Host: p.Host, Mode: p.Mode, Flags: queue.Persistent, PID: p.PID, Tgid: p.PID, UID: p.UID, Comm: p.Comm,
-		Since: time.Unix(0, p.Since), Token: p.Token, record: p,
-		isCurrent: func() bool { return c.View().PersistentLock(p.PersistentKey) == p },
-	}
-	if p.IsOrphan() {
-		info.orphanID = p.ID
-	}
-	return info
 }
 
 // holderKey identifies the holder of a lock, by either its process or its token. It is used to

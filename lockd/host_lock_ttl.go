@@ -43,11 +43,3 @@ func (h *Host) revokeExpired(l *Lock) {
 		h.revokeLock(l, "its TTL expired")
 	}
 }
-
-// stopTTL removes the lock's TTL, if it has one.
-func (l *Lock) stopTTL() {
-	if t := l.ttl(); t != nil {
-		t.timer.Stop()
-		l.rare.ttl = nil
-	}
-}

@@ -7,45 +7,8 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
-	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
-
-// waiter holds the state of a lock request that could not be granted immediately.
-type waiter struct {
-	// What was requested.
-	mode                queue.Mode
-	flags               queue.Flags
-	isConversion        bool
-	isFromOpen          bool // the request comes from open(2)
-	hasTimeout          bool
-	ignoresDeadlockWait bool // see Request
-	expectsLocalFS      bool // see Call
-	ttl                 time.Duration
-	heldSince           int64             // for a conversion, when the old mode was granted; 0 if unknown
-	hold                *notice.HoldEvent // for the history, if the request adopts or sets up a hold
-
-	// The Host's part: the blocked caller, and the outcome.
-	done          chan struct{}    // closed at the end; nil for an asynchronous or interrupted request
-	err           error            // why the request failed; nil if it was granted
-	order         uint64           // increases with each wait, so the youngest has the highest
-	setIdle       func(bool)       // see Call.Idle; nil for an asynchronous request
-	timeout       *time.Timer      // enforces an asynchronous request's timeout; may be nil
-	deadline      time.Time        // when timeout fires
-	overtake      *time.Timer      // see scheduleSharedOvertake; may be nil
-	interrupted   *interruptedWait // set while the request stays queued after an interrupt
-	fence         fenceWait
-	tid           uint32 // the blocked thread, or 0
-	finished      bool
-	accepted      bool // an asynchronous caller has been told that it is queued
-	isBeyondLimit bool // the waiter limit was reached, so this runs as a try-lock
-
-	// The other owners' parts.
-	isKeyPaused bool          // keyPause; while it is set, no search may run
-	report      waitReport    // reporter
-	search      ownLockSearch // ownLockFinder
-	deadlock    deadlockWatch // deadlockDetector
-}
 
 // queueRequest queues a request that could not be granted from the cache and, unless async is set,
 // waits for the outcome. The caller must hold the mutex, which queueRequest releases.
@@ -141,25 +104,6 @@ func (h *Host) queueRequest(c *Call, l *Lock, r Request, async bool) error {
 	return h.awaitGrant(c, l, w, r)
 }
 
-func newWaiter(c *Call, l *Lock, r *Request, isConversion bool) *waiter {
-	w := &waiter{
-		isConversion: isConversion,
-		mode:         r.Mode,
-		ttl:          r.TTL,
-		hasTimeout:   r.Wait > 0,
-		isFromOpen:   r.Opens,
-		fence:        fenceWait{isPersistent: l.entry.IsPersistent()},
-	}
-	w.flags = r.Flags
-	w.heldSince = l.entry.Since
-	w.ignoresDeadlockWait = r.IgnoresDeadlockWait || c.ignoresDeadlockWait()
-	w.expectsLocalFS = c != nil && c.ExpectsLocalFS
-	if isConversion && c != nil {
-		w.fence.converter = c.PID
-	}
-	return w
-}
-
 // startWait registers l's waiting request: it numbers the request in order of arrival, adds it to
 // the index of waiting requests, and schedules its report.
 func (h *Host) startWait(l *Lock, since int64) {
@@ -182,24 +126,6 @@ func (h *Host) setWaitTimeout(l *Lock, w *waiter, d time.Duration) {
 		}
 		h.unlock()
 	})
-}
-
-// markIdle marks the caller as idle (see Call.Idle), so that a reload can hand its waiting request
-// over. It does nothing for try-locks and NL requests, which finish quickly: Host.PauseGrants does
-// not hold them back, and a reload waits for them instead.
-func (w *waiter) markIdle(c *Call, l *Lock) {
-	if !w.finished && l.entry.IsWaiting() && !table.NeverWaitsForHolder(w.mode, l.entry.Flags) {
-		w.setIdle = c.IdleFunc()
-		w.setIdle(true)
-	}
-}
-
-// markActive undoes markIdle, because the caller is about to continue.
-func (w *waiter) markActive() {
-	if w.setIdle != nil {
-		w.setIdle(false)
-		w.setIdle = nil
-	}
 }
 
 // isHeldIncompatibly reports whether a try-lock conflicts with another local lock on the same

@@ -58,9 +58,6 @@ func (h *Host) withdrawRequest(l *Lock, w *waiter, err error) {
 	h.finishWait(l, err)
 }
 
-// isPendingOn reports whether w is still l's request and has not finished.
-func (w *waiter) isPendingOn(l *Lock) bool { return !w.finished && l.wait == w }
-
 // finishWait completes l's waiting request with err, which is nil for a grant. It wakes a blocked
 // caller, or sends notice.Failed if an asynchronous request has failed.
 func (h *Host) finishWait(l *Lock, err error) {

@@ -117,10 +117,3 @@ func isHostWaiting(v *state.View, ino, session uint64) bool {
 	}
 	return v.HostWaitSince(ino, session) != 0
 }
-
-// isHeldByProgram reports whether a program has been given l, and still has it.
-func (l *Lock) isHeldByProgram() bool {
-	isInternal := l.rare != nil && l.rare.isInternal
-	isBeingGranted := l.isFencing() || l.unclaimedGrant() != nil
-	return l.entry.IsHeld() && !l.lost.Load() && !isInternal && !isBeingGranted
-}

@@ -4,8 +4,9 @@
 package lockd
 
 import (
+	"context"
+
 	"github.com/lockfs/lockfs/lockd/internal/recording"
-	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -33,19 +34,6 @@ func (h *Host) checkPersistent(l *Lock, r *Request) error {
 	return nil
 }
 
-// outlivesProcess reports whether l becomes an orphan when its descriptor is closed. That is true
-// of a persistent lock, unless the grant has never been returned to any process. The caller must
-// hold the mutex.
-func (l *Lock) outlivesProcess() bool {
-	if !l.entry.IsPersistent() {
-		return false
-	}
-	if l.Mode() != queue.None {
-		return true
-	}
-	return l.rare != nil && (l.rare.isAdopting || l.rare.termination != nil)
-}
-
 // releaseOrOrphan releases l in the table or, if it is persistent, starts turning it into an orphan
 // lock.
 func (h *Host) releaseOrOrphan(l *Lock) {
@@ -56,13 +44,6 @@ func (h *Host) releaseOrOrphan(l *Lock) {
 	substitute := l.newSubstitute()
 	h.table.MakeOrphan(&l.entry, &substitute.entry)
 	h.reporter.addLock(substitute)
-}
-
-// newSubstitute returns a lock without a descriptor that can take the place of l in the table.
-func (l *Lock) newSubstitute() *Lock {
-	substitute := &Lock{entry: table.Lock{Ino: l.entry.Ino, PID: l.entry.PID, UID: l.entry.UID}, tgid: l.tgid}
-	substitute.entry.User = substitute
-	return substitute
 }
 
 // EndPersistence turns a persistent lock into an ordinary one, and waits until that is applied. It
@@ -136,4 +117,28 @@ func (h *Host) announceRevokedOrphan(n notice.Notice, uid uint32) {
 		h.recorder.Note(recording.Event{Kind: n.Kind, Ino: n.Ino, Mode: n.Mode, Token: n.Token, Reason: n.Reason, UID: uid, Holder: &n.By, Hold: n.Hold})
 	}
 	h.notifier.publish(n)
+}
+
+// Adopt takes over an orphan lock on a resource in the requested mode. It picks the oldest one
+// orphaned by this host or, failing that, the oldest overall. It ignores all keyed locks, and any
+// hold that has an owner. It never waits for another process. In addition to the errors of Lock, it
+// returns:
+//
+//   - ErrNoOrphanLock if the resource has no orphan lock.
+//   - ErrBusy if the orphan locks have other modes, the resource is in a lock delay, or the host of
+//     a persistent lock does not respond.
+//   - ErrBusy if Adoption.ThisHostOnly is set and a local process still holds a persistent lock.
+//   - ErrOtherUser if the lock belongs to another user and Adoption.AllowsAnyUser is not set.
+func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
+	return h.persistent.adopt(c, l, a)
+}
+
+// FreeSlots removes the orphan locks that the named host has left on semaphore slots, and returns
+// the slots' paths. It keeps that host's other orphan locks, because whatever they protect may have
+// outlived the host.
+//
+// If the named host still holds a persistent lock on a slot, FreeSlots waits until that host's
+// session ends or ctx is done. It does not wait if the named host is the local one.
+func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
+	return h.persistent.freeSlots(ctx, host)
 }

@@ -322,3 +322,12 @@ func (h *Host) publishRevokedRange(r Revocation) {
 		Path: h.View().Path(r.Ino), Reason: r.Reason,
 	})
 }
+
+// RevokeByForce is like Revoke, but removes a keyed lock without waiting for its holder, which may
+// keep working.
+func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
+	if l.record.Key() == 0 {
+		return h.Revoke(c, l, reason)
+	}
+	return h.persistent.revokeKeyedLock(c, l.record, reason, true)
+}

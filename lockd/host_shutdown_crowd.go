@@ -17,15 +17,6 @@ import (
 // marksPerBatch is how many values are marked between two waits for the log.
 const marksPerBatch = 4096
 
-// canEndWithSession reports whether l needs nothing at shutdown but a notice and a mark.
-func (l *Lock) canEndWithSession() bool {
-	if !l.isHeldByProgram() || l.wait != nil {
-		return false
-	}
-	isRecorded := l.entry.IsPersistent() || l.entry.IsBecomingOrphan()
-	return !isRecorded && !l.isOrWillBeTerminated()
-}
-
 // revokeCrowd revokes the locks that can end with the session. It may release the mutex meanwhile.
 func (h *Host) revokeCrowd(why string) {
 	needsNoticeTime := false

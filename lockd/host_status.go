@@ -121,3 +121,11 @@ func (h *Host) SetLeader(name string) {
 // HasLostLeader reports whether this host once knew a leader but currently knows none. It takes no
 // mutex.
 func (h *Host) HasLostLeader() bool { return h.hasLostLeader.Load() }
+
+// OtherNamespaceRequests returns the number of lock requests from processes in other PID
+// namespaces.
+func (h *Host) OtherNamespaceRequests() uint64 {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.deadlocks.otherNamespaceRequests()
+}

@@ -36,48 +36,6 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	return nil
 }
 
-// termination returns the termination in progress for l's holder, or nil. It works on both the lost
-// lock and its substitute. The holder signals that it has stopped by closing the lost lock's
-// descriptor, so that close must be able to find the termination.
-func (l *Lock) termination() *holders.Termination {
-	if l.rare == nil {
-		return nil
-	}
-	return l.rare.termination
-}
-
-// isTerminatedOnLoss reports whether revoking l involves waiting for its holder to stop. That is
-// true of fenced locks, and of locks whose holder has promised to stop on its own (see
-// Host.SetGrace).
-func (l *Lock) isTerminatedOnLoss() bool {
-	if l.rare == nil {
-		return false
-	}
-	if l.rare.fencedHolder != nil {
-		return true
-	}
-	return l.hasPromisedToStop() && l.Mode() != 0
-}
-
-func (l *Lock) hasPromisedToStop() bool {
-	return l.rare != nil && l.rare.grace > 0 && l.rare.grace != NoticeGrace
-}
-
-// needsNoticeTime reports whether the next holder must wait for l's holder to hear of its loss.
-// A holder knows when its TTL expires, and watches the lease itself. A persistent lock that becomes
-// an orphan has no next holder.
-func (l *Lock) needsNoticeTime() bool {
-	if l.rare == nil || l.rare.grace != NoticeGrace {
-		return false
-	}
-	isExpired := l.rare.ttl != nil && l.rare.ttl.isExpired
-	return l.entry.IsHeld() && !isExpired && !l.entry.IsPersistent()
-}
-
-// isOrWillBeTerminated reports whether l's holder is being terminated, or would be if it lost the
-// lock.
-func (l *Lock) isOrWillBeTerminated() bool { return l.isTerminatedOnLoss() || l.termination() != nil }
-
 // startTermination returns a new Termination for l's holder. If l is still held in the table, a
 // substitute takes its place until the termination is complete.
 func (h *Host) startTermination(l *Lock) *holders.Termination {

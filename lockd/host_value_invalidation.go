@@ -40,19 +40,6 @@ func (h *Host) HasUnfinishedWork(l *Lock, reason UnfinishedWork) bool {
 	return l.rare != nil && l.rare.unfinishedWork&reason != 0
 }
 
-// invalidatesOnLoss reports whether taking l away marks its value. A holder that will be terminated
-// may be stopped in the middle of an update.
-func (l *Lock) invalidatesOnLoss() bool {
-	if l.rare == nil || !l.entry.Mode.Writes() {
-		return false
-	}
-	work := l.rare.unfinishedWork
-	if l.entry.IsPersistent() {
-		work &^= DeclaredWork
-	}
-	return work != 0 || l.isTerminatedOnLoss()
-}
-
 // revokeFromRunningHolder revokes a lock because the daemon or a mount is going away. To the holder
 // that is the same as a crash, so it marks the value as a crash does.
 func (h *Host) revokeFromRunningHolder(l *Lock, why string) {

@@ -10,13 +10,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// ChangeFence executes a command that sets or removes a node's state.XattrFence attribute. It
-// returns ErrBusy if the node or a descendant is locked, or if an ancestor is locked in PR, PW or
-// EX.
-func (h *Host) ChangeFence(c *Call, ino uint64, cmd *statepb.Command) error {
-	return h.nodeChanger.changeFence(c, ino, cmd)
-}
-
 func (nc *nodeChanger) changeFence(c *Call, ino uint64, cmd *statepb.Command) error {
 	if !nc.View().LevelPermitsXattr(state.XattrFence) {
 		return ErrFormatLevel

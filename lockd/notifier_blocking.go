@@ -3,29 +3,12 @@
 package lockd
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/table"
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
-	"github.com/lockfs/lockfs/lockd/state"
 )
-
-// lockNotice returns a notice about l, with By set to the lock's process. For a blocking notice,
-// the caller replaces By with the blocked requester.
-func (c *core) lockNotice(kind notice.Kind, l *Lock) notice.Notice {
-	return notice.Notice{
-		Kind: kind, Time: c.wallTime(), Ino: l.entry.Ino, Mode: l.entry.Mode, Token: l.entry.Token,
-		By:   c.identityOf(l),
-		Path: c.View().Path(l.entry.Ino),
-	}
-}
-
-// identityOf identifies the process that requested a local lock.
-func (c *core) identityOf(l *Lock) notice.ProcessIdentity {
-	return notice.ProcessIdentity{Host: c.cfg.Name, PID: cmp.Or(l.tgid, l.entry.PID), Unseen: l.pseudoPID()}
-}
 
 // notifyBlocking announces that l is blocking a request, which the event e identifies.
 // Subscriptions get one notice per blocked request.
@@ -130,21 +113,4 @@ func (nf *notifier) stillBlocked(t *blockingNotice) bool {
 		return t.waitingLock.wait != nil && t.waitingLock.wait.order == t.order
 	}
 	return t.since != 0 && nf.View().HostWaitSince(t.ino, t.requester.Session) == t.since
-}
-
-// dirsAbove returns a node's ancestors, nearest first.
-func dirsAbove(v *state.View, ino uint64) []*state.Node {
-	n := v.Node(ino)
-	if n == nil {
-		return nil
-	}
-	return dirsFrom(v, n.Parent)
-}
-
-// dirsFrom returns dir and its ancestors, nearest first.
-func dirsFrom(v *state.View, dir uint64) (dirs []*state.Node) {
-	for d := v.Node(dir); d != nil; d = v.Node(d.Parent) {
-		dirs = append(dirs, d)
-	}
-	return dirs
 }

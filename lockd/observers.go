@@ -24,25 +24,9 @@ type observers struct {
 	skippedIndex atomic.Uint64 // see Host.LastSkippedIndex
 }
 
-// OnChange registers f to be called with the changes of every applied entry or snapshot. It must be
-// called before Start.
-//
-// f runs on the apply goroutine, before the callers of the entry's commands are woken, so it must
-// be fast and must not block. from[i] is the Call.Origin of the caller whose command caused
-// changes[i], or nil if no caller on this host did. from may be shorter than changes. Both slices
-// are valid only during the call.
-func (h *Host) OnChange(f func(index uint64, changes []state.Change, from []any)) {
-	h.observers.add(f)
-}
-
 func (o *observers) add(f func(index uint64, changes []state.Change, from []any)) {
 	o.list = append(o.list, f)
 }
-
-// AwaitObservers blocks until the OnChange callbacks have been called for every state that View has
-// returned so far. That can take a long time after a snapshot is restored. If AwaitObservers has to
-// block, it first calls the wait function, so that a FUSE handler can park.
-func (h *Host) AwaitObservers(wait func()) { h.observers.await(wait) }
 
 func (o *observers) await(wait func()) {
 	if !o.callbackMu.TryLock() {
@@ -87,10 +71,6 @@ func (o *observers) skipTo(view *state.View) (old *state.View) {
 	o.skippedIndex.Store(view.Index())
 	return o.view.Swap(view)
 }
-
-// LastSkippedIndex returns the log index of the last snapshot or reload. The OnChange callbacks get
-// the changes of every later entry.
-func (h *Host) LastSkippedIndex() uint64 { return h.observers.lastSkippedIndex() }
 
 func (o *observers) lastSkippedIndex() uint64 { return o.skippedIndex.Load() }
 

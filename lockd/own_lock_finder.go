@@ -197,27 +197,12 @@ func (f *ownLockFinder) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	return !f.table.AreConflictingTasks(&l.entry, mode, &rival.entry)
 }
 
-// hasOutlivedDescriptor reports whether l is becoming an orphan, or is being kept while its holder
-// is terminated. No process can release such a lock, so it never counts as a requester's own.
-func (l *Lock) hasOutlivedDescriptor() bool {
-	return l.entry.IsBecomingOrphan() || l.termination() != nil
-}
-
 // waitsForSameResource reports whether rival is a new request that is queued on the resource that l
 // wants. Unlike other conflicts, this one is the same whether or not both come from one process:
 // the requests are served in order. The host can therefore skip looking up the owners of what may
 // be thousands of requests.
 func waitsForSameResource(l, rival *table.Lock) bool {
 	return rival.Ino == l.Ino && rival.WaitsAt() == l.Ino && !rival.IsHeld()
-}
-
-// file returns the file on whose descriptor the request was made. A request from open(2) has no
-// descriptor yet, so the result is then the zero value.
-func (w *waiter) file(l *Lock) process.File {
-	if w.isFromOpen {
-		return process.File{}
-	}
-	return l.File
 }
 
 // isAbove reports whether dir is a proper ancestor of ino.

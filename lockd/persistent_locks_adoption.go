@@ -25,20 +25,6 @@ type Adoption struct {
 // an orphan.
 const orphanWaitTimeout = time.Second
 
-// Adopt takes over an orphan lock on a resource in the requested mode. It picks the oldest one
-// orphaned by this host or, failing that, the oldest overall. It ignores all keyed locks, and any
-// hold that has an owner. It never waits for another process. In addition to the errors of Lock, it
-// returns:
-//
-//   - ErrNoOrphanLock if the resource has no orphan lock.
-//   - ErrBusy if the orphan locks have other modes, the resource is in a lock delay, or the host of
-//     a persistent lock does not respond.
-//   - ErrBusy if Adoption.ThisHostOnly is set and a local process still holds a persistent lock.
-//   - ErrOtherUser if the lock belongs to another user and Adoption.AllowsAnyUser is not set.
-func (h *Host) Adopt(c *Call, l *Lock, a Adoption) error {
-	return h.persistent.adopt(c, l, a)
-}
-
 func (ps *persistentLocks) adopt(c *Call, l *Lock, a Adoption) error {
 	if !ps.View().HasPersistentLocks() {
 		return ErrFormatLevel

@@ -4,26 +4,12 @@ package lockd
 
 import (
 	"context"
+	"time"
 
 	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 )
-
-// A HoldClaim selects which of the calling user's holds ReclaimHold adopts.
-type HoldClaim struct {
-	Ino           uint64
-	Label         state.HoldLabel // the caller's label; its owner must match the hold's
-	AllowsAnyHost bool            // also match holds that were taken on other hosts
-	Flags         queue.Flags
-}
-
-// ReclaimHold adopts one of the caller's holds, preferring one taken on this host. The lock stays
-// persistent. It returns ErrNoKey if there is no such hold, and otherwise the same errors as
-// Reclaim.
-func (h *Host) ReclaimHold(c *Call, l *Lock, claim HoldClaim) error {
-	return h.persistent.reclaimHold(c, l, claim)
-}
 
 func (ps *persistentLocks) reclaimHold(c *Call, l *Lock, claim HoldClaim) error {
 	for {
@@ -77,12 +63,6 @@ func (ps *persistentLocks) chooseHold(v *state.View, claim HoldClaim, uid uint32
 	return own
 }
 
-// Reclaim adopts a keyed lock returned by CheckKey. The lock stays persistent and keeps its token.
-// Reclaim returns ErrBusy if a session still holds the lock, or during a lock delay.
-func (h *Host) Reclaim(c *Call, l *Lock, p *state.PersistentLock, flags queue.Flags) error {
-	return h.persistent.reclaim(c, l, p, Adoption{Request: Request{Flags: flags}})
-}
-
 func (ps *persistentLocks) reclaim(c *Call, l *Lock, p *state.PersistentLock, a Adoption) error {
 	if !p.IsOrphan() {
 		return ErrBusy
@@ -102,15 +82,27 @@ func newHoldEvent(action string, uid uint32, label state.HoldLabel) *notice.Hold
 	return &notice.HoldEvent{Action: action, UID: uid, Owner: label.Owner, SudoUser: label.SudoUser}
 }
 
-// holdEvent returns the details of l's hold to include in a history event of the given kind. It
-// returns nil if l was never a hold.
-func (l *Lock) holdEvent(kind notice.Kind) *notice.HoldEvent {
-	if l.rare == nil || l.rare.hold == nil {
-		return nil
+func (ps *persistentLocks) checkKey(c *Call, ino, key uint64) (p *state.PersistentLock, leaseLeft time.Duration, err error) {
+	if ps.isDenyingKeys() {
+		return nil, 0, ErrNoKey
 	}
-	e := *l.rare.hold
-	if kind == notice.Released && !l.outlivesProcess() {
-		e.Action = "released"
+
+	// Read the lease before the state. If the state then shows the lock in our session, the lock
+	// cannot have become an orphan before the renewal that this lease is based on.
+	leaseLeft = ps.host.LeaseLeft()
+	if p = ps.View().FindKeyedLock(ino, key); p == nil {
+		// ErrNoKey makes the caller terminate its command, so it must not be based on a stale view.
+		if _, err := ps.host.Barrier(c); err != nil {
+			return nil, 0, err
+		}
+		p = ps.View().FindKeyedLock(ino, key)
 	}
-	return &e
+
+	switch {
+	case p == nil || p.UID != c.user():
+		return nil, 0, ErrNoKey
+	case p.Session != ps.host.Session():
+		return p, 0, nil
+	}
+	return p, leaseLeft, nil
 }

@@ -13,15 +13,6 @@ import (
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
-// RevokeByForce is like Revoke, but removes a keyed lock without waiting for its holder, which may
-// keep working.
-func (h *Host) RevokeByForce(c *Call, l *LockInfo, reason string) error {
-	if l.record.Key() == 0 {
-		return h.Revoke(c, l, reason)
-	}
-	return h.persistent.revokeKeyedLock(c, l.record, reason, true)
-}
-
 // forceRetryInterval is how soon a forced revocation asks the holder's host again. That host ignores
 // the request until it has applied the mark, and no log entry shows when it has.
 const forceRetryInterval = 20 * time.Millisecond

@@ -7,16 +7,6 @@ import (
 	"errors"
 )
 
-// FreeSlots removes the orphan locks that the named host has left on semaphore slots, and returns
-// the slots' paths. It keeps that host's other orphan locks, because whatever they protect may have
-// outlived the host.
-//
-// If the named host still holds a persistent lock on a slot, FreeSlots waits until that host's
-// session ends or ctx is done. It does not wait if the named host is the local one.
-func (h *Host) FreeSlots(ctx context.Context, host string) (paths []string, err error) {
-	return h.persistent.freeSlots(ctx, host)
-}
-
 func (ps *persistentLocks) freeSlots(ctx context.Context, host string) (paths []string, err error) {
 	if _, err := ps.host.Barrier(nil); err != nil {
 		return nil, err

@@ -4,7 +4,6 @@ package lockd
 
 import (
 	"iter"
-	"sync"
 
 	"github.com/lockfs/lockfs/lockd/process"
 	"github.com/lockfs/lockfs/lockd/state"
@@ -99,31 +98,3 @@ func (localProcesses) FindHeir(lost process.Descriptor, strangers []process.Desc
 func (localProcesses) Ancestors(tid uint32) []uint32 { return process.Ancestors(tid) }
 
 func (m localProcesses) IsStuck(q process.StuckQuery) (bool, uint64) { return m.machine.IsStuck(q) }
-
-// mounts lets the host find all descriptors that are open on an inode. It holds one lookup function
-// per mount; see Host.AddMount.
-type mounts struct {
-	mu   sync.Mutex
-	open []func(process.File) []process.Descriptor
-}
-
-// AddMount registers a mount. The callback must return the mount's open descriptors for an inode,
-// including those that hold no lock.
-func (h *Host) AddMount(open func(process.File) []process.Descriptor) { h.mounts.add(open) }
-
-func (m *mounts) add(open func(process.File) []process.Descriptor) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.open = append(m.open, open)
-}
-
-// openFiles returns the open descriptors for an inode across all mounts.
-func (m *mounts) openFiles(file process.File) (all []process.Descriptor) {
-	m.mu.Lock()
-	mounts := m.open
-	m.mu.Unlock()
-	for _, open := range mounts {
-		all = append(all, open(file)...)
-	}
-	return all
-}

@@ -3,7 +3,6 @@
 package lockd
 
 import (
-	"errors"
 	"slices"
 	"time"
 
@@ -124,29 +123,4 @@ func (p *proposer) findLazyRelease(ino uint64) (lazyRelease, bool) {
 		}
 	}
 	return lazyRelease{}, false
-}
-
-// IsReleasingLazily reports whether a lazy release of this host's lock on an ephemeral file is
-// still pending. The host's view shows the file until the release is applied. Any command executed
-// after this call is applied after the release.
-func (h *Host) IsReleasingLazily(file uint64) bool {
-	_, found := h.proposer.findLazyRelease(file)
-	return found
-}
-
-// AwaitLazyReleases proposes the pending lazy release of a file, and waits until it is applied. If
-// ino is a directory, it does so for all files in that directory. Without a quorum, it gives up
-// once the release is older than Config.OpTimeout, and the files may or may not still exist. It
-// returns false only if the caller is interrupted.
-func (h *Host) AwaitLazyReleases(c *Call, ino uint64) bool {
-	r, found := h.proposer.findLazyRelease(ino)
-	if !found {
-		return true
-	}
-	left := h.cfg.OpTimeout - time.Duration(h.cfg.Now()-r.queuedAt)
-	if left <= 0 {
-		return true
-	}
-	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: left, cancel: c.Done()})
-	return !errors.Is(err, ErrInterrupted)
 }

@@ -23,24 +23,6 @@ type linearizableRead struct {
 // never arrive, because a new leader can discard it.
 const readIndexTimeout = time.Second
 
-// AwaitLinearizable gives the same guarantee as Barrier, but normally uses Log.ReadIndex and so
-// avoids a log entry. It falls back to a barrier if that fails or is slow, for example during a
-// leader change.
-func (h *Host) AwaitLinearizable(c *Call) error {
-	began, limit := time.Now(), h.cfg.OpTimeout
-	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
-		return nil
-	}
-	if h.persistent.isDenyingKeys() {
-		// The holder of a keyed lock may have to look up its file before it can call CheckKey. It
-		// would mistake any other error for an outage.
-		return ErrNoKey
-	}
-	limit = max(limit-time.Since(began), limit/2)
-	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, abortsIfCallerDies: true})
-	return err
-}
-
 // awaitReadIndex obtains a read index, and reports whether the host caught up with it within limit.
 func (p *proposer) awaitReadIndex(c *Call, limit time.Duration) (isCaughtUp bool) {
 	p.mu.Lock()

@@ -170,17 +170,3 @@ func (rp *reporter) noteOwners(list []unsentReport) {
 
 // truncateComm truncates a process name to maxCommLength bytes.
 func truncateComm(comm string) []byte { return []byte(comm[:min(len(comm), maxCommLength)]) }
-
-// newProcessLookup returns a function that calls Processes.ReadInfo and caches the results. The
-// function returns the zero Info for thread 0 and for threads that have exited.
-func (c *core) newProcessLookup() func(tid uint32) process.Info {
-	seen := make(map[uint32]process.Info)
-	return func(tid uint32) process.Info {
-		p, ok := seen[tid]
-		if !ok && tid != 0 {
-			p, _ = c.processes().ReadInfo(tid)
-			seen[tid] = p
-		}
-		return p
-	}
-}

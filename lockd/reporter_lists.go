@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/lockfs/lockfs/lockd/internal/intrusive"
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // unreportedLocks lists the locks that have not been reported yet, in grant order. It is guarded by
@@ -164,4 +166,21 @@ func (rp *reporter) newestLocks(yield func(*Lock) bool) {
 			return
 		}
 	}
+}
+
+// hasWaitOf reports whether a process has a reported request that takes part in deadlock detection.
+// In a crowd of requests, it checks only some. The caller must not hold the mutex.
+func (rp *reporter) hasWaitOf(pid uint32) bool {
+	rp.mu.Lock()
+	defer rp.mu.Unlock()
+	v := rp.View()
+	looks := 0
+	for t := rp.reportedWaits.First(); t != nil && looks < CrowdSize; t = t.links.Next() {
+		looks++
+		r := v.Report(state.ReportKey{Ino: t.ino(), Session: rp.session.id(), ID: t.id})
+		if r != nil && r.Tgid == pid && r.Flags&queue.NoDlckWt == 0 {
+			return true
+		}
+	}
+	return false
 }

@@ -74,16 +74,6 @@ func (t *threadRegistry) isSoleReleaserLocked(tid uint32) bool {
 // scanned for threads that have exited.
 const minSoleReleaserLimit = 64
 
-// SetSoleReleaser declares that, while the calling thread waits, no other thread of its process
-// will release a lock. Normally, if a process in a wait cycle has idle threads, the host gives them
-// Config.DeadlockWait to release a lock. With this declaration, the deadlock is detected
-// immediately. The declaration lasts until the thread exits or calls SetSoleReleaser with false.
-//
-// SetSoleReleaser returns an error if the thread is not visible in the daemon's PID namespace.
-func (h *Host) SetSoleReleaser(c *Call, alone bool) error {
-	return h.threads.setSoleReleaser(c.PID, alone)
-}
-
 func (t *threadRegistry) setSoleReleaser(thread uint32, alone bool) error {
 	info, err := t.processes().ReadInfo(thread)
 	if err != nil {

@@ -1,0 +1,84 @@
+// This file executes commands and linearizable reads, through the proposer.
+
+package lockd
+
+import (
+	"bytes"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
+)
+
+// Execute proposes a command and waits until this host has applied it. It returns ErrNoQuorum after
+// Config.OpTimeout. If the state rejects the command, the error is a state.Code and the result is
+// still valid.
+//
+// cmd.Op must be set. cmd.Session and cmd.Seq are ignored, and a zero timestamp means the current
+// time. The caller may reuse cmd as soon as Execute returns.
+func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
+	limits := waitLimits{timeout: h.cfg.OpTimeout}
+	switch cmd.Op.(type) {
+	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier:
+		// These commands can precede a lock request.
+		limits.abortsIfCallerDies = true
+	}
+
+	x := &pendingCommand{}
+	// A job's record, history and output are written under the job's lock, so tie them to this
+	// session. If they were retried in a later one, they could overwrite those of a newer run of
+	// the job.
+	if bytes.HasPrefix(cmd.GetSetXattr().GetName(), []byte(state.XattrJob)) {
+		x.Session = h.Session()
+		if x.Session == 0 {
+			return Result{}, ErrLost
+		}
+	}
+	return h.proposer.execute(c, cmd, x, limits)
+}
+
+// Barrier blocks until this host has applied every entry that was committed before the call, so a
+// subsequent read from View is linearizable. It goes through the log, behind the commands already
+// queued. For a plain read, prefer AwaitLinearizable, which usually avoids the log entry.
+func (h *Host) Barrier(c *Call) (Result, error) {
+	return h.Execute(c, newBarrier())
+}
+
+// executeUnderLock executes a command that is valid only while l is held. l may be nil.
+func (h *Host) executeUnderLock(c *Call, l *Lock, cmd *statepb.Command, wait waitLimits) (Result, error) {
+	if l != nil {
+		h.countCommit(l, 1)
+		defer h.countCommit(l, -1)
+	}
+	return h.proposer.execute(c, cmd, &pendingCommand{Lock: l}, wait)
+}
+
+// countCommit adjusts the number of commands in flight under lock l. Pass 1 when a command starts
+// and -1 when it finishes. When the last one finishes, countCommit revokes the lock if its TTL has
+// expired in the meantime.
+func (h *Host) countCommit(l *Lock, by int) {
+	h.mu.Lock()
+	defer h.unlock()
+	h.proposer.countCommit(l, by)
+	if !h.proposer.hasCommits(l) {
+		h.revokeExpired(l)
+	}
+}
+
+// AwaitLinearizable gives the same guarantee as Barrier, but normally uses Log.ReadIndex and so
+// avoids a log entry. It falls back to a barrier if that fails or is slow, for example during a
+// leader change.
+func (h *Host) AwaitLinearizable(c *Call) error {
+	began, limit := time.Now(), h.cfg.OpTimeout
+	if h.proposer.awaitReadIndex(c, min(readIndexTimeout, limit/2)) {
+		return nil
+	}
+	if h.persistent.isDenyingKeys() {
+		// The holder of a keyed lock may have to look up its file before it can call CheckKey. It
+		// would mistake any other error for an outage.
+		return ErrNoKey
+	}
+	limit = max(limit-time.Since(began), limit/2)
+	_, err := h.proposer.execute(c, newBarrier(), &pendingCommand{}, waitLimits{timeout: limit, abortsIfCallerDies: true})
+	return err
+}

@@ -1,0 +1,151 @@
+// This file asks and answers questions about one resource's holders; see holderQueries.
+
+package lockd
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// AskForHolders asks the hosts that may have unreported locks on a resource, so that [Lister.Locks]
+// and [Host.EachLockMode] include those locks. For a host that does not answer in time or is too
+// old, they go by its reports alone.
+func (h *Host) AskForHolders(c *Call, ino uint64) {
+	if h.CheckLease() == nil {
+		h.holderQueries.ask(c, ino)
+	}
+}
+
+// LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
+// which the replicated state has from the start.
+func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error) {
+	if err := h.awaitCloses(ctx, ino); err != nil {
+		return nil, err
+	}
+
+	var infos []LockInfo
+	base := h.bootWallTime()
+	h.lockAndUpdateTime()
+	looks := 0
+	for t := range h.table.ConflictingLocks(ino, queue.EX) {
+		looks++
+		if looks > maxHoldersAnswered {
+			break
+		}
+		if t.User.(*Lock).isHeldByProgram() && t.Flags&queue.Persistent == 0 {
+			infos = append(infos, h.lockInfo(t, base))
+		}
+	}
+	h.unlock()
+
+	answer := h.describeForOtherHost(infos)
+	slices.SortStableFunc(answer, func(a, b LockInfo) int { return a.Since.Compare(b.Since) })
+	return answer, nil
+}
+
+// describeForOtherHost adds the processes to local locks, and keeps only what an answer carries.
+func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
+	lister := h.NewLister()
+	lister.addProcesses(infos)
+	answer := make([]LockInfo, len(infos))
+	for i, l := range infos {
+		answer[i] = LockInfo{
+			Mode: l.Mode, Flags: l.Flags, Token: l.Token, Since: l.Since, FirstCommit: l.FirstCommit,
+			PID: l.PID, Tgid: l.Tgid, PseudoPID: l.PseudoPID, UID: l.UID, Comm: lister.Comm(&l),
+		}
+	}
+	return answer
+}
+
+// FindAuthor returns the token of the PW or EX lock during which n's value in v was committed. It
+// returns 0 if that lock is not among the holders, or if its host does not answer. The holders must
+// have been listed after v was taken.
+//
+// Reports lag, so the writer's host may answer that the lock has been released or passed on.
+// FindAuthor returns the holders with that correction.
+func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo) (token uint64, corrected []*LockInfo) {
+	i := slices.IndexFunc(holders, func(l *LockInfo) bool { return l.Mode.Writes() })
+	if i < 0 || n.Generation == 0 {
+		return 0, holders
+	}
+
+	writer := holders[i]
+	isAuthor := writer.hasCommitIn(v)
+	if writer.session != 0 && h.CheckLease() == nil {
+		c.ParkOnce()
+		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer)
+	}
+	if writer == nil {
+		return 0, slices.Delete(holders, i, i+1)
+	}
+	holders[i] = writer
+	if !isAuthor {
+		return 0, holders
+	}
+	return writer.Token, holders
+}
+
+// LocalWriter answers another host's FindAuthor. It returns nil if there is no PW or EX lock.
+func (h *Host) LocalWriter(ctx context.Context, q WriterQuery) (*LockInfo, error) {
+	if err := h.proposer.awaitHandled(ctx, q.Index); err != nil {
+		return nil, err
+	}
+
+	var infos []LockInfo
+	h.lockAndUpdateTime()
+	session := h.session.id()
+	if l := h.writerOf(q.Ino); l != nil {
+		infos = append(infos, h.lockInfo(&l.entry, h.bootWallTime()))
+	}
+	h.unlock()
+
+	switch {
+	case session != q.Session:
+		return nil, errSessionLost // its locks exclude others until it ends in the state
+	case infos == nil:
+		return nil, nil
+	}
+	return &h.describeForOtherHost(infos)[0], nil
+}
+
+// writerOf returns the local PW or EX lock on a resource, or nil. It prefers a lock to its
+// substitute.
+func (h *Host) writerOf(ino uint64) (writer *Lock) {
+	h.mu.AssertHeld()
+	for t := range h.table.ConflictingLocks(ino, queue.PR) {
+		if !t.Mode.Writes() {
+			return nil // a CW lock excludes writers
+		}
+		writer = t.User.(*Lock)
+		if !writer.lost.Load() {
+			break
+		}
+	}
+	return writer
+}
+
+// noteCommit tells a resource's local writer that the step to v has committed its value.
+func (h *Host) noteCommit(ino uint64, v *state.View) {
+	if l := h.writerOf(ino); l != nil {
+		l.noteCommit(v.Index())
+	}
+}
+
+// importFirstCommit restores what the previous daemon knew about the commits during l.
+func (h *Host) importFirstCommit(l *Lock, x *LockHandover) {
+	if x.FirstCommit != 0 {
+		l.noteCommit(x.FirstCommit)
+	}
+	if x.TracksCommits || !l.entry.Mode.Writes() {
+		return
+	}
+	v := h.View()
+	grantedAt := h.bootWallTime().Add(time.Duration(l.entry.Since))
+	if n := v.Node(l.entry.Ino); n != nil && seemsCommittedSince(n, grantedAt) {
+		l.noteCommit(v.Index())
+	}
+}
