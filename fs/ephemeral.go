@@ -21,7 +21,8 @@ import (
 // must not see the file once that call has returned. The kernel therefore caches no names in such
 // directories, and LOOKUP, OPEN, OPENDIR and RMDIR wait for the log. On other hosts, the file
 // exists until they apply the entry, as with any change. If the lock was taken with the create
-// alias option, the release waits up to 10 ms for the host's next entry; see lockd/lazy_release.go.
+// alias option, the release waits up to 10 ms for the host's next entry; see
+// lockd/proposer_lazy_releases.go.
 
 // isEphemeral reports whether a node is a file that is deleted with its last lock.
 func isEphemeral(v *state.View, n *state.Node) bool {

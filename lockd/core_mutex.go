@@ -8,8 +8,8 @@ import "sync"
 //     produced. It is always correct.
 //   - Unlock flushes nothing, and is only for critical sections that produce no output.
 //
-// Outside tests, AssertHeld and AssertNotHeld are no-ops that the compiler removes. mutex_test.go
-// defines checking versions of both methods and of Unlock.
+// Outside tests, AssertHeld and AssertNotHeld are no-ops that the compiler removes.
+// core_mutex_test.go defines checking versions of both methods and of Unlock.
 type hostMutex struct {
 	noAssertions //nolint:unused // the tests hide its methods
 	sync.Mutex

@@ -1,12 +1,12 @@
 // This file confirms and breaks deadlocks, including those that span hosts. The state finds wait
 // cycles in the hosts' reports (reporter.go) and asks each host in a cycle to confirm its part:
 // that the reported waits and locks still exist, and that no process can release any of the locks
-// (deadlock_process_check.go). If a host cannot be sure of that, the cycle must persist for
-// Config.DeadlockWait. Once all hosts have confirmed, the state picks a victim, whose host fails
-// that request.
+// (deadlock_detector_process_check.go). If a host cannot be sure of that, the cycle must persist
+// for Config.DeadlockWait. Once all hosts have confirmed, the state picks a victim, whose host
+// fails that request.
 //
 // A host detects on its own when a request waits for another descriptor of the same process; see
-// self_deadlock.go.
+// deadlock_detector_self.go.
 
 package lockd
 
@@ -183,7 +183,7 @@ func (d *deadlockDetector) evaluateCycle(x *state.Suspicion, part localCyclePart
 
 	switch {
 	case isShortcut && stuckFor < d.shortcutDelay(part, outside):
-		return &statepb.Confirm{Wrong: true} // see deadlock_shortcut.go
+		return &statepb.Confirm{Wrong: true} // see deadlock_detector_shortcut.go
 	case isStuck:
 		return &statepb.Confirm{Stuck: true}
 	case hasTimeLimit && d.hasWaitingAncestor(x, part):

@@ -1,5 +1,5 @@
 // This file requests and converts locks. It grants the requests that a cached host lock covers, and
-// passes the others to lock_wait.go.
+// passes the others to host_lock_wait.go.
 
 package lockd
 
@@ -21,7 +21,7 @@ type Request struct {
 	// request, and keeps the existing TTL for a conversion.
 	TTL time.Duration
 	// ResumeWithin is how long the request keeps its queue position after an interrupt, so that the
-	// caller can retry it. Zero withdraws it immediately. See lock_interrupt.go.
+	// caller can retry it. Zero withdraws it immediately. See host_lock_interrupt.go.
 	ResumeWithin time.Duration
 	// Task identifies the part of the process, such as a goroutine, that is making a new request.
 	// Zero means the whole process.

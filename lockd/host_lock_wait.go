@@ -1,5 +1,5 @@
 // This file queues the requests that cannot be granted immediately. Their callers block in
-// Host.awaitGrant until lock_wakeup.go wakes them.
+// Host.awaitGrant until host_lock_wakeup.go wakes them.
 
 package lockd
 

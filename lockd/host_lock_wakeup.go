@@ -1,5 +1,5 @@
-// This file wakes the requests that are blocked in lock_wait.go. Every wait ends in
-// Host.finishWait, whether the table granted or refused the request (table_events.go), it
+// This file wakes the requests that are blocked in host_lock_wait.go. Every wait ends in
+// Host.finishWait, whether the table granted or refused the request (host_table_events.go), it
 // deadlocked or timed out, or its lock was released or lost.
 
 package lockd

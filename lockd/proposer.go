@@ -25,7 +25,7 @@ type proposerHost interface {
 
 // proposer assigns sequence numbers to this host's commands and proposes them to the log in order,
 // batching several into one entry. Commands stay in a [pending.Queue] until their results arrive;
-// see command_results.go.
+// see proposer_results.go.
 type proposer struct {
 	*core
 	host    proposerHost
