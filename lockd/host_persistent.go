@@ -1,5 +1,5 @@
-// This file implements the operations on persistent locks that change a Lock. For the others, see
-// persistent_locks.go. The rules that govern them are in lockd/internal/table and lockd/state.
+// This file implements the operations on persistent locks. Those that change no Lock are passed to
+// persistentLocks. The rules that govern them are in lockd/internal/table and lockd/state.
 
 package lockd
 

@@ -1,4 +1,4 @@
-// This file builds notices about locks, and decides which blocking notices a holder receives.
+// This file decides which blocking notices a holder receives.
 
 package lockd
 
