@@ -207,5 +207,5 @@ func (t *Table) IsBlocking(l *Lock) bool {
 			}
 		}
 	}
-	return blocksAt(l.resource, l.Mode, l.resource.q.FirstBlockedBy(l))
+	return blocksAt(l.resource, l.Mode, l.resource.q.FirstBlockedBy(l)) || t.isAwaitedSlot(l.resource, l.Mode)
 }

@@ -316,6 +316,7 @@ func (c *checker) checkHead(r *resource) {
 	}
 	switch {
 	case t.isPausedAt(head.Holder, r), r.isDeferred:
+	case r.slotPhaseOfHead() == slotSteppedBack && t.slotWaits.contains(r):
 	case r.host.raiseMode != queue.None, t.grantsFrozen, r.recall.pendingRemovable > 0, t.isBlockedHere(head.Holder, r):
 	case r.recall.cohortEnded && !queue.Compatible(r.q.GroupMode(), r.recall.mode) && !r.canConvertHead(r.host.effectiveMode()):
 	default:

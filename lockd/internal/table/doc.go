@@ -20,6 +20,7 @@
 //   - Table.reconcileHostLock (host_lock.go) decides on the host lock of a resource after every
 //     change.
 //   - gate.go orders the requests of different hosts.
+//   - slot_waits.go keeps a dead host from being granted all slots of a semaphore.
 //   - cached_lock_release.go decides when the host gives up a lock that it has cached.
 //   - Table.ApplyChange (apply_change.go) receives the decisions of the cluster.
 //   - Table.assignToken (token.go) generates fencing tokens.

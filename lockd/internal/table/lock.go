@@ -62,6 +62,7 @@ type waitState struct {
 	alternates      queue.Flags     // modes to try after the current attempt
 	mainMode        queue.Mode      // the mode originally requested
 	inUseQuery      inUseQueryState // progress of a try-lock's AskInUse
+	slotPhase       slotPhase
 	isConversion    bool
 	mayOvertake     bool // see LetOvertake
 	hasEnteredEarly bool // see obstacleToEntry

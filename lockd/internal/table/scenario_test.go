@@ -17,12 +17,13 @@ import (
 // first failure of each kind is shrunk and traced.
 //
 // LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed. A fifth as many
-// more are about the tasks of one process, and another fifth about a task that widens its lock.
+// more are about each of these: the tasks of one process, a task that widens its lock, and a slot.
 func TestScenarios(t *testing.T) {
 	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
 	t.Run("mixed", func(t *testing.T) { runScenarios(t, randomScenario, count) })
 	t.Run("tasks", func(t *testing.T) { runScenarios(t, randomTaskScenario, (count+4)/5) })
 	t.Run("widening", func(t *testing.T) { runScenarios(t, randomWideningScenario, (count+4)/5) })
+	t.Run("slots", func(t *testing.T) { runScenarios(t, randomSlotScenario, (count+4)/5) })
 }
 
 func runScenarios(t *testing.T, generate func(seed uint64) *scenario, count uint64) {
@@ -230,6 +231,33 @@ func randomWideningScenario(seed uint64) *scenario {
 			choices = keys
 		}
 		p.uses = []use{randomUse(choices...), randomUse(choices...)}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomSlotScenario has requests step back from a slot, among try-locks, timeouts and requests for
+// the whole semaphore.
+func randomSlotScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 3))
+	s := &scenario{latency: []int64{ms, ms, pick(rng, ms, 4*ms)}, hasSlots: true, checksTables: rng.IntN(4) == 0}
+	if rng.IntN(10) == 0 {
+		s.reloadEvery = 300 * ms
+	}
+	for range 2 + rng.IntN(4) {
+		p := program{host: rng.IntN(len(s.latency))}
+		for range 3 {
+			u := use{pause: rng.Int64N(200) * ms, node: slotNode, mode: queue.EX, flags: queue.NoDlckWt, hold: rng.Int64N(400) * ms}
+			switch rng.IntN(8) {
+			case 0:
+				u.flags |= queue.NoQueue
+			case 1:
+				u.limit = (1 + rng.Int64N(200)) * ms
+			case 2:
+				u.node = semaphoreNode
+			}
+			p.uses = append(p.uses, u)
+		}
 		s.programs = append(s.programs, p)
 	}
 	return s

@@ -28,7 +28,9 @@ const (
 )
 
 // paths is the tree in preorder. A node's inode number is its index plus state.Root.
-var paths = [...]string{"/", "/a/", "/a/b/", "/a/b/u", "/a/b/v", "/a/x", "/a/y", "/c/", "/c/w", "/z"}
+var paths = [...]string{"/", "/a/", "/a/b/", "/a/b/u", "/a/b/v", "/a/x", "/a/y", "/c/", "/c/1", "/z"}
+
+const semaphoreNode, slotNode = 7, 8
 
 func isDir(node int) bool { return strings.HasSuffix(paths[node], "/") }
 func isBelow(node, dir int) bool {
@@ -59,6 +61,7 @@ type scenario struct {
 	oldHosts     int     // the first this many hosts ignore the order, as release 0.8 does
 	checksTables bool    // check the tables' invariants after each step, which is slow
 	reloadEvery  int64   // the mean time between the reloads of a host; 0: never
+	hasSlots     bool    // /c/ is a semaphore
 	programs     []program
 }
 
@@ -152,6 +155,10 @@ func newWorld(s *scenario, seed uint64) *world {
 		}
 		op := &statepb.Make{Parent: inoOf(parent), Name: []byte(strings.Trim(path[len(paths[parent]):], "/")), Dir: isDir(node + 1)}
 		setUp = append(setUp, w.hosts[0].numbered(&statepb.Command{Op: &statepb.Command_Make{Make: op}}))
+	}
+	if s.hasSlots {
+		op := &statepb.SetXattr{Ino: inoOf(semaphoreNode), Name: []byte(state.XattrSlots), Value: []byte("1")}
+		setUp = append(setUp, w.hosts[0].numbered(&statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}}))
 	}
 	w.appendEntry(setUp)
 

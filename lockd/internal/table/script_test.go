@@ -406,6 +406,10 @@ func (w *world) runCommand(cmd string, args []string) {
 		w.remove(args, cmd)
 	case "mv":
 		w.move(args)
+	case "slots": // DIR COUNT
+		w.hosts[0].execute(&statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{
+			Ino: w.ino(args[0]), Name: []byte(state.XattrSlots), Value: []byte(args[1]),
+		}}})
 	case "ephemeral":
 		h := w.hosts[0]
 		h.execute(&statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: &statepb.SetXattr{

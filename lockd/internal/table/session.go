@@ -98,6 +98,7 @@ func (t *Table) discardResources() {
 	t.pendingCommands = nil
 	t.passedLocks = nil
 	t.gate = gate{reports: t.cfg.Reports}
+	t.slotWaits = slotWaits{}
 	t.deferredQueues = nil
 	t.dirtyResources = nil
 	t.recalledResources = nil

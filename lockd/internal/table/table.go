@@ -47,7 +47,8 @@ type Table struct {
 	// conversion is not counted if its lock already has an intent.
 	waitIntents map[*resource][2]int
 
-	gate gate
+	gate      gate
+	slotWaits slotWaits
 
 	lastPersistentID uint32
 	pendingOrphans   []*Lock                   // see MakeOrphan

@@ -16,6 +16,7 @@ func (t *Table) Tick(now int64) {
 		t.respondToRecalls()
 		t.releaseExpiredIdle()
 		t.lowerUnusedModes()
+		t.reviewSlotWaits()
 	}
 	t.processChanges()
 	t.reviewStopped()
