@@ -43,7 +43,21 @@ var newKeyWorkloads = []packageWorkload{
 
 var packageWorkloads = slices.Concat(newKeyWorkloads, []packageWorkload{
 	{name: "one key among 24 processes", key: "hot", processes: 24, tasks: 1},
+	{name: "100 slots, each held for 0.1 s", key: semaphoreKey, processes: 3, tasks: 48},
 })
+
+// semaphoreKey makes the Python client take a slot of a semaphore instead of a key.
+const semaphoreKey = "semaphore"
+
+func (w packageWorkload) suits(c packageClient) bool {
+	switch w.key {
+	case "":
+		return true
+	case semaphoreKey:
+		return c.name == "Python: lockfs" || c.name == "Python: kazoo"
+	}
+	return c.service.Kind == ownService // most others have no queue, so one process would keep the lock
+}
 
 // packageClients returns our clients, each followed by the usual ones of other services in the same
 // language.
@@ -138,8 +152,8 @@ func (o options) measureRates(ctx context.Context, w packageWorkload, clients []
 	for round := range max(o.rounds, 1) {
 		for turn := range clients {
 			i := (turn + round) % len(clients)
-			if w.key != "" && clients[i].service.Kind != ownService {
-				continue // most of them have no queue, so one process would keep taking the lock
+			if !w.suits(clients[i]) {
+				continue
 			}
 			if err := waitUntilIdle(ctx, o.idle); err != nil {
 				return nil, err

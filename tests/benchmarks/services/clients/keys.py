@@ -12,6 +12,9 @@ import kazoo.client
 import lockfs
 import redis
 
+SLOT_COUNT = 100
+SLOT_SECONDS = 0.1
+
 
 def connect(library: str, address: str) -> Callable[[str], AbstractContextManager[object]]:
     if library == "redis-py":
@@ -25,8 +28,18 @@ def connect(library: str, address: str) -> Callable[[str], AbstractContextManage
     return lambda key: locks.lock(key, timeout=30)
 
 
+def open_semaphore(library: str, address: str) -> Callable[[str], AbstractContextManager[object]]:
+    if library == "kazoo":
+        client = kazoo.client.KazooClient(address)
+        client.start(30)
+        return lambda _: client.Semaphore("/semaphore", max_leases=SLOT_COUNT)
+    slots = lockfs.Slots(f"{address}-semaphore", SLOT_COUNT)
+    return lambda _: slots.lock(timeout=60)
+
+
 library, address, fixed_key, tasks, seconds = sys.argv[1:]
-lock = connect(library, address)
+is_semaphore = fixed_key == "semaphore"
+lock = open_semaphore(library, address) if is_semaphore else connect(library, address)
 numbers = itertools.count()
 pid = os.getpid()
 
@@ -35,7 +48,8 @@ def lock_until(end: float) -> None:
     while time.monotonic() < end:
         new_key = f"{pid}-{next(numbers)}"
         with lock(fixed_key or new_key):
-            pass
+            if is_semaphore:
+                time.sleep(SLOT_SECONDS)
 
 
 with lock("warm-up"):  # This starts the package's threads.
