@@ -28,6 +28,13 @@ func (f *FakeSlots) Revoke(slot int) { f.locks.Revoke(strconv.Itoa(slot)) }
 
 // lockSlot implements slotSource. As on a mount, only the head of the queue waits for the slots.
 func (f *FakeSlots) lockSlot(ctx context.Context, o LockOptions) (heldKey, error) {
+	if o.DetectDeadlocks && f.size == 1 && !o.Try { // see slotTerms.isLikeKey
+		l, err := f.locks.lock(ctx, "1", keyRequest{LockOptions: o})
+		if err == nil {
+			l.(*fakeLock).slot = 1
+		}
+		return l, err
+	}
 	if !o.Try {
 		place, err := f.locks.lock(ctx, queueName, keyRequest{})
 		if err != nil {
@@ -47,6 +54,14 @@ func (f *FakeSlots) lockSlot(ctx context.Context, o LockOptions) (heldKey, error
 			return nil, ctx.Err()
 		}
 	}
+}
+
+// listSlots implements slotSource.
+func (f *FakeSlots) listSlots(context.Context) (slots []int, _ error) {
+	for slot := 1; slot <= f.size; slot++ {
+		slots = append(slots, slot)
+	}
+	return slots, nil
 }
 
 // takeFreeSlot returns a lock, or else a channel that is closed when it is worth trying again.

@@ -32,8 +32,10 @@ import (
 // than N·W. A try-lock cannot jump the queue, because the head is already waiting for every slot.
 // When a process dies, its descriptors are closed, which releases its locks and withdraws its
 // requests. A process that is merely stopped (SIGSTOP) blocks the others only briefly, because its
-// place at the head of the queue, and any slot granted to it meanwhile, have a TTL. The limit of N
-// does not depend on the queue; the slots' own locks enforce it.
+// place at the head of the queue, and any slot granted to it meanwhile, have a TTL. If the queue
+// stands still for a second although a slot is free, any waiter may take that slot; see slotLookout.
+// The limit of N does not depend on the queue; the slots' own locks enforce it. After N is lowered,
+// the holders of the removed slots count until they finish; see usableSlots.
 
 const (
 	slotsXattr = "user.lockfs.slots" // the directory's number of slots
@@ -98,6 +100,10 @@ type slotTerms struct {
 	task       uint32        // see ioc.Request.Task
 	inherited  []int         // see inheritedSlots
 	maxSlots   int           // use no more, even if the directory has them; 0 means no limit
+	recent     *recentSlots  // may be nil
+	// isLikeKey makes the request wait for the only slot directly, with deadlock detection. With the
+	// queue as a second lock, two busy processes would seem to wait for each other.
+	isLikeKey bool
 }
 
 func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*HeldLock, error) {
@@ -109,29 +115,33 @@ func lockSlot(ctx context.Context, dir string, flags ioc.Flags, task uint32) (*H
 func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, error) {
 	mayWait := terms.flags&ioc.NoQueue == 0
 	var place *queuePlace
+	if mayWait && !terms.isLikeKey {
+		if err := checkInheritedSlots(dir, terms); err != nil {
+			return nil, err
+		}
+		head, slot, err := awaitQueueHead(ctx, dir, terms)
+		if head == nil {
+			return slot, err
+		}
+		place = head
+		defer release(place.fd)
+	}
+
 	for {
-		n, err := slotCount(dir)
+		if err := checkInheritedSlots(dir, terms); err != nil && mayWait {
+			return nil, err
+		}
+		survey, err := surveySlots(dir, terms)
 		if err != nil {
 			return nil, err
 		}
-		// Skip the slots inherited from the parent process, because a wait for one would never
-		// finish.
-		usableCount := min(n, cmp.Or(terms.maxSlots, n))
-		order := withoutSlots(slotOrder(dir, usableCount), terms.inherited)
-		if len(order) == 0 && mayWait {
-			return nil, unix.EDEADLK
-		}
 
-		if place == nil && mayWait {
-			if place, err = awaitQueueHead(ctx, filepath.Join(dir, queueName), terms.queueFlags); err != nil {
-				return nil, err
-			}
-			defer release(place.fd)
-			continue // the number may have changed during the wait
-		}
-
-		s := slotSearch{dir: dir, size: n, slotTerms: terms, place: place, pending: map[int]*slotRequest{}, results: make(chan slotResult, n)}
-		s.freeSlots = withoutSlots(order, heldSlots(dir))
+		order := withoutSlots(slotOrder(dir, survey.usable), terms.inherited)
+		s := slotSearch{dir: dir, survey: survey, slotTerms: terms, place: place}
+		s.pending = map[int]*slotRequest{}
+		s.results = make(chan slotResult, len(order))
+		s.freeSlots = withoutSlots(order, survey.held)
+		terms.recent.moveToFront(s.freeSlots)
 		s.busySlots = withoutSlots(order, s.freeSlots)
 		l, err := s.run(ctx)
 		s.withdraw()
@@ -139,6 +149,23 @@ func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, err
 			return l, err
 		}
 	}
+}
+
+// checkInheritedSlots returns EDEADLK if the process has inherited all slots from its parents, because
+// a wait for one of those would never finish.
+func checkInheritedSlots(dir string, terms slotTerms) error {
+	if len(terms.inherited) == 0 {
+		return nil
+	}
+	n, err := slotCount(dir)
+	if err != nil {
+		return err
+	}
+	all := slotOrder(dir, min(n, cmp.Or(terms.maxSlots, n)))
+	if len(withoutSlots(all, terms.inherited)) == 0 {
+		return unix.EDEADLK
+	}
+	return nil
 }
 
 // openSemaphore finds or creates the directory with the requested number of slots, and returns its
@@ -241,20 +268,4 @@ func inheritedSlots(dir string) (slots []int) {
 		}
 	}
 	return slots
-}
-
-// heldSlots returns the slots in dir that are held on any host, as far as this host knows. It
-// returns nil if .lockfs/held cannot be read.
-func heldSlots(dir string) (taken []int) {
-	tree, err := lockfile.Locate(dir)
-	if err != nil {
-		return nil
-	}
-	entries, _ := os.ReadDir(tree.ControlPath("held", tree.Path))
-	for _, entry := range entries {
-		if slot, err := strconv.Atoi(entry.Name()); err == nil {
-			taken = append(taken, slot)
-		}
-	}
-	return taken
 }

@@ -21,3 +21,34 @@ func TestSlotOrder(t *testing.T) {
 		t.Errorf("withoutSlots = %v, want [3 2]", order)
 	}
 }
+
+// However the holders are spread, filling all usable slots must not exceed the limit.
+func TestUsableSlotsKeepALoweredLimit(t *testing.T) {
+	const oldSize = 7
+	for size := 1; size <= oldSize; size++ {
+		for heldBits := range 1 << oldSize {
+			var held []int
+			for slot := 1; slot <= oldSize; slot++ {
+				if heldBits&(1<<(slot-1)) != 0 {
+					held = append(held, slot)
+				}
+			}
+			free := withoutSlots(slotOrder("/l/d", usableSlots(size, held)), held)
+			if want := max(size-len(held), 0); len(free) != want {
+				t.Errorf("with %d slots and holders of %v, %v are free, want %d", size, held, free, want)
+			}
+		}
+	}
+}
+
+func TestRecentSlotsComeFirst(t *testing.T) {
+	var recent recentSlots
+	for _, slot := range []int{2, 5, 1, 2} {
+		recent.add(slot)
+	}
+	order := []int{4, 1, 2, 3}
+	recent.moveToFront(order)
+	if want := []int{2, 1, 4, 3}; !slices.Equal(order, want) {
+		t.Errorf("order = %v, want %v", order, want)
+	}
+}

@@ -24,6 +24,8 @@ type Slots struct {
 // slotSource is the implementation behind Slots: a *slotDirectory, or a *FakeSlots in tests.
 type slotSource interface {
 	lockSlot(ctx context.Context, o LockOptions) (heldKey, error)
+	// listSlots returns the slots that may have a holder, in ascending order.
+	listSlots(ctx context.Context) ([]int, error)
 }
 
 // SlotsOptions configure [OpenSlots].
@@ -33,7 +35,7 @@ type SlotsOptions struct {
 
 // Lock waits for a free slot. Waiters are served in order of arrival. It is otherwise like
 // [Locks.Lock], except that the mode is always EX. Each slot has its own tokens, and keeps its own
-// value. Deadlock detection does not follow the wait for a slot, because any holder could end it.
+// value. Deadlock detection follows the wait only if there is a single slot.
 func (s *Slots) Lock(ctx context.Context, o LockOptions) (*KeyLock, error) {
 	if o.mode() != EX {
 		return nil, s.files.keyError("lock slot", "", errSlotMode)
@@ -58,6 +60,30 @@ func (s *Slots) Do(ctx context.Context, o LockOptions, work func(context.Context
 		return err
 	}
 	return joinLoss(runAndUnlock(ctx, l, work))
+}
+
+// Status is like [Locks.Status] for the whole semaphore. The holders are in the order of their slots.
+func (s *Slots) Status(ctx context.Context) (KeyStatus, error) {
+	queue, err := s.files.source.readStatus(ctx, queueName)
+	if err != nil {
+		return KeyStatus{}, s.files.keyError("inspect", "", err)
+	}
+	slots, err := s.source.listSlots(ctx)
+	if err != nil {
+		return KeyStatus{}, s.files.keyError("inspect", "", err)
+	}
+
+	var holders []Holder
+	searchers := len(queue.held) // the head waits for every slot, but counts once
+	for _, slot := range slots {
+		status, err := s.files.Status(ctx, strconv.Itoa(slot))
+		if err != nil {
+			return KeyStatus{}, err
+		}
+		holders = append(holders, status.Holders...)
+		searchers = max(searchers, status.Waiters)
+	}
+	return KeyStatus{Holders: holders, Waiters: queue.waiters + searchers}, nil
 }
 
 // Slot returns the number of the slot, counting from 1, or 0 if the lock is not from [Slots].

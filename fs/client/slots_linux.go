@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
+	"os"
 	"sync/atomic"
 	"time"
 
@@ -18,6 +19,7 @@ type slotDirectory struct {
 	files *keyDirectory
 	// inheritsNoSlots saves each request a look at all of the process's descriptors.
 	inheritsNoSlots atomic.Bool
+	recent          recentSlots
 }
 
 // OpenSlots returns a semaphore with n slots in dir. The first caller creates the directory and
@@ -56,6 +58,8 @@ func (d *slotDirectory) lockSlot(ctx context.Context, o LockOptions) (heldKey, e
 		heldFlags:  flags & ioc.IvClose,
 		ttl:        min(o.TTL, ioc.MaxTime),
 		maxSlots:   d.files.slots,
+		recent:     &d.recent,
+		isLikeKey:  o.DetectDeadlocks && d.files.slots == 1,
 	}
 	limit := time.Duration(d.files.slots) * answerLimit(flags) // a try-lock may try every slot
 	ctx, cancel := context.WithCancel(ctx)
@@ -71,6 +75,17 @@ func (d *slotDirectory) lockSlot(ctx context.Context, o LockOptions) (heldKey, e
 			return callUnlessFrozen(ctx, limit, func() (*HeldLock, error) { return d.await(ctx, terms) }, (*HeldLock).Unlock)
 		})
 	})
+}
+
+// listSlots implements slotSource.
+func (d *slotDirectory) listSlots(ctx context.Context) ([]int, error) {
+	return callUnlessFrozen(ctx, maxAnswerTime, func() ([]int, error) {
+		entries, err := os.ReadDir(d.files.path)
+		if isMissing(err) {
+			return nil, nil
+		}
+		return slotsAmong(entries, os.DirEntry.Name), explainErrno(withoutPath(err), connectionErrors)
+	}, ignore)
 }
 
 // check sets up the directory, unless it is still there with the right number of slots.
@@ -93,6 +108,9 @@ func (d *slotDirectory) await(ctx context.Context, terms slotTerms) (*HeldLock, 
 		d.inheritsNoSlots.Store(len(terms.inherited) == 0)
 	}
 	l, err := awaitSlot(ctx, d.files.path, terms)
+	if err == nil {
+		d.recent.add(l.slot)
+	}
 	if errors.Is(err, unix.EAGAIN) && !d.files.hasLease() { // it has expired during the try-lock
 		err = unix.EIO
 	}

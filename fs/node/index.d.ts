@@ -245,6 +245,9 @@ export class Slots {
 
 	/** Takes a slot. It keeps the process alive until you release it. */
 	acquire(options?: SlotOptions): Promise<SlotLock>;
+
+	/** Is like Locks.status, for all slots. The holders are in the order of their slots. */
+	status(): Promise<Status>;
 }
 
 /**

@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	maxListedHolders   = 1000 // of the resource itself
+	maxListedHolders   = 1000 // of the resource itself, or of a semaphore's slots
 	maxListedRelatives = 64   // locks above it, and also locks below it
 )
 
@@ -39,10 +39,31 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 	}
 	if n.Dir {
 		s.room = maxListedRelatives
-		locked, _ := f.findLockedNodes(false)
+		if _, hasSlots := n.Xattr(state.XattrSlots); hasSlots {
+			s.room = maxListedHolders
+		}
+		locked := f.findLockedForStatus(s.view, n)
 		s.addLocksBelow(n, locked, visibility.User)
 	}
 	return s.text
+}
+
+// findLockedForStatus returns the locked nodes below dir. It avoids a scan of all locks if dir is small
+// and flat, because in a mount of a subtree, each request for a slot reads its directory's status.
+func (f *FS) findLockedForStatus(v *state.View, dir *state.Node) lockedNodes {
+	locked := lockedNodes{dir.Ino: lockedBelow}
+	count := 0
+	for _, child := range v.Entries(dir.Ino, "") {
+		count++
+		if child.Dir || count > maxListedHolders {
+			locked, _ = f.findLockedNodes(false)
+			break
+		}
+		if (locksDir{}).hasLocksToShow(f, v, child.Ino) {
+			locked[child.Ino] = lockedItself
+		}
+	}
+	return locked
 }
 
 // statusText builds the result of ResourceStatus.

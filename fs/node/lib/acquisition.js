@@ -144,4 +144,24 @@ async function runAndRelease(held, work) {
 	return result;
 }
 
-module.exports = { runAndRelease, takeKey, takeKeys, takeLocks };
+/**
+ * Asks a question that waits for no holder, and gives up if the daemon is frozen.
+ * @template T
+ * @param {Grantor} source
+ * @param {string} path
+ * @param {(stop: Cancellation) => Promise<T>} ask
+ */
+async function inquire(source, path, ask) {
+	const stop = new Cancellation();
+	const stopTimeout = limitRequest(0, stop);
+	try {
+		await source.start();
+		return await stop.race(ask(stop));
+	} catch (error) {
+		throw explain(error, path);
+	} finally {
+		stopTimeout();
+	}
+}
+
+module.exports = { inquire, runAndRelease, takeKey, takeKeys, takeLocks };

@@ -79,8 +79,22 @@ class FakeDirectory {
 		return this.status(path);
 	}
 
+	async prepareSlots() {
+		return this.#slotCount;
+	}
+
 	async slotCount() {
 		return this.#slotCount;
+	}
+
+	async readSlots() {
+		return { size: this.#slotCount, heldNames: await this.listNames() };
+	}
+
+	/** Only the files that are held count. */
+	async listNames() {
+		const { below } = await this.status(directoryLockOf(this.path));
+		return below.map(({ path }) => basename(path));
 	}
 
 	/**

@@ -102,6 +102,17 @@ class Preparation {
 		return this.#preparing;
 	}
 
+	/**
+	 * If the call fails, a new preparation repairs the directory, or explains what is wrong.
+	 * @param {"applySetting" | "readSlots"} name
+	 * @returns {Promise<any>}
+	 */
+	async callWithSetting(name) {
+		/** @param {Mount} mount */
+		const call = (mount) => mount.cluster.run([name, this.path, this.#setting]);
+		return call(this.mount ?? (await this.run())).catch(async () => call(await this.run()));
+	}
+
 	async #runInThread() {
 		try {
 			const lane = this.mount?.cluster ?? preparations;

@@ -8,15 +8,24 @@
 
 const { clearTimeout, setTimeout } = require("node:timers");
 
-const { codeOf, LostError } = require("./errors.js");
+const { codeOf, LostError, systemError } = require("./errors.js");
 const { directoryLockOf, queueName } = require("./keys.js");
+const { SlotLookout } = require("./slot-lookout.js");
 const { SlotSearch } = require("./slot-search.js");
+const { slotsAmong, surveySlots } = require("./slot-survey.js");
+const { publicStatus } = require("./status.js");
 const { Cancellation, outagePause } = require("./waiting.js");
 
+/** @import * as api from "../index.js" */
+/** @import { Survey } from "./slot-survey.js" */
 /** @import { Grant, Grantor, LockSource, TaskRequest } from "./types.js" */
 
 const provisionalTtl = 3000; // ms
 const renewalInterval = provisionalTtl / 3;
+const shrinkingInterval = 250; // ms between checks whether the holders of removed slots have finished
+
+const resized = new Error("the number of usable slots has changed");
+const waitIsOver = new Error("the queue or a slot was granted");
 
 /** @type {Set<string>} */
 const warnedDirectories = new Set();
@@ -25,8 +34,8 @@ const warnedDirectories = new Set();
 class Semaphore {
 	#source;
 	#count;
-	/** @type {Map<number, Grant>} the last lock that this object has had on each slot */
-	#lastGrants = new Map();
+	/** @type {Set<number>} the slots that this object has had, the most recent last */
+	#recentSlots = new Set();
 
 	/**
 	 * @param {LockSource} source
@@ -52,13 +61,16 @@ class Semaphore {
 	 * @param {Cancellation} stop
 	 */
 	async request(_path, options, stop) {
-		const firstCount = await this.#readCount(options, stop);
-		const place = options.timeout === 0 ? undefined : await this.#lock(queueName, options, stop);
+		this.#checkSize(await outlastOutage(() => this.#source.prepareSlots(), options, stop));
+		const skipsQueue = options.timeout === 0 || this.#isLikeKey(options);
+		const place = skipsQueue ? undefined : await this.#waitInQueue(options, stop);
+		if (place?.slot) return place;
 		try {
 			// Somebody may change the number of slots during the wait.
-			for (let count = firstCount; ; count = await this.#readCount(options, stop)) {
-				const grant = await this.#search(count, place, options, stop);
-				if (grant && (await this.#confirm(grant, count, options, stop))) return grant;
+			for (;;) {
+				const survey = await outlastOutage(() => this.#survey(), options, stop);
+				const grant = await this.#search(survey, place, options, stop);
+				if (grant && (await this.#confirm(grant, survey, options, stop))) return grant;
 			}
 		} finally {
 			await place?.close();
@@ -66,31 +78,101 @@ class Semaphore {
 	}
 
 	/**
+	 * @param {Cancellation} stop
+	 * @returns {Promise<api.Status>}
+	 */
+	async status(stop) {
+		/** @param {string | number} name */
+		const read = async (name) =>
+			publicStatus(await this.#source.status(`${this.path}/${name}`, stop));
+		const queue = await read(queueName);
+		const holders = [];
+		let searchers = queue.holders.length; // The head waits for every slot, but counts once.
+		for (const slot of slotsAmong(await this.#source.listNames(stop))) {
+			const status = await read(slot);
+			holders.push(...status.holders);
+			searchers = Math.max(searchers, status.waiters);
+		}
+		return { holders, waiters: queue.waiters + searchers };
+	}
+
+	/**
+	 * The wait for a particular slot can be a deadlock only if there is no other. The queue is then
+	 * left out, or two busy processes would seem to wait for each other.
+	 * @param {TaskRequest} options
+	 */
+	#isLikeKey(options) {
+		return options.detectDeadlocks && this.#count === 1;
+	}
+
+	async #survey() {
+		const survey = await surveySlots(this.#source, this.#count);
+		this.#checkSize(survey.size);
+		return survey;
+	}
+
+	/** @param {number} size */
+	#checkSize(size) {
+		if (size === this.#count || warnedDirectories.has(this.path)) return;
+		warnedDirectories.add(this.path);
+		process.emitWarning(
+			`lockfs: ${this.path} has ${size} slots, not ${this.#count}, so the lower number applies; ` +
+				"change the program, or the attribute user.lockfs.slots",
+		);
+	}
+
+	/**
+	 * Returns the lock on the queue or, if the queue stalls, that of a slot.
+	 * @param {TaskRequest} options
+	 * @param {Cancellation} stop
+	 * @returns {Promise<Grant>}
+	 */
+	#waitInQueue(options, stop) {
+		if (!this.#source.canStall) return this.#lock(queueName, options, stop);
+		return new Promise((resolve, reject) => {
+			const wait = new Cancellation();
+			/** @param {Grant | undefined} grant */
+			const keepFirst = async (grant) => {
+				if (!grant || wait.isCanceled) return grant?.close();
+				resolve(grant);
+				wait.cancel(waitIsOver);
+			};
+
+			let isTrying = false;
+			const leave = SlotLookout.join(this.#source, this.#count, (slot, survey) => {
+				if (isTrying) return;
+				isTrying = true;
+				void this.#takeOutOfTurn(slot, survey, options, wait)
+					.then(keepFirst)
+					.catch(() => {}) // The request for the queue reports any lasting error.
+					.then(() => (isTrying = false));
+			});
+			wait.onCancel(leave);
+			wait.onCancel(reject);
+			wait.onCancel(stop.onCancel((reason) => wait.cancel(reason)));
+			this.#lock(queueName, options, wait)
+				.then(keepFirst)
+				.catch((error) => wait.cancel(error));
+		});
+	}
+
+	/**
+	 * Takes a slot if it is free. It converts a lock from NL, because a plain try-lock would not pass
+	 * the requests of a head whose host is dead.
+	 * @param {number} slot
+	 * @param {Survey} survey
 	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
 	 */
-	async #readCount(options, stop) {
-		for (;;) {
-			try {
-				return await stop.race(this.#usableCount());
-			} catch (error) {
-				if (codeOf(error) !== "EIO" || options.timeout === 0) throw error;
-			}
-			await stop.pause(outagePause);
+	async #takeOutOfTurn(slot, survey, options, stop) {
+		const grant = Object.assign(await this.#lock(slot, { ...options, mode: "nl" }, stop), { slot });
+		try {
+			await grant.convert({ mode: "ex", isTry: true });
+		} catch (error) {
+			await grant.close();
+			throw error;
 		}
-	}
-
-	/** The lower number breaks neither limit, and lets a deployment change them one at a time. */
-	async #usableCount() {
-		const stored = await this.#source.slotCount();
-		if (stored !== this.#count && !warnedDirectories.has(this.path)) {
-			warnedDirectories.add(this.path);
-			process.emitWarning(
-				`lockfs: ${this.path} has ${stored} slots, not ${this.#count}, so the lower number applies; ` +
-					"change the program, or the attribute user.lockfs.slots",
-			);
-		}
-		return Math.min(stored, this.#count);
+		return (await this.#confirm(grant, survey, options, stop)) ? grant : undefined;
 	}
 
 	/**
@@ -101,7 +183,7 @@ class Semaphore {
 	 */
 	async #lock(name, options, stop) {
 		const request = { ...options, ttl: this.#source.canStall ? provisionalTtl : Infinity };
-		if (name !== queueName) request.detectDeadlocks = false; // Any slot will do.
+		if (name !== queueName) request.detectDeadlocks = this.#isLikeKey(options);
 		for (;;) {
 			stop.throwIfCanceled();
 			try {
@@ -113,28 +195,33 @@ class Semaphore {
 	}
 
 	/**
-	 * Returns the provisional lock of a slot, or undefined if the number of slots has changed.
-	 * @param {number} count
+	 * Returns the provisional lock of a slot, or undefined if the survey has become outdated.
+	 * @param {Survey} survey
 	 * @param {Grant | undefined} place the lock on the queue
 	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
 	 */
-	async #search(count, place, options, stop) {
+	async #search(survey, place, options, stop) {
+		const isTry = options.timeout === 0;
+		if (isTry && survey.usable === 0) throw systemError("EAGAIN", this.path);
+
 		const round = new Cancellation();
-		const resized = new Error("the number of slots has changed");
 		const stopListening = stop.onCancel((reason) => round.cancel(reason));
 		const renew = async () => {
 			// Losing the place is harmless, because the requests for slots stay ahead of later ones.
 			await place?.convert({ mode: "ex", ttl: provisionalTtl }).catch(() => {});
-			if ((await this.#usableCount().catch(() => count)) !== count) round.cancel(resized);
+			if (await this.#isOutdated(survey)) round.cancel(resized);
 			if (!round.isCanceled) renewal?.refresh();
 		};
-		const renewal = this.#source.canStall ? setTimeout(renew, renewalInterval).unref() : undefined;
+		const interval = survey.isShrinking ? shrinkingInterval : renewalInterval;
+		const needsRenewal = this.#source.canStall && (place || survey.isShrinking);
+		const renewal = needsRenewal ? setTimeout(renew, interval).unref() : undefined;
 
 		const search = new SlotSearch({
-			count,
-			isTry: options.timeout === 0,
-			isBusy: (slot) => this.#lastGrants.get(slot)?.isHeld ?? false,
+			count: survey.usable,
+			isTry,
+			recentSlots: [...this.#recentSlots].reverse(),
+			isBusy: (slot) => survey.held.has(slot),
 			request: (slot) => this.#lock(slot, options, round),
 		});
 		try {
@@ -148,18 +235,30 @@ class Semaphore {
 		}
 	}
 
+	/** @param {Survey} survey */
+	async #isOutdated(survey) {
+		try {
+			const { size, usable } = await this.#survey();
+			return size !== survey.size || usable !== survey.usable;
+		} catch {
+			return survey.usable === 0; // Otherwise, the requests report any lasting error.
+		}
+	}
+
 	/**
 	 * Replaces a slot's provisional TTL. If it is too late for that, it releases the slot.
 	 * @param {Grant & {slot: number}} grant
-	 * @param {number} count
+	 * @param {Survey} survey
 	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
 	 */
-	async #confirm(grant, count, options, stop) {
+	async #confirm(grant, survey, options, stop) {
 		try {
-			if ((await this.#readCount(options, stop)) === count) {
+			const size = await outlastOutage(() => this.#source.slotCount(), options, stop);
+			if (size === survey.size) {
 				await grant.convert({ mode: "ex", ttl: options.ttl });
-				this.#lastGrants.set(grant.slot, grant);
+				this.#recentSlots.delete(grant.slot);
+				this.#recentSlots.add(grant.slot);
 				return true;
 			}
 		} catch (error) {
@@ -170,6 +269,24 @@ class Semaphore {
 		}
 		await grant.close();
 		return false;
+	}
+}
+
+/**
+ * Repeats a read until the cluster is back, except for a try-lock.
+ * @template T
+ * @param {() => Promise<T>} read
+ * @param {TaskRequest} options
+ * @param {Cancellation} stop
+ */
+async function outlastOutage(read, options, stop) {
+	for (;;) {
+		try {
+			return await stop.race(read());
+		} catch (error) {
+			if (codeOf(error) !== "EIO" || options.timeout === 0) throw error;
+		}
+		await stop.pause(outagePause);
 	}
 }
 

@@ -33,12 +33,13 @@ class SlotSearch {
 	 * @param {object} options
 	 * @param {number} options.count
 	 * @param {boolean} options.isTry
+	 * @param {number[]} options.recentSlots those that this process has had, the most recent first
 	 * @param {(slot: number) => boolean} options.isBusy whether a slot is known to be held
 	 * @param {(slot: number) => Promise<Grant>} options.request
 	 */
 	constructor(options) {
 		this.#options = options;
-		this.#remainingSlots = slotsInOrder(options.count, options.isBusy);
+		this.#remainingSlots = slotsInOrder(options);
 	}
 
 	/**
@@ -107,17 +108,21 @@ class SlotSearch {
 }
 
 /**
- * Yields the busy slots last. Each host starts at its own slot, whose lock it has probably cached.
- * @param {number} count
- * @param {(slot: number) => boolean} isBusy
+ * Yields the slots first that this process had last, then those from one that depends on the host,
+ * and the busy ones last. The host has probably cached the first ones' locks, and other processes
+ * prefer slots of their own.
+ * @param {{count: number, recentSlots: number[], isBusy: (slot: number) => boolean}} options
  */
-function* slotsInOrder(count, isBusy) {
+function* slotsInOrder({ count, recentSlots, isBusy }) {
+	const preferredSlots = new Set(recentSlots.filter((slot) => slot <= count && !isBusy(slot)));
+	yield* preferredSlots;
+
 	hostHash ??= createHash("sha256").update(hostname()).digest().readUInt32BE();
 	const busySlots = [];
 	for (let index = 0; index < count; index++) {
 		const slot = ((hostHash + index) % count) + 1;
 		if (isBusy(slot)) busySlots.push(slot);
-		else yield slot;
+		else if (!preferredSlots.has(slot)) yield slot;
 	}
 	yield* busySlots;
 }

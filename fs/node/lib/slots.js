@@ -3,15 +3,14 @@
 
 const { inspect } = require("node:util");
 
-const { runAndRelease, takeLocks } = require("./acquisition.js");
+const { inquire, runAndRelease, takeLocks } = require("./acquisition.js");
 const { Directory } = require("./directory.js");
 const { FakeDirectory } = require("./fake.js");
 const { checkOptionNames, parseOptions, slotOptionNames, splitArguments } = require("./options.js");
 const { Semaphore } = require("./semaphore.js");
+const { maxSlots } = require("./slot-survey.js");
 
 /** @import * as api from "../index.js" */
-
-const maxSlots = 2 ** 20;
 
 /** @implements {api.Slots} */
 class Slots {
@@ -53,6 +52,10 @@ class Slots {
 	async using(...rest) {
 		const { options, work } = splitArguments(rest);
 		return runAndRelease(await this.acquire(options), work);
+	}
+
+	status() {
+		return inquire(this.#semaphore, this.#semaphore.path, (stop) => this.#semaphore.status(stop));
 	}
 }
 

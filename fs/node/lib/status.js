@@ -17,6 +17,8 @@ function parseStatus(text) {
 			status.generation = fields.generation ?? "";
 			status.isValid = fields.valid === "1";
 			status.waiters = Number(fields.waiters);
+		} else if (kind === "stalled") {
+			status.isStalled = true;
 		} else if (kind === "held" || kind === "above" || kind === "below") {
 			status[kind].push(parseLock(fields));
 		}

@@ -9,7 +9,7 @@ from ._backend import DIRECTORY_LOCK, Listener
 from ._fake_file import FakeFile
 from ._modes import WRITE_MODES, conflicts, intent_of
 from ._options import Options
-from ._status import Holder, Report
+from ._status import Holder, Report, Status
 from ._threads import Job, new_mutex
 
 
@@ -229,6 +229,15 @@ class FakeSemaphore(FakeDirectory):
 
     def read_report(self, path: str) -> Report:
         return super().read_report(DIRECTORY_LOCK)
+
+    def read_status(self, path: str) -> Status:
+        with self.mutex:
+            slots = sorted(self.queues.keys() - {self.ANY_SLOT}, key=int)
+            holders = [holder for slot in slots for holder in self._describe_holders(slot)]
+            return Status(holders, len(self.queues.get(self.ANY_SLOT, [])))
+
+    def is_deadlock_victim(self, file: FakeFile) -> bool:
+        return self._count == 1 and any(holder.task == file.task for holder in self._holders("1"))
 
     def settle(self, path: str) -> None:
         waiters = self.queues.get(self.ANY_SLOT, [])

@@ -159,6 +159,12 @@ class MountedFile:
         if options.ttl is None:
             _ioctl.ask_for_notice(self._fd)
 
+    def try_exclusive(self) -> None:
+        """Convert a lock that peek_grant has seen to EX, or fail with EAGAIN."""
+        _ioctl.convert(self._fd, "ex", self._flags(), wait=0)
+        self._mode = "ex"
+        self._requested_mode = "ex"
+
     def is_at_its_path(self) -> bool:
         try:
             return os.stat(self.path).st_ino == _ioctl.read_info(self._fd).inode

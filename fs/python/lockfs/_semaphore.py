@@ -7,96 +7,38 @@ and keeps the first one that is granted.
 from __future__ import annotations
 
 import errno
-import logging
 import os
 import time
-import zlib
 from collections import deque
 from contextlib import suppress
 from dataclasses import replace
 
 from ._backend import Grant, Listener
 from ._claim import SHORTEST_WAIT
-from ._errors import LockError, unsupported
 from ._file import MountedFile
-from ._mount import MountedDirectory, existing_ancestor, make_directory
 from ._options import Options
-from ._status import Report
-from ._threads import Doorbell, close_descriptor, start_thread
-
-_QUEUE = ".queue"
-_OTHER_COUNT = (
-    "lockfs: %s has %d slots, not %d, so the lower number applies; "
-    "change the program, or the attribute user.lockfs.slots"
-)
-
-_warned_directories: set[str] = set()
+from ._slot_directory import QUEUE, SlotDirectory, Survey
+from ._slot_lookout import Lookout, lookouts
+from ._status import Report, Status
+from ._threads import Doorbell, start_thread
 
 # Times are in seconds.
 _PROVISIONAL_TTL = 3  # keeps a stopped process from blocking the queue or a slot
 _RENEWAL_INTERVAL = 1
 _GROUP_INTERVAL = 0.01  # long enough for a free slot to be granted
 
-
-class _SlotDirectory(MountedDirectory):
-    def __init__(self, path: str, count: int) -> None:
-        super().__init__(path, keep_values=True)
-        self._count = count
-
-    def read_count(self) -> int:
-        """The lower number breaks neither limit, and lets a deployment change one at a time."""
-        stored = int(os.getxattr(self.path, "user.lockfs.slots"))
-        if stored != self._count and self.path not in _warned_directories:
-            _warned_directories.add(self.path)
-            logging.getLogger("lockfs").warning(_OTHER_COUNT, self.path, stored, self._count)
-        return min(stored, self._count)
-
-    def list_held_names(self) -> set[str]:
-        """Return the files that this host knows to be held. A subtree's mount has no such list."""
-        path = os.path.realpath(self.path)
-        root = path
-        while not os.path.ismount(root):
-            root = os.path.dirname(root)
-        try:
-            return set(os.listdir(f"{root}/.lockfs/held{path.removeprefix(root)}"))
-        except OSError:
-            return set()
-
-    def _is_set_up(self) -> bool:
-        try:
-            os.stat(f"{self.path}/.lock@nl,notice")
-            return self.read_count() > 0
-        except OSError:
-            return False
-
-    def _set_up(self) -> None:
-        os.stat(f"{existing_ancestor(self.path)}/.lock@nl,notice")
-        make_directory(self.path)
-        alias = f"{self.path}/.lock@nl,async,slots={self._count}"
-        try:
-            close_descriptor(os.open(alias, os.O_RDONLY))
-        except OSError as error:
-            if error.errno != errno.ERANGE:  # It has another number; see read_count.
-                raise
-
-    def _explain(self, error: OSError) -> Exception:
-        if error.errno == errno.EINVAL:
-            return unsupported(self.path, "Slots")
-        if error.errno == errno.EPERM:
-            return LockError(f"{self.path}: only the directory's owner can give it slots; chown it")
-        return super()._explain(error)
+_NO_SURVEY = Survey(size=0, usable=0, is_shrinking=False, held=frozenset())
 
 
 class MountedSemaphore:
     """See _backend.LockSource. The path of its requests is that of the directory."""
 
     def __init__(self, path: str, count: int) -> None:
-        self._directory = _SlotDirectory(path, count)
-        self._count = count
+        self._directory = SlotDirectory(path, count)
         self.prefix = self._directory.prefix
 
     def __reduce__(self) -> tuple[object, ...]:
-        return MountedSemaphore, (self._directory.path, self._count)
+        return MountedSemaphore, (self._directory.path, self._directory.count)
 
     def prepare(self) -> None:
         self._directory.prepare()
@@ -107,25 +49,35 @@ class MountedSemaphore:
 
     def read_report(self, path: str) -> Report:
         report = self._directory.read_report(f"{path}/.lock")
-        report.below = [lock for lock in report.below if os.path.basename(lock[0]) != _QUEUE]
+        report.below = [lock for lock in report.below if os.path.basename(lock[0]) != QUEUE]
         return report
+
+    def read_status(self, path: str) -> Status:
+        return self._directory.read_status()
 
 
 class _Search:
-    """One search for a slot. See _backend.Request."""
+    """One search for a slot. See _backend.Request and _slot_lookout.Waiter."""
 
     def __init__(
-        self, directory: _SlotDirectory, options: Options, wait: float | None, listener: Listener
+        self, directory: SlotDirectory, options: Options, wait: float | None, listener: Listener
     ) -> None:
         self._directory = directory
         self._options = options
         self._listener = listener
         self._is_try_lock = wait == 0
         self._deadline = time.monotonic() + wait if wait else None
-        # Any slot will do, so the wait for a particular one is never a deadlock.
-        self._provisional = Options(ttl=_PROVISIONAL_TTL, task=options.task)
+        # The wait for a particular slot can be a deadlock only if there is no other. The queue is
+        # then left out, or two busy processes would seem to wait for each other.
+        self._is_like_key = options.detect_deadlocks and directory.count == 1
+        self._provisional = Options(
+            ttl=_PROVISIONAL_TTL, detect_deadlocks=self._is_like_key, task=options.task
+        )
 
-        self._count = 0  # until we are first in the queue
+        self._lookout: Lookout | None = None  # while we wait in the queue
+        self._offer: tuple[int, Survey] | None = None
+
+        self._survey = _NO_SURVEY  # until we are first in the queue
         self._free_slots: deque[int] = deque()  # not requested yet
         self._busy_slots: deque[int] = deque()  # likewise
         self._requests: dict[int, MountedFile] = {}
@@ -135,16 +87,20 @@ class _Search:
         self._ticker_stop: Doorbell | None = None
 
         self._place: MountedFile | None = None
-        if not self._is_try_lock:  # It cannot pass the queue, whose head waits for every slot.
+        # A try-lock cannot pass the queue, whose head waits for every slot.
+        if not self._is_try_lock and not self._is_like_key:
             in_queue = replace(self._provisional, detect_deadlocks=options.detect_deadlocks)
-            self._place = directory.open(directory.prefix + _QUEUE, in_queue, wait, listener)
+            self._place = directory.open(directory.prefix + QUEUE, in_queue, wait, listener)
 
     def read_grant(self) -> tuple[MountedFile, Grant] | None:
-        if not self._count:
+        if self._survey is _NO_SURVEY:
             if self._place and not self._place.peek_grant():
-                return None
+                return self._wait_in_queue()
+            self._leave_lookout()
+            self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
             self._start_over()
         self._renew_place()
+        self._follow_shrinking()
 
         answer = self._take_granted_slot()
         if answer is None and self._request_more_slots():
@@ -153,14 +109,20 @@ class _Search:
             self.withdraw()
         elif self._is_try_lock:
             self._listener.on_answer()
-        elif self._ticker_stop is None:
+        elif self._ticker_stop is None and (self._place or not self._requests):
             self._start_ticker()
         return answer
 
     def is_stale(self) -> bool:
         return False
 
+    def offer(self, slot: int, survey: Survey) -> None:
+        if self._offer is None:
+            self._offer = (slot, survey)
+            self._listener.on_answer()
+
     def withdraw(self) -> None:
+        self._leave_lookout()
         if self._ticker_stop:
             self._ticker_stop.ring()
         self._withdraw_slots()
@@ -173,17 +135,44 @@ class _Search:
             _, request = self._requests.popitem()
             request.withdraw()
 
-    def _start_over(self) -> None:
-        """Each host starts at a slot of its own, whose lock it has probably cached."""
+    def _leave_lookout(self) -> None:
+        if self._lookout:
+            self._lookout.leave(self)
+            self._lookout = None
+
+    def _wait_in_queue(self) -> tuple[MountedFile, Grant] | None:
+        """Return a slot if the lookout has offered one, and it is really free."""
+        if self._lookout is None:
+            self._lookout = lookouts.get().join(self._directory, self)
+        if self._offer is None:
+            return None
+
+        slot, survey = self._offer
+        answer = None
+        with suppress(OSError):  # The request for the queue reports any lasting error.
+            # A plain try-lock would not pass the requests of a head whose host is dead.
+            if not self._requests:
+                null = replace(self._provisional, mode="nl")
+                path = f"{self._directory.prefix}{slot}"
+                self._requests[slot] = self._directory.open(path, null, None, self._listener)
+            if not self._requests[slot].peek_grant():
+                return None
+            self._requests[slot].try_exclusive()
+            answer = self._confirm(slot, survey)
+
         self._withdraw_slots()
-        self._count = self._directory.read_count()
-        first = zlib.crc32(os.fsencode(os.uname().nodename + self._directory.path))
-        order = [(first + i) % self._count + 1 for i in range(self._count)]
-        held = self._directory.list_held_names()
-        self._free_slots = deque(slot for slot in order if str(slot) not in held)
-        self._busy_slots = deque(slot for slot in order if str(slot) in held)
+        self._offer = None
+        if answer:
+            self.withdraw()
+        return answer
+
+    def _start_over(self) -> None:
+        self._withdraw_slots()
+        self._survey = self._directory.survey()
+        order = self._directory.order_slots(self._survey.usable)
+        self._free_slots = deque(slot for slot in order if slot not in self._survey.held)
+        self._busy_slots = deque(slot for slot in order if slot in self._survey.held)
         self._group_size = 1
-        self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
 
     def _renew_place(self) -> None:
         """Losing the place is harmless, because our requests stay ahead of later ones."""
@@ -192,7 +181,14 @@ class _Search:
         self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
         with suppress(OSError):
             self._place.renew(self._provisional)
-        if self._directory.read_count() != self._count:
+        if self._directory.read_size() != self._survey.size:
+            self._start_over()
+
+    def _follow_shrinking(self) -> None:
+        """Start over if a holder of a removed slot has finished."""
+        if self._is_try_lock or not self._survey.is_shrinking:
+            return
+        if self._directory.survey().usable != self._survey.usable:
             self._start_over()
 
     def _request_more_slots(self) -> bool:
@@ -228,10 +224,7 @@ class _Search:
             try:
                 if not request.peek_grant():
                     continue
-                if self._directory.read_count() == self._count and request.is_at_its_path():
-                    request.renew(self._options)
-                    answer = request.read_grant()
-                    del self._requests[slot]
+                if answer := self._confirm(slot, self._survey):
                     return answer
             except OSError as error:
                 # The file was deleted, or the TTL has expired before we saw the grant.
@@ -240,6 +233,17 @@ class _Search:
             self._start_over()
             break
         return None
+
+    def _confirm(self, slot: int, survey: Survey) -> tuple[MountedFile, Grant] | None:
+        """Replace the provisional TTL of a slot that is granted, unless the survey is outdated."""
+        request = self._requests[slot]
+        if self._directory.read_size() != survey.size or not request.is_at_its_path():
+            return None
+        request.renew(self._options)
+        answer = request.read_grant()
+        del self._requests[slot]
+        self._directory.note_grant(slot)
+        return answer
 
     def _start_ticker(self) -> None:
         """Only the head of the queue has this thread."""

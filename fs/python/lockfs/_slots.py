@@ -6,16 +6,16 @@ import os
 import threading
 from typing import NoReturn
 
-from ._backend import LockSource
 from ._claim import Claim
 from ._errors import LockError, translate
 from ._fake import FakeSemaphore
 from ._held import Lock
 from ._options import checked_options
+from ._query import Query
 from ._requests import BaseRequest
 from ._semaphore import MountedSemaphore
-
-_MAX_SLOTS = 2**20
+from ._slot_directory import MAX_SLOTS
+from ._status import Status
 
 
 class SlotLock(Lock):
@@ -53,7 +53,7 @@ class Slots:
         _check_count(count)
         self._path = os.path.abspath(directory)
         mounted = MountedSemaphore(self._path, count)
-        self._semaphore: LockSource = mounted
+        self._semaphore: MountedSemaphore | FakeSemaphore = mounted
         if not lazy:
             try:
                 mounted.prepare()
@@ -75,6 +75,14 @@ class Slots:
         )
         return SlotRequest(Claim(self._semaphore, [self._path], options))
 
+    def status(self) -> Status:
+        """Like Locks.status, for all slots. The holders are in the order of their slots."""
+        return Query(self._semaphore.read_status, self._path).wait()
+
+    async def astatus(self) -> Status:
+        """Like status, without blocking the event loop."""
+        return await Query(self._semaphore.read_status, self._path).wait_async()
+
 
 class FakeSlots(Slots):
     """A stand-in for Slots in unit tests, as FakeLocks is for Locks."""
@@ -94,5 +102,5 @@ class FakeSlots(Slots):
 def _check_count(count: int) -> None:
     if not isinstance(count, int) or isinstance(count, bool):
         raise TypeError(f"the number of slots must be an int, not {count!r}")
-    if not 1 <= count <= _MAX_SLOTS:
-        raise ValueError(f"the number of slots must be from 1 to {_MAX_SLOTS}, not {count}")
+    if not 1 <= count <= MAX_SLOTS:
+        raise ValueError(f"the number of slots must be from 1 to {MAX_SLOTS}, not {count}")

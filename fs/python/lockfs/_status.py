@@ -38,6 +38,7 @@ class Report:
     has_file: bool = False
     generation: int = 0
     is_valid: bool = True
+    is_stalled: bool = False  # a semaphore's queue, because of a silent host
     waiters: int = 0
     holders: list[Holder] = field(default_factory=list)
     writer: Holder | None = None  # the holder that has set the present value
@@ -63,6 +64,8 @@ def parse_report(text: bytes) -> Report:
             report.holders.append(_parse_holder(fields))
             if fields.get("wrote") == "1":
                 report.writer = report.holders[-1]
+        elif kind == b"stalled":
+            report.is_stalled = True
         elif kind == b"above":
             report.above.append((fields["path"], _parse_holder(fields)))
         elif kind == b"below":

@@ -141,6 +141,10 @@ func (sc *goScenario) report(keys []string) reportedFacts {
 		a.report(facts, number)
 	}
 	for _, key := range keys {
+		if key == slotName {
+			facts["status "+key] = describeSlots(must(sc.slots.Status(sc.ctx)))
+			continue
+		}
 		status := must(sc.locks.Status(sc.ctx, key))
 		parts := []string{fmt.Sprintf("waiters=%d locked=%t", status.Waiters, must(sc.locks.Locked(sc.ctx, key)))}
 		for _, h := range status.Holders {
@@ -174,4 +178,12 @@ func awaitIdleGoroutines() {
 			isIdle = isIdle && header[1] != nil
 		}
 	}
+}
+
+func describeSlots(status client.KeyStatus) string {
+	parts := []string{fmt.Sprintf("waiters=%d", status.Waiters)}
+	for _, h := range status.Holders {
+		parts = append(parts, fmt.Sprintf("%s:%d", h.Host, h.PID))
+	}
+	return strings.Join(parts, separator)
 }

@@ -20,6 +20,9 @@ func (m *model) factsOf(process int) expectedFacts {
 		facts.add("status "+key, m.describeStatus(m.files[key]))
 		facts.add("value "+key, m.files[key].contents.value)
 	}
+	if m.touched[slotName] {
+		facts.add("status "+slotName, m.describeSemaphore())
+	}
 	for _, number := range m.setup.actorsIn(process) {
 		a := m.actors[number]
 		facts.add(fmt.Sprint("actor ", number), a.outcomes...)
@@ -36,9 +39,17 @@ func (m *model) factsOf(process int) expectedFacts {
 	}
 	if m.setup.isStandIn() && m.setup.processes[process].language == python {
 		// The other stand-ins have no threads to wait for.
-		facts.add("other waiters", fmt.Sprint(len(m.waitersFor(directoryName))+len(m.waitersFor(slotName))))
+		facts.add("directory waiters", fmt.Sprint(len(m.waitersFor(directoryName))))
 	}
 	return facts
+}
+
+// namesToReport returns the keys whose status the drivers report, and slotName for the semaphore's.
+func (m *model) namesToReport() []string {
+	if m.touched[slotName] {
+		return append(m.touchedKeys(), slotName)
+	}
+	return m.touchedKeys()
 }
 
 func (m *model) touchedKeys() []string {
@@ -98,6 +109,16 @@ func (m *model) describeStatus(f *file) string {
 	parts := []string{fmt.Sprintf("waiters=%d locked=%t", len(m.waitersFor(f.name)), len(holders) > 0)}
 	for _, l := range holders {
 		parts = append(parts, fmt.Sprintf("%v %s %s", l.mode, m.processNameOf(l), l.tokenName()))
+	}
+	return joinSorted(parts)
+}
+
+func (m *model) describeSemaphore() string {
+	parts := []string{fmt.Sprintf("waiters=%d", len(m.waitersFor(slotName)))}
+	for _, name := range slotNumbers() {
+		for _, l := range m.listedHolders(m.files[name]) {
+			parts = append(parts, m.processNameOf(l))
+		}
 	}
 	return joinSorted(parts)
 }

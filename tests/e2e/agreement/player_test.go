@@ -217,7 +217,7 @@ func (r *round) findDifferences() ([]string, error) {
 // expectationOf returns what a driver must report, and the files that it has to read for that.
 func (r *round) expectationOf(index int) (expectedFacts, []string) {
 	if r.drivers[index].language != inspector {
-		return r.model.factsOf(index), r.model.touchedKeys()
+		return r.model.factsOf(index), r.model.namesToReport()
 	}
 	facts := r.model.inspectorFacts()
 	return facts, slices.Collect(maps.Keys(facts))

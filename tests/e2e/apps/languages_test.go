@@ -25,6 +25,7 @@ func TestMain(m *testing.M) {
 	}
 	harness.Main(m, map[string]harness.Program{
 		"client": runGoClient, "entry-points": runGoEntryPoints, "try-locks": runGoTryLocks, "path-locks": runGoPathLocks,
+		"slots": runGoSlots,
 	})
 }
 

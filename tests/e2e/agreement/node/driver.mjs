@@ -216,6 +216,12 @@ class Scenario {
 		for (const [name, yields] of this.#yields) facts[name] = yields.join("; ");
 		for (const [number, actor] of this.actors) actor.report(facts, number);
 		for (const key of keys) {
+			if (key === "slot") {
+				const { holders, waiters } = await this.slots.status();
+				const processes = holders.map(({ host, pid }) => `${host}:${pid}`);
+				facts["status slot"] = [`waiters=${waiters}`, ...processes].join("; ");
+				continue;
+			}
 			const { holders, waiters } = await this.locks.status(key);
 			facts[`status ${key}`] = [
 				`waiters=${waiters} locked=${await this.locks.locked(key)}`,

@@ -249,6 +249,9 @@ class Scenario:
         for number, actor in self.actors.items():
             actor.report(facts, number)
         for key in keys:
+            if key == "slot":
+                facts["status slot"] = await self.describe_slots()
+                continue
             status = await self.locks.astatus(key)
             parts = [f"waiters={status.waiters} locked={json.dumps(await self.locks.alocked(key))}"]
             for holder in status.holders:
@@ -256,15 +259,14 @@ class Scenario:
             facts[f"status {key}"] = "; ".join(parts)
             facts[f"value {key}"] = (await self.locks.aread_value(key)).decode()
         if isinstance(self.locks, lockfs.FakeLocks):
-            facts["other waiters"] = str(self.count_other_waiters())
+            # No public call shows that a request for the directory is in its queue.
+            facts["directory waiters"] = str(self.locks._directory.read_report(".lock").waiters)
         return facts
 
-    def count_other_waiters(self) -> int:
-        """No public call shows that a request for the directory or a slot is in its queue."""
-        semaphore = self.slots._semaphore
-        with semaphore.mutex:
-            slot_waiters = len(semaphore.queues.get(semaphore.ANY_SLOT, []))
-        return slot_waiters + self.locks._directory.read_report(".lock").waiters
+    async def describe_slots(self) -> str:
+        status = await self.slots.astatus()
+        processes = [f"{holder.host}:{holder.pid}" for holder in status.holders]
+        return "; ".join([f"waiters={status.waiters}", *processes])
 
 
 async def main() -> None:

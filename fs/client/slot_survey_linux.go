@@ -1,0 +1,107 @@
+package client
+
+import (
+	"cmp"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/lockfs/lockfs/fs/lockfile"
+)
+
+// A slotSurvey is what this host knows about a semaphore's slots.
+type slotSurvey struct {
+	size   int // the directory's number of slots
+	usable int // the slots from 1 to this number may be taken
+	// isShrinking is set while a slot is held that has been removed by lowering the number.
+	isShrinking bool
+	held        []int // lacks those that other hosts have taken in the last 50 ms
+}
+
+func surveySlots(dir string, terms slotTerms) (slotSurvey, error) {
+	size, err := slotCount(dir)
+	if err != nil {
+		return slotSurvey{}, err
+	}
+	held := heldSlots(dir)
+	// A removed slot that we have inherited does not count, because we would wait for it forever.
+	usable := usableSlots(size, withoutSlots(held, terms.inherited))
+	return slotSurvey{
+		size:        size,
+		usable:      min(usable, cmp.Or(terms.maxSlots, size)),
+		isShrinking: usable < size,
+		held:        held,
+	}, nil
+}
+
+// usableSlots closes one slot, from the top, for each holder above those that remain. Counting the
+// holders instead would miss the newest ones.
+func usableSlots(size int, held []int) int {
+	usable := size
+	for _, slot := range slices.Backward(slices.Sorted(slices.Values(held))) {
+		if slot > usable && usable > 0 {
+			usable--
+		}
+	}
+	return usable
+}
+
+// heldSlots returns the slots in dir that are held on any host, as far as this host knows. It
+// returns nil if it cannot find out.
+func heldSlots(dir string) []int {
+	tree, err := lockfile.Locate(dir)
+	if err == nil {
+		entries, _ := os.ReadDir(tree.ControlPath("held", tree.Path))
+		return slotsAmong(entries, os.DirEntry.Name)
+	}
+	if !errors.Is(err, lockfile.ErrPartlyMounted) {
+		return nil
+	}
+	text, _ := readFile(filepath.Join(dir, directoryName) + statusSuffix)
+	return slotsAmong(parseStatus(string(text)).below, func(l listedLock) string { return filepath.Base(l.path) })
+}
+
+// slotsAmong returns the names that are slot numbers, in ascending order.
+func slotsAmong[T any](files []T, nameOf func(T) string) (slots []int) {
+	for _, file := range files {
+		name := nameOf(file)
+		slot, err := strconv.Atoi(name)
+		if err == nil && slot >= 1 && slot <= MaxSlots && strconv.Itoa(slot) == name {
+			slots = append(slots, slot)
+		}
+	}
+	slices.Sort(slots)
+	return slices.Compact(slots)
+}
+
+// recentSlots remembers which slots a process has had. One that it has just released is the best to
+// ask for: its host has the lock cached, and the other processes prefer slots of their own. With a
+// fixed order, they would all meet at the same free slot. A nil *recentSlots remembers nothing.
+type recentSlots struct {
+	mu         sync.Mutex
+	grantCount int
+	lastGrants map[int]int // by slot, the grantCount at its last grant
+}
+
+func (r *recentSlots) add(slot int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lastGrants == nil {
+		r.lastGrants = map[int]int{}
+	}
+	r.grantCount++
+	r.lastGrants[slot] = r.grantCount
+}
+
+// moveToFront puts the most recently granted slots first, and keeps the order of the rest.
+func (r *recentSlots) moveToFront(slots []int) {
+	if r == nil {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	slices.SortStableFunc(slots, func(a, b int) int { return cmp.Compare(r.lastGrants[b], r.lastGrants[a]) })
+}

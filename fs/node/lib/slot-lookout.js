@@ -1,0 +1,104 @@
+// Notices when a semaphore's queue stands still although slots are free, as behind a stopped process
+// or a dead host. Each free slot is then offered to one of this process's waiters, oldest first. A
+// process has one lookout for each semaphore that it waits for.
+"use strict";
+
+const { randomInt } = require("node:crypto");
+const { setTimeout: sleep } = require("node:timers/promises");
+
+const { queueName } = require("./keys.js");
+const { surveySlots } = require("./slot-survey.js");
+const { Cancellation, now } = require("./waiting.js");
+
+/** @import { Survey } from "./slot-survey.js" */
+/** @import { LockSource } from "./types.js" */
+
+/** @typedef {(slot: number, survey: Survey) => void} OnOffer */
+
+const stallTime = 1000; // ms for which the head of the queue may leave a slot unused
+const minPause = 250; // ms
+const maxPause = 5000; // ms
+
+/** @type {Map<string, SlotLookout>} */
+const lookouts = new Map();
+
+class SlotLookout {
+	#source;
+	#count;
+	/** @type {Set<OnOffer>} oldest first */
+	#waiters = new Set();
+	#lastArrival = 0;
+	/** The token of the head that was last seen next to a free slot, and when that was. */
+	#head = 0n;
+	#checkedAt = -Infinity;
+	#isStalled = false;
+
+	/**
+	 * Returns a function that ends the offers.
+	 * @param {LockSource} source
+	 * @param {number} count
+	 * @param {OnOffer} onOffer
+	 */
+	static join(source, count, onOffer) {
+		const id = `${source.path}@${count}`;
+		const lookout = lookouts.get(id) ?? new SlotLookout(source, count);
+		if (!lookouts.has(id)) void lookout.#run(id);
+		lookout.#waiters.add(onOffer);
+		lookout.#lastArrival = now();
+		return () => lookout.#waiters.delete(onOffer);
+	}
+
+	/**
+	 * @param {LockSource} source
+	 * @param {number} count
+	 */
+	constructor(source, count) {
+		this.#source = source;
+		this.#count = count;
+	}
+
+	/**
+	 * Looks less often as time passes, so that a crowd that waits for hours costs little.
+	 * @param {string} id
+	 */
+	async #run(id) {
+		lookouts.set(id, this);
+		let lookedAt = -Infinity;
+		for (;;) {
+			await sleep(minPause, undefined, { ref: false });
+			if (this.#waiters.size === 0) break;
+			if (now() - lookedAt < Math.min((now() - this.#lastArrival) / 10, maxPause)) continue;
+			lookedAt = now();
+			await this.#look().catch(() => {}); // The waiters' own requests report it.
+		}
+		lookouts.delete(id);
+	}
+
+	async #look() {
+		const survey = await surveySlots(this.#source, this.#count);
+		const usable = Array.from({ length: survey.usable }, (_, index) => index + 1);
+		const free = usable.filter((slot) => !survey.held.has(slot));
+		if (free.length === 0) {
+			if (!this.#isStalled) this.#head = 0n;
+			return;
+		}
+		if (now() - this.#checkedAt >= stallTime) await this.#checkQueue();
+		if (!this.#isStalled) return;
+
+		for (const onOffer of [...this.#waiters].slice(0, free.length)) {
+			const [slot] = free.splice(randomInt(free.length), 1);
+			if (slot) onOffer(slot, survey);
+		}
+	}
+
+	async #checkQueue() {
+		const path = `${this.#source.path}/${queueName}`;
+		const queue = await this.#source.status(path, new Cancellation());
+		const head = queue.held[0]?.token ?? 0n;
+		this.#isStalled = queue.isStalled === true || (head !== 0n && head === this.#head);
+		this.#head = head;
+		this.#checkedAt = now();
+	}
+}
+
+module.exports = { SlotLookout };

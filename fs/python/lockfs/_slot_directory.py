@@ -1,0 +1,130 @@
+"""A semaphore's directory: how many slots it has, and which of them are free."""
+
+from __future__ import annotations
+
+import errno
+import logging
+import os
+import re
+import time
+import zlib
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ._backend import DIRECTORY_LOCK
+from ._errors import LockError, unsupported
+from ._mount import MountedDirectory, existing_ancestor, make_directory
+from ._status import Status
+from ._threads import close_descriptor
+
+MAX_SLOTS = 2**20
+QUEUE = ".queue"
+_NUMBER = re.compile("[1-9][0-9]*")
+_OTHER_COUNT = (
+    "lockfs: %s has %d slots, not %d, so the lower number applies; "
+    "change the program, or the attribute user.lockfs.slots"
+)
+
+_warned_directories: set[str] = set()
+
+
+class Survey(NamedTuple):
+    size: int  # the directory's number of slots
+    usable: int  # The slots from 1 to this number may be taken.
+    is_shrinking: bool  # A slot is held that has been removed by lowering the number.
+    held: frozenset[int]  # lacks those that other hosts have taken in the last 50 ms
+
+
+class SlotDirectory(MountedDirectory):
+    def __init__(self, path: str, count: int) -> None:
+        super().__init__(path, keep_values=True)
+        self.count = count
+        self._granted_at: dict[int, float] = {}  # by slot
+
+    def read_size(self) -> int:
+        size = int(os.getxattr(self.path, "user.lockfs.slots"))
+        if size != self.count and self.path not in _warned_directories:
+            _warned_directories.add(self.path)
+            logging.getLogger("lockfs").warning(_OTHER_COUNT, self.path, size, self.count)
+        return size
+
+    def survey(self) -> Survey:
+        size = self.read_size()
+        held = _slots_among(self._list_held_names())
+        # Each holder of a removed slot closes another one. A count would miss the newest holders.
+        usable = size
+        for slot in reversed(held):
+            if slot > usable > 0:
+                usable -= 1
+        # The lower number breaks neither limit, and lets a deployment change one at a time.
+        return Survey(size, min(usable, self.count), usable < size, frozenset(held))
+
+    def order_slots(self, usable: int) -> list[int]:
+        """Put the slots first that this process had last, and then one that depends on the host.
+
+        The host has probably cached their locks, and other processes prefer slots of their own.
+        """
+        first = zlib.crc32(os.fsencode(os.uname().nodename + self.path))
+        order = [(first + i) % usable + 1 for i in range(usable)]
+        return sorted(order, key=lambda slot: -self._granted_at.get(slot, 0))
+
+    def note_grant(self, slot: int) -> None:
+        self._granted_at[slot] = time.monotonic()
+
+    def read_status(self) -> Status:
+        queue = self.read_report(self.prefix + QUEUE)
+        holders = []
+        searchers = len(queue.holders)  # The head waits for every slot, but counts once.
+        for slot in _slots_among(self._list_names()):
+            report = self.read_report(f"{self.prefix}{slot}")
+            holders += report.holders
+            searchers = max(searchers, report.waiters)
+        return Status(holders, queue.waiters + searchers)
+
+    def _list_names(self) -> list[str]:
+        try:
+            return os.listdir(self.path)
+        except FileNotFoundError:
+            return []
+
+    def _list_held_names(self) -> list[str]:
+        path = os.path.realpath(self.path)
+        root = path
+        while not os.path.ismount(root):
+            root = os.path.dirname(root)
+        try:
+            return os.listdir(f"{root}/.lockfs/held{path.removeprefix(root)}")
+        except FileNotFoundError:  # A subtree's mount has no such list.
+            report = self.read_report(self.prefix + DIRECTORY_LOCK)
+            return [os.path.basename(held_path) for held_path, _ in report.below]
+        except OSError:
+            return []
+
+    def _is_set_up(self) -> bool:
+        try:
+            os.stat(f"{self.path}/.lock@nl,notice")
+            return self.read_size() > 0
+        except OSError:
+            return False
+
+    def _set_up(self) -> None:
+        os.stat(f"{existing_ancestor(self.path)}/.lock@nl,notice")
+        make_directory(self.path)
+        alias = f"{self.path}/.lock@nl,async,slots={self.count}"
+        try:
+            close_descriptor(os.open(alias, os.O_RDONLY))
+        except OSError as error:
+            if error.errno != errno.ERANGE:  # It has another number; see survey.
+                raise
+
+    def _explain(self, error: OSError) -> Exception:
+        if error.errno == errno.EINVAL:
+            return unsupported(self.path, "Slots")
+        if error.errno == errno.EPERM:
+            return LockError(f"{self.path}: only the directory's owner can give it slots; chown it")
+        return super()._explain(error)
+
+
+def _slots_among(names: Iterable[str]) -> list[int]:
+    numbers = {int(name) for name in names if _NUMBER.fullmatch(name)}
+    return sorted(number for number in numbers if number <= MAX_SLOTS)

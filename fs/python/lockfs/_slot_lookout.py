@@ -1,0 +1,107 @@
+"""Notices when a semaphore's queue stands still although slots are free.
+
+That happens behind a stopped process or a dead host. Each free slot is then offered to one of this
+process's waiters, oldest first. A process has one lookout for each semaphore that it waits for.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import time
+from contextlib import suppress
+from itertools import islice
+from typing import Protocol
+
+from ._errors import LockError
+from ._slot_directory import QUEUE, SlotDirectory, Survey
+from ._threads import Job, PerProcess, new_mutex, sleep, start_thread
+
+# Times are in seconds.
+_STALL_TIME = 1  # how long the head of the queue may leave a slot unused
+_MIN_PAUSE = 0.25
+_MAX_PAUSE = 5
+
+_random = random.SystemRandom()  # The application may have seeded the shared generator.
+
+
+class Waiter(Protocol):
+    def offer(self, slot: int, survey: Survey) -> None:
+        """Invite the waiter to try a slot, without leaving the queue. It must not block."""
+
+
+class _Lookouts:
+    def __init__(self) -> None:
+        self.mutex = new_mutex()  # also guards each lookout's waiters
+        self.by_semaphore: dict[tuple[str, int], Lookout] = {}
+
+    def loops(self) -> list[Job]:
+        return []
+
+    def join(self, directory: SlotDirectory, waiter: Waiter) -> Lookout:
+        with self.mutex:
+            lookout = self.by_semaphore.get((directory.path, directory.count))
+            if lookout is None:
+                lookout = Lookout(self, directory)
+                start_thread(lookout.run)
+                self.by_semaphore[directory.path, directory.count] = lookout
+            lookout.waiters[waiter] = None
+            lookout.last_arrival = time.monotonic()
+            return lookout
+
+
+lookouts = PerProcess(_Lookouts)
+
+
+class Lookout:
+    def __init__(self, owner: _Lookouts, directory: SlotDirectory) -> None:
+        self.waiters: dict[Waiter, None] = {}
+        self.last_arrival = 0.0
+        self._owner = owner
+        self._directory = directory
+        self._head = 0  # the token of the head that was last seen next to a free slot
+        self._checked_at = -math.inf  # when that was
+        self._is_stalled = False
+
+    def leave(self, waiter: Waiter) -> None:
+        with self._owner.mutex:
+            del self.waiters[waiter]
+
+    def run(self) -> None:
+        """Look less often as time passes, so that a crowd that waits for hours costs little."""
+        looked_at = -math.inf
+        while True:
+            sleep(_MIN_PAUSE)
+            with self._owner.mutex:
+                if not self.waiters:
+                    del self._owner.by_semaphore[self._directory.path, self._directory.count]
+                    return
+            now = time.monotonic()
+            if now - looked_at >= min((now - self.last_arrival) / 10, _MAX_PAUSE):
+                looked_at = now
+                with suppress(OSError, LockError):  # The waiters' own requests report it.
+                    self._look()
+
+    def _look(self) -> None:
+        survey = self._directory.survey()
+        free = [slot for slot in range(1, survey.usable + 1) if slot not in survey.held]
+        if not free:
+            if not self._is_stalled:
+                self._head = 0
+            return
+        if time.monotonic() - self._checked_at >= _STALL_TIME:
+            self._check_queue()
+        if not self._is_stalled:
+            return
+
+        with self._owner.mutex:
+            oldest = list(islice(self.waiters, len(free)))
+        for waiter, slot in zip(oldest, _random.sample(free, len(oldest))):
+            waiter.offer(slot, survey)
+
+    def _check_queue(self) -> None:
+        queue = self._directory.read_report(self._directory.prefix + QUEUE)
+        head = queue.holders[0].token if queue.holders else 0
+        self._is_stalled = queue.is_stalled or (head != 0 and head == self._head)
+        self._head = head
+        self._checked_at = time.monotonic()
