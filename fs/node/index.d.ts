@@ -17,6 +17,12 @@ export interface LocksOptions {
 	lazy?: boolean | undefined;
 }
 
+/**
+ * A method that is always there. It is declared as optional, so that typed mocks from before it was
+ * added still compile, and `any` is the only type that lets you call it all the same.
+ */
+type AddedMethod = any;
+
 export interface LeadOptions {
 	/** The lock is lost this many milliseconds after its grant or renewal. By default, it never is. */
 	ttl?: number | undefined;
@@ -112,11 +118,13 @@ export interface Lock {
 	/** Commits a new value, which needs PW or EX. After a failure, lock the key again. */
 	setValue(value: string | Uint8Array): Promise<void>;
 	/**
+	 * `renew(ttl?: number): Promise<void>`
+	 *
 	 * Restarts the TTL of a lock that was taken with one, or rejects with a LostError if it is too
 	 * late. The lock then lasts for `ttl` milliseconds from now, by default those of its request.
 	 * Call it from the loop that does the work, because a timer would outlive a hang.
 	 */
-	renew(ttl?: number): Promise<void>;
+	renew?: AddedMethod;
 	/**
 	 * Changes the mode without releasing the lock, and refreshes `value`, `valid` and `token`. If it
 	 * fails, the lock keeps its mode. Of two readers that both upgrade, one gets a DeadlockError.
@@ -159,7 +167,7 @@ export interface LockSet {
 	/** Returns the lock of one of the keys, with its own token and value. */
 	get(key: Key): Lock;
 	/** Renews each of the locks; see Lock.renew. */
-	renew(ttl?: number): Promise<void>;
+	renew?: AddedMethod;
 	/** Calls `work` as part of these locks' task; see Lock.run. */
 	run<T>(work: () => T): T;
 	/** Releases all locks, and rejects with a LostError if any was lost. */
@@ -203,7 +211,8 @@ export class Locks {
 	usingDirectory<T>(options: LockOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 
 	/** Takes a lock on the whole directory. Pass `inherit: false`, and take keys through the lock. */
-	acquireDirectory(options: DirectoryOptions): Promise<DirectoryLock>;
+	// The type parameter lets a mock that returns a plain Lock match this overload too.
+	acquireDirectory<L extends DirectoryLock = DirectoryLock>(options: DirectoryOptions): Promise<L>;
 	acquireDirectory(options?: LockOptions): Promise<Lock>;
 
 	/**
@@ -246,8 +255,12 @@ export class Slots {
 	/** Takes a slot. It keeps the process alive until you release it. */
 	acquire(options?: SlotOptions): Promise<SlotLock>;
 
-	/** Is like Locks.status, for all slots. The holders are in the order of their slots. */
-	status(): Promise<Status>;
+	/**
+	 * `status(): Promise<Status>`
+	 *
+	 * Is like Locks.status, for all slots. The holders are in the order of their slots.
+	 */
+	status?: AddedMethod;
 }
 
 /**

@@ -33,3 +33,26 @@ await partner.acquire({ shared: true });
 (await orders.usingDirectory({ inherit: false }, (directory) =>
 	directory.within(orders).using(7, ({ token }) => token),
 )) satisfies bigint;
+
+// Mocks that were written for version 0.10 must keep compiling.
+const mockSignal = new AbortController().signal;
+const mockBase = {
+	signal: mockSignal,
+	run: <T,>(work: () => T) => work(),
+	release: async () => {},
+	[Symbol.asyncDispose]: async () => {},
+};
+const mockLock: declared.Lock = {
+	...mockBase,
+	token: 1n,
+	mode: "ex",
+	value: Buffer.alloc(0),
+	valid: true,
+	wanted: mockSignal,
+	setValue: async () => {},
+	convert: async () => {},
+};
+({ ...mockBase, get: () => mockLock }) satisfies declared.LockSet;
+({ using: partner.using, acquire: async () => ({ ...mockLock, slot: 1 }) }) satisfies declared.Slots;
+(async () => mockLock) satisfies declared.Locks["acquireDirectory"];
+(await partner.status()) satisfies declared.Status;
