@@ -124,7 +124,7 @@ func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, err
 			return slot, err
 		}
 		place = head
-		defer release(place.fd)
+		defer place.leave()
 	}
 
 	for {
@@ -143,8 +143,15 @@ func awaitSlot(ctx context.Context, dir string, terms slotTerms) (*HeldLock, err
 		s.freeSlots = withoutSlots(order, survey.held)
 		terms.recent.moveToFront(s.freeSlots)
 		s.busySlots = withoutSlots(order, s.freeSlots)
+		isReclaim := place != nil && terms.recent.startReclaim(s.freeSlots)
+		if isReclaim {
+			place.leave()
+		}
 		l, err := s.run(ctx)
 		s.withdraw()
+		if isReclaim {
+			terms.recent.endReclaim()
+		}
 		if !errors.Is(err, errResized) {
 			return l, err
 		}

@@ -52,3 +52,21 @@ func TestRecentSlotsComeFirst(t *testing.T) {
 		t.Errorf("order = %v, want %v", order, want)
 	}
 }
+
+func TestFewRequestsLeaveTheQueueEarly(t *testing.T) {
+	free := slotOrder("/l/d", 30)
+	var recent recentSlots
+	if recent.startReclaim(free) {
+		t.Error("a slot was reclaimed that the process has never had")
+	}
+	for _, slot := range free {
+		recent.add(slot)
+	}
+	if recent.startReclaim(free[:3]) {
+		t.Error("a slot was reclaimed although only three are free")
+	}
+	got := []bool{recent.startReclaim(free), recent.startReclaim(free[1:]), recent.startReclaim(free[2:])}
+	if want := []bool{true, true, false}; !slices.Equal(got, want) {
+		t.Errorf("three reclaims at a time = %v, want %v", got, want)
+	}
+}

@@ -13,6 +13,7 @@ import (
 type queuePlace struct {
 	fd        int
 	renewedAt time.Time
+	hasLeft   bool
 }
 
 // awaitQueueHead waits until the caller is first in line for a slot. If the queue stalls, it can
@@ -77,8 +78,15 @@ func waitInQueue(ctx context.Context, fd int, dir string, terms slotTerms) (*Hel
 // Errors are ignored, because losing the lock is harmless. The slot requests that this process has
 // already made stay ahead of any later ones.
 func (p *queuePlace) renew() {
-	if p != nil && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
+	if p != nil && !p.hasLeft && time.Since(p.renewedAt) >= queuePlaceTTL/3 {
 		_, _ = ioc.Convert(p.fd, ioc.Request{Mode: uint32(EX), TTL: queuePlaceTTL})
 		p.renewedAt = time.Now()
+	}
+}
+
+func (p *queuePlace) leave() {
+	if !p.hasLeft {
+		p.hasLeft = true
+		release(p.fd)
 	}
 }

@@ -84,6 +84,7 @@ type recentSlots struct {
 	mu         sync.Mutex
 	grantCount int
 	lastGrants map[int]int // by slot, the grantCount at its last grant
+	reclaims   int         // in progress
 }
 
 func (r *recentSlots) add(slot int) {
@@ -104,4 +105,28 @@ func (r *recentSlots) moveToFront(slots []int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	slices.SortStableFunc(slots, func(a, b int) int { return cmp.Compare(r.lastGrants[b], r.lastGrants[a]) })
+}
+
+// startReclaim reports whether the head may leave the queue before it has the first of the free slots.
+// It is all but certain to get one if it had that slot before, and many others are free. In case they
+// only look free, few requests do so at a time, because each would ask for them all.
+func (r *recentSlots) startReclaim(free []int) bool {
+	const minFree, maxReclaims = 16, 2
+	if r == nil || len(free) < minFree {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.reclaims == maxReclaims || r.lastGrants[free[0]] == 0 {
+		return false
+	}
+	delete(r.lastGrants, free[0]) // the next head will prefer another one
+	r.reclaims++
+	return true
+}
+
+func (r *recentSlots) endReclaim() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.reclaims--
 }

@@ -12,7 +12,7 @@ const { codeOf, LostError, systemError } = require("./errors.js");
 const { directoryLockOf, queueName } = require("./keys.js");
 const { SlotLookout } = require("./slot-lookout.js");
 const { SlotSearch } = require("./slot-search.js");
-const { slotsAmong, surveySlots } = require("./slot-survey.js");
+const { RecentSlots, slotsAmong, surveySlots } = require("./slot-survey.js");
 const { publicStatus } = require("./status.js");
 const { Cancellation, outagePause } = require("./waiting.js");
 
@@ -34,8 +34,9 @@ const warnedDirectories = new Set();
 class Semaphore {
 	#source;
 	#count;
-	/** @type {Set<number>} the slots that this object has had, the most recent last */
-	#recentSlots = new Set();
+	#recentSlots = new RecentSlots();
+	/** @type {WeakMap<Grant, Promise<void>>} the closes of locks on the queue */
+	#departures = new WeakMap();
 
 	/**
 	 * @param {LockSource} source
@@ -73,7 +74,7 @@ class Semaphore {
 				if (grant && (await this.#confirm(grant, survey, options, stop))) return grant;
 			}
 		} finally {
-			await place?.close();
+			if (place) await this.#leaveQueue(place);
 		}
 	}
 
@@ -157,6 +158,16 @@ class Semaphore {
 	}
 
 	/**
+	 * A second call only waits for the first.
+	 * @param {Grant} place
+	 */
+	#leaveQueue(place) {
+		const departure = this.#departures.get(place) ?? place.close();
+		this.#departures.set(place, departure);
+		return departure;
+	}
+
+	/**
 	 * Takes a slot if it is free. It converts a lock from NL, because a plain try-lock would not pass
 	 * the requests of a head whose host is dead.
 	 * @param {number} slot
@@ -217,10 +228,15 @@ class Semaphore {
 		const needsRenewal = this.#source.canStall && (place || survey.isShrinking);
 		const renewal = needsRenewal ? setTimeout(renew, interval).unref() : undefined;
 
+		const recentSlots = this.#recentSlots.listFree(survey);
+		const mayReclaim = place?.isHeld && this.#source.canStall;
+		const isReclaim = mayReclaim && this.#recentSlots.startReclaim(recentSlots[0], survey);
+		if (isReclaim) this.#leaveQueue(place).catch(() => {}); // request awaits it too.
+
 		const search = new SlotSearch({
 			count: survey.usable,
 			isTry,
-			recentSlots: [...this.#recentSlots].reverse(),
+			recentSlots,
 			isBusy: (slot) => survey.held.has(slot),
 			request: (slot) => this.#lock(slot, options, round),
 		});
@@ -230,6 +246,7 @@ class Semaphore {
 			if (error !== resized) throw error;
 			return undefined;
 		} finally {
+			if (isReclaim) this.#recentSlots.endReclaim();
 			clearTimeout(renewal);
 			stopListening();
 		}
@@ -257,7 +274,6 @@ class Semaphore {
 			const size = await outlastOutage(() => this.#source.slotCount(), options, stop);
 			if (size === survey.size) {
 				await grant.convert({ mode: "ex", ttl: options.ttl });
-				this.#recentSlots.delete(grant.slot);
 				this.#recentSlots.add(grant.slot);
 				return true;
 			}

@@ -33,7 +33,7 @@ class SlotSearch {
 	 * @param {object} options
 	 * @param {number} options.count
 	 * @param {boolean} options.isTry
-	 * @param {number[]} options.recentSlots those that this process has had, the most recent first
+	 * @param {number[]} options.recentSlots free ones that this process has had, the most recent first
 	 * @param {(slot: number) => boolean} options.isBusy whether a slot is known to be held
 	 * @param {(slot: number) => Promise<Grant>} options.request
 	 */
@@ -114,7 +114,7 @@ class SlotSearch {
  * @param {{count: number, recentSlots: number[], isBusy: (slot: number) => boolean}} options
  */
 function* slotsInOrder({ count, recentSlots, isBusy }) {
-	const preferredSlots = new Set(recentSlots.filter((slot) => slot <= count && !isBusy(slot)));
+	const preferredSlots = new Set(recentSlots);
 	yield* preferredSlots;
 
 	hostHash ??= createHash("sha256").update(hostname()).digest().readUInt32BE();

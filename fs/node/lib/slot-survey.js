@@ -12,6 +12,8 @@
  */
 
 const maxSlots = 2 ** 20;
+const minFreeToReclaim = 16;
+const maxReclaims = 2;
 
 /**
  * @param {LockSource} source
@@ -39,4 +41,44 @@ function slotsAmong(names) {
 	return numbers.filter((number) => number <= maxSlots).sort((a, b) => a - b);
 }
 
-module.exports = { maxSlots, slotsAmong, surveySlots };
+/** The slots that one semaphore object has had. */
+class RecentSlots {
+	/** @type {Set<number>} the most recent last */
+	#slots = new Set();
+	#reclaimCount = 0;
+
+	/** @param {number} slot */
+	add(slot) {
+		this.#slots.delete(slot);
+		this.#slots.add(slot);
+	}
+
+	/**
+	 * Returns those that are free, the most recent first.
+	 * @param {Survey} survey
+	 */
+	listFree({ usable, held }) {
+		return [...this.#slots].reverse().filter((slot) => slot <= usable && !held.has(slot));
+	}
+
+	/**
+	 * Reports whether the head may leave the queue before it has a slot. It is all but certain to get
+	 * one if it had this slot before, and many others are free. In case they only look free, few
+	 * requests do so at a time, because each would ask for them all.
+	 * @param {number | undefined} slot
+	 * @param {Survey} survey
+	 */
+	startReclaim(slot, { usable, held }) {
+		const areManyFree = usable - held.size >= minFreeToReclaim;
+		if (!slot || !areManyFree || this.#reclaimCount === maxReclaims) return false;
+		this.#slots.delete(slot); // The next head will prefer another one.
+		this.#reclaimCount++;
+		return true;
+	}
+
+	endReclaim() {
+		this.#reclaimCount--;
+	}
+}
+
+module.exports = { maxSlots, RecentSlots, slotsAmong, surveySlots };

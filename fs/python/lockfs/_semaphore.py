@@ -81,6 +81,7 @@ class _Search:
         self._free_slots: deque[int] = deque()  # not requested yet
         self._busy_slots: deque[int] = deque()  # likewise
         self._requests: dict[int, MountedFile] = {}
+        self._reclaimed_slot = 0
         self._group_size = 1
         self._next_group_at = 0.0
         self._next_renewal_at = 0.0
@@ -99,6 +100,7 @@ class _Search:
             self._leave_lookout()
             self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
             self._start_over()
+            self._leave_queue_if_slots_abound()
         self._renew_place()
         self._follow_shrinking()
 
@@ -109,7 +111,7 @@ class _Search:
             self.withdraw()
         elif self._is_try_lock:
             self._listener.on_answer()
-        elif self._ticker_stop is None and (self._place or not self._requests):
+        elif self._ticker_stop is None and not (self._is_like_key and self._requests):
             self._start_ticker()
         return answer
 
@@ -126,6 +128,16 @@ class _Search:
         if self._ticker_stop:
             self._ticker_stop.ring()
         self._withdraw_slots()
+        self._leave_queue()
+        self._directory.end_reclaim(self._reclaimed_slot)
+
+    def _leave_queue_if_slots_abound(self) -> None:
+        free = self._free_slots
+        if self._place and free and self._directory.start_reclaim(free[0], len(free)):
+            self._reclaimed_slot = free[0]
+            self._leave_queue()
+
+    def _leave_queue(self) -> None:
         if self._place:
             self._place.withdraw()
             self._place = None
@@ -176,11 +188,12 @@ class _Search:
 
     def _renew_place(self) -> None:
         """Losing the place is harmless, because our requests stay ahead of later ones."""
-        if self._place is None or time.monotonic() < self._next_renewal_at:
+        if self._is_try_lock or time.monotonic() < self._next_renewal_at:
             return
         self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
-        with suppress(OSError):
-            self._place.renew(self._provisional)
+        if self._place:
+            with suppress(OSError):
+                self._place.renew(self._provisional)
         if self._directory.read_size() != self._survey.size:
             self._start_over()
 
@@ -246,7 +259,7 @@ class _Search:
         return answer
 
     def _start_ticker(self) -> None:
-        """Only the head of the queue has this thread."""
+        """A request that still waits in the queue has no such thread."""
         stop = Doorbell()
         self._ticker_stop = stop
 

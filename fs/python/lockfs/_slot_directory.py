@@ -19,6 +19,8 @@ from ._threads import close_descriptor
 
 MAX_SLOTS = 2**20
 QUEUE = ".queue"
+_MIN_FREE_TO_RECLAIM = 16
+_MAX_RECLAIMS = 2
 _NUMBER = re.compile("[1-9][0-9]*")
 _OTHER_COUNT = (
     "lockfs: %s has %d slots, not %d, so the lower number applies; "
@@ -40,6 +42,7 @@ class SlotDirectory(MountedDirectory):
         super().__init__(path, keep_values=True)
         self.count = count
         self._granted_at: dict[int, float] = {}  # by slot
+        self._reclaimed_slots: set[int] = set()
 
     def read_size(self) -> int:
         size = int(os.getxattr(self.path, "user.lockfs.slots"))
@@ -70,6 +73,22 @@ class SlotDirectory(MountedDirectory):
 
     def note_grant(self, slot: int) -> None:
         self._granted_at[slot] = time.monotonic()
+
+    def start_reclaim(self, slot: int, free_count: int) -> bool:
+        """Report whether the head may leave the queue before it has this slot.
+
+        It is all but certain to get one if it had this slot before, and many others are free. In
+        case they only look free, few requests do so at a time, because each would ask for them all.
+        """
+        if free_count < _MIN_FREE_TO_RECLAIM or len(self._reclaimed_slots) >= _MAX_RECLAIMS:
+            return False
+        if self._granted_at.pop(slot, None) is None:  # The next head will prefer another one.
+            return False
+        self._reclaimed_slots.add(slot)
+        return True
+
+    def end_reclaim(self, slot: int) -> None:
+        self._reclaimed_slots.discard(slot)
 
     def read_status(self) -> Status:
         queue = self.read_report(self.prefix + QUEUE)
