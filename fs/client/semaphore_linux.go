@@ -186,7 +186,11 @@ func openSemaphore(dir string, n int) (string, error) {
 		if err := lockfile.CheckCreation(dir); err != nil {
 			return "", err
 		}
-		if err := unix.Mkdir(dir, 0o777); err != nil && !errors.Is(err, unix.EEXIST) {
+		err := unix.Mkdir(dir, 0o777)
+		if err == nil {
+			err = shareWithTeam(dir)
+		}
+		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return "", pathError("create", dir, err, nil)
 		}
 	}

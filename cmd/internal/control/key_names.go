@@ -25,6 +25,23 @@ func KeyFile(path string) (file string, isUnescaped bool) {
 	return dir + escaped, true
 }
 
+// TenantDirectory is like KeyFile for a directory that no application uses, among some that one does.
+func TenantDirectory(path string) (dir string, isUnescaped bool) {
+	parent, name := filepath.Split(path)
+	escaped, err := client.KeyName(name)
+	if err != nil || escaped == name || isEscapedKey(name) || lockfile.IsKeyDirectory(path) {
+		return "", false
+	}
+	const maxSiblings = 16
+	siblings, _ := os.ReadDir(parent + ".") // without them, there is only no warning
+	for _, sibling := range siblings[:min(len(siblings), maxSiblings)] {
+		if sibling.IsDir() && lockfile.IsKeyDirectory(parent+sibling.Name()) {
+			return parent + escaped, true
+		}
+	}
+	return "", false
+}
+
 // NoteKeyFile names the key's file on standard error, if path looks like an unescaped key. Its
 // results are those of KeyFile.
 func NoteKeyFile(op, path string) (file string, isUnescaped bool) {

@@ -51,7 +51,7 @@ func (o *options) acquireRange(path string) (acquiredLock, error) {
 	if err != nil {
 		return acquiredLock{}, err
 	}
-	if control.IsLockFile(file) || isMissingDirectory(path) {
+	if control.IsLockFile(file) {
 		return acquiredLock{}, noBytesError(path)
 	}
 

@@ -20,11 +20,6 @@ func isSpelledAsDirectory(path string) bool {
 	return strings.HasSuffix(path, "/") || strings.HasSuffix(path, "/.")
 }
 
-// isMissingDirectory reports whether path ends with a slash, and nothing has that name.
-func isMissingDirectory(path string) bool {
-	return isSpelledAsDirectory(path) && errors.Is(unix.Stat(path, new(unix.Stat_t)), unix.ENOENT)
-}
-
 // warnOfFileWithSlash warns if path ends with a slash, but is a file. That is no error, because
 // version 0.10 creates a file for such a path, and scripts must keep excluding those that use it.
 func (o *options) warnOfFileWithSlash(path, file string) {
@@ -59,6 +54,7 @@ func (o *options) ensureDirectory(path string) error {
 		return fileError(dir, err)
 	}
 	o.warnOfFileWithSlash(path, dir)
+	o.warnOfUnescapedTenant(filepath.Clean(dir))
 	return nil
 }
 

@@ -31,7 +31,7 @@ func (o *options) openJobFile(path string) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	if control.IsLockFile(file) || isMissingDirectory(path) {
+	if control.IsLockFile(file) {
 		return 0, exit.Usagef("run", "%s is a directory, which has no value to record the last start in: pass a file", path)
 	}
 

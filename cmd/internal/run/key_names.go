@@ -20,3 +20,15 @@ func (o *options) warnOfUnescapedKey(file string) {
 			o.commandName, file, filepath.Base(file), keyFile)
 	}
 }
+
+// warnOfUnescapedTenant does the same for a directory next to those of an application's tenants.
+func (o *options) warnOfUnescapedTenant(dir string) {
+	if o.hasWarnedOfKey {
+		return
+	}
+	if escaped, isUnescaped := control.TenantDirectory(dir); isUnescaped {
+		o.hasWarnedOfKey = true
+		output.Linef(os.Stderr, "lockfs: %s %s: if the application escapes its tenants' names, this does not lock %q; for that, use %s/",
+			o.commandName, dir, filepath.Base(dir), escaped)
+	}
+}
