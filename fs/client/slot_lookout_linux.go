@@ -13,7 +13,7 @@ import (
 const (
 	// stallTime is how long the head of the queue may leave a slot unused before others take it.
 	stallTime = time.Second
-	// A lookout pauses for a tenth of the time since its newest waiter arrived, within these bounds,
+	// A lookout pauses for a tenth of the time since the last arrival or offer, within these bounds,
 	// so that a crowd of commands that wait for hours costs little.
 	minLookoutPause = 250 * time.Millisecond
 	maxLookoutPause = 5 * time.Second
@@ -104,42 +104,42 @@ func (l *slotLookout) wakeUp() {
 }
 
 func (l *slotLookout) run() {
-	lastArrival := time.Now()
+	activeAt := time.Now()
 	for {
-		pause := time.After(min(time.Since(lastArrival)/10, maxLookoutPause))
-		time.Sleep(minLookoutPause)
+		pause := time.After(min(time.Since(activeAt)/10, maxLookoutPause))
+		// With a fixed pause, one process could always look just before the others.
+		time.Sleep(minLookoutPause/2 + rand.N(minLookoutPause))
 		if len(l.arrivals) > 0 {
 			pause = nil
 		}
 		select {
 		case <-l.arrivals:
-			lastArrival = time.Now()
+			activeAt = time.Now()
 		case <-pause:
 		}
 		if lookouts.retireIfIdle(l) {
 			return
 		}
-		l.look()
+		if hasOffered := l.look(); hasOffered {
+			activeAt = time.Now()
+		}
 	}
 }
 
-func (l *slotLookout) look() {
+func (l *slotLookout) look() (hasOffered bool) {
 	survey, err := surveySlots(l.dir, slotTerms{maxSlots: l.maxSlots})
 	if err != nil {
-		return // the waiters' own requests report it
+		return false // the waiters' own requests report it
 	}
 	free := withoutSlots(slotOrder(l.dir, survey.usable), survey.held)
 	if len(free) == 0 {
-		if !l.isStalled {
-			l.head = ""
-		}
-		return
+		return false
 	}
 	if time.Since(l.checkedAt) >= stallTime {
 		l.checkQueue()
 	}
 	if !l.isStalled {
-		return
+		return false
 	}
 
 	rand.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
@@ -149,6 +149,7 @@ func (l *slotLookout) look() {
 		default: // it is still busy with the last one
 		}
 	}
+	return true
 }
 
 // checkQueue uses attributes, because the posix view has no status alias.

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 
 	"github.com/lockfs/lockfs/fs/lockfile"
@@ -28,13 +29,38 @@ func surveySlots(dir string, terms slotTerms) (slotSurvey, error) {
 	}
 	held := heldSlots(dir)
 	// A removed slot that we have inherited does not count, because we would wait for it forever.
-	usable := usableSlots(size, withoutSlots(held, terms.inherited))
+	counted := slices.DeleteFunc(withoutSlots(held, terms.inherited), func(slot int) bool {
+		return slot > size && !hasRunningHolder(filepath.Join(dir, strconv.Itoa(slot)))
+	})
+	usable := usableSlots(size, counted)
 	return slotSurvey{
 		size:        size,
 		usable:      min(usable, cmp.Or(terms.maxSlots, size)),
 		isShrinking: usable < size,
 		held:        held,
 	}, nil
+}
+
+// hasRunningHolder tells a call that will finish from a hold, with which an operator has taken the
+// slot out of service before removing it.
+func hasRunningHolder(path string) bool {
+	if text, err := readFile(path + statusSuffix); err == nil {
+		return slices.ContainsFunc(parseStatus(string(text)).held, func(l listedLock) bool { return l.Mode == EX && !l.isHold })
+	}
+
+	// The posix view has no aliases.
+	tree, err := lockfile.Locate(filepath.Dir(path))
+	if err != nil {
+		return true
+	}
+	listing := tree.ControlPath("held", tree.Path, filepath.Base(path))
+	entries, _ := os.ReadDir(listing)
+	return slices.ContainsFunc(entries, func(entry os.DirEntry) bool {
+		text, _ := readFile(filepath.Join(listing, entry.Name()))
+		lines := strings.Split(string(text), "\n")
+		isHold := slices.Contains(lines, "hold=1") && slices.Contains(lines, "orphan=1")
+		return slices.Contains(lines, "mode=EX") && !isHold
+	})
 }
 
 // usableSlots closes one slot, from the top, for each holder above those that remain. Counting the

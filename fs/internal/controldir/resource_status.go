@@ -24,7 +24,7 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 		defer f.options.Shared.crowdMu.Unlock()
 	}
 
-	s := statusText{view: f.host.View(), lister: f.host.NewLister()}
+	s := statusText{host: f.host, view: f.host.View(), lister: f.host.NewLister()}
 	n := s.view.Node(ino)
 	if n == nil {
 		return nil
@@ -68,6 +68,7 @@ func (f *FS) findLockedForStatus(v *state.View, dir *state.Node) lockedNodes {
 
 // statusText builds the result of ResourceStatus.
 type statusText struct {
+	host   *lockd.Host
 	view   *state.View
 	lister *lockd.Lister
 	text   []byte
@@ -152,6 +153,9 @@ func (s *statusText) describeHolder(line *keyValueWords, l *lockd.LockInfo) {
 	addProcessName(line.add, "", s.lister.Comm(l))
 	line.add("token", strconv.FormatUint(l.Token, 10))
 	line.add("since", formatTime(l.Since))
+	if options, _ := s.host.HoldOptionsOf(l); options != nil && options.Key == 0 && l.IsOrphan() {
+		line.add("hold", "1")
+	}
 }
 
 func (s *statusText) addLine(line keyValueWords) {

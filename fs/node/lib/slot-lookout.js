@@ -27,7 +27,8 @@ class SlotLookout {
 	#count;
 	/** @type {Set<OnOffer>} oldest first */
 	#waiters = new Set();
-	#lastArrival = 0;
+	/** The time of the last arrival or offer. */
+	#activeAt = 0;
 	/** The token of the head that was last seen next to a free slot, and when that was. */
 	#head = 0n;
 	#checkedAt = -Infinity;
@@ -44,7 +45,7 @@ class SlotLookout {
 		const lookout = lookouts.get(id) ?? new SlotLookout(source, count);
 		if (!lookouts.has(id)) void lookout.#run(id);
 		lookout.#waiters.add(onOffer);
-		lookout.#lastArrival = now();
+		lookout.#activeAt = now();
 		return () => lookout.#waiters.delete(onOffer);
 	}
 
@@ -65,9 +66,10 @@ class SlotLookout {
 		lookouts.set(id, this);
 		let lookedAt = -Infinity;
 		for (;;) {
-			await sleep(minPause, undefined, { ref: false });
+			// With a fixed pause, one process could always look just before the others.
+			await sleep(minPause / 2 + randomInt(minPause), undefined, { ref: false });
 			if (this.#waiters.size === 0) break;
-			if (now() - lookedAt < Math.min((now() - this.#lastArrival) / 10, maxPause)) continue;
+			if (now() - lookedAt < Math.min((now() - this.#activeAt) / 10, maxPause)) continue;
 			lookedAt = now();
 			await this.#look().catch(() => {}); // The waiters' own requests report it.
 		}
@@ -78,13 +80,11 @@ class SlotLookout {
 		const survey = await surveySlots(this.#source, this.#count);
 		const usable = Array.from({ length: survey.usable }, (_, index) => index + 1);
 		const free = usable.filter((slot) => !survey.held.has(slot));
-		if (free.length === 0) {
-			if (!this.#isStalled) this.#head = 0n;
-			return;
-		}
+		if (free.length === 0) return;
 		if (now() - this.#checkedAt >= stallTime) await this.#checkQueue();
 		if (!this.#isStalled) return;
 
+		this.#activeAt = now();
 		for (const onOffer of [...this.#waiters].slice(0, free.length)) {
 			const [slot] = free.splice(randomInt(free.length), 1);
 			if (slot) onOffer(slot, survey);

@@ -1,6 +1,8 @@
 // What this host knows about a semaphore's slots.
 "use strict";
 
+const { Cancellation } = require("./waiting.js");
+
 /** @import { LockSource } from "./types.js" */
 
 /**
@@ -26,10 +28,21 @@ async function surveySlots(source, count) {
 	// Each holder of a removed slot closes another one. A count would miss the newest holders.
 	let usable = size;
 	for (const slot of [...held].reverse()) {
-		if (slot > usable && usable > 0) usable--;
+		if (slot <= usable || usable === 0) break;
+		if (slot <= size || (await hasRunningHolder(source, slot))) usable--;
 	}
 	// The lower number breaks neither limit, and lets a deployment change them one at a time.
 	return { size, usable: Math.min(usable, count), isShrinking: usable < size, held: new Set(held) };
+}
+
+/**
+ * An operator may have put a hold on a slot before removing it. That is no call.
+ * @param {LockSource} source
+ * @param {number} slot
+ */
+async function hasRunningHolder(source, slot) {
+	const { held } = await source.status(`${source.path}/${slot}`, new Cancellation());
+	return held.some((lock) => lock.mode === "ex" && !lock.isHold);
 }
 
 /**

@@ -39,6 +39,7 @@ function parseLock(fields) {
 		command: unescapeField(fields.comm),
 		token: BigInt(fields.token ?? 0),
 		since: new Date(fields.since ?? 0),
+		isHold: fields.hold === "1",
 		hasWritten: fields.wrote === "1",
 	};
 }

@@ -57,7 +57,7 @@ class SlotDirectory(MountedDirectory):
         # Each holder of a removed slot closes another one. A count would miss the newest holders.
         usable = size
         for slot in reversed(held):
-            if slot > usable > 0:
+            if slot > usable > 0 and (slot <= size or self._has_running_holder(slot)):
                 usable -= 1
         # The lower number breaks neither limit, and lets a deployment change one at a time.
         return Survey(size, min(usable, self.count), usable < size, frozenset(held))
@@ -99,6 +99,11 @@ class SlotDirectory(MountedDirectory):
             holders += report.holders
             searchers = max(searchers, report.waiters)
         return Status(holders, queue.waiters + searchers)
+
+    def _has_running_holder(self, slot: int) -> bool:
+        """An operator may have put a hold on a slot before removing it. That is no call."""
+        report = self.read_report(f"{self.prefix}{slot}")
+        return any(holder.mode == "ex" for holder in report.holders) and not report.has_hold
 
     def _list_names(self) -> list[str]:
         try:

@@ -46,7 +46,7 @@ class _Lookouts:
                 start_thread(lookout.run)
                 self.by_semaphore[directory.path, directory.count] = lookout
             lookout.waiters[waiter] = None
-            lookout.last_arrival = time.monotonic()
+            lookout.active_at = time.monotonic()
             return lookout
 
 
@@ -56,7 +56,7 @@ lookouts = PerProcess(_Lookouts)
 class Lookout:
     def __init__(self, owner: _Lookouts, directory: SlotDirectory) -> None:
         self.waiters: dict[Waiter, None] = {}
-        self.last_arrival = 0.0
+        self.active_at = 0.0  # the last arrival or offer
         self._owner = owner
         self._directory = directory
         self._head = 0  # the token of the head that was last seen next to a free slot
@@ -71,13 +71,14 @@ class Lookout:
         """Look less often as time passes, so that a crowd that waits for hours costs little."""
         looked_at = -math.inf
         while True:
-            sleep(_MIN_PAUSE)
+            # With a fixed pause, one process could always look just before the others.
+            sleep(_MIN_PAUSE * _random.uniform(0.5, 1.5))
             with self._owner.mutex:
                 if not self.waiters:
                     del self._owner.by_semaphore[self._directory.path, self._directory.count]
                     return
             now = time.monotonic()
-            if now - looked_at >= min((now - self.last_arrival) / 10, _MAX_PAUSE):
+            if now - looked_at >= min((now - self.active_at) / 10, _MAX_PAUSE):
                 looked_at = now
                 with suppress(OSError, LockError):  # The waiters' own requests report it.
                     self._look()
@@ -86,8 +87,6 @@ class Lookout:
         survey = self._directory.survey()
         free = [slot for slot in range(1, survey.usable + 1) if slot not in survey.held]
         if not free:
-            if not self._is_stalled:
-                self._head = 0
             return
         if time.monotonic() - self._checked_at >= _STALL_TIME:
             self._check_queue()
@@ -95,6 +94,7 @@ class Lookout:
             return
 
         with self._owner.mutex:
+            self.active_at = time.monotonic()
             oldest = list(islice(self.waiters, len(free)))
         for waiter, slot in zip(oldest, _random.sample(free, len(oldest))):
             waiter.offer(slot, survey)
