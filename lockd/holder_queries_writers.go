@@ -26,6 +26,9 @@ const (
 	// writerRetryTime takes the place of silentHostTime for a WriterQuery. It is shorter, because
 	// followers have no address until the host answers.
 	writerRetryTime = time.Second
+	// writerQueryTime is the limit of a WriterQuery, which continues if its caller stops waiting.
+	// Connecting to a distant host can take longer than holderQueryTimeout.
+	writerQueryTime = 5 * time.Second
 )
 
 // WriterQuery asks a host for its PW or EX lock on a resource.
@@ -57,11 +60,10 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 		return listed, known.IsAuthor
 	}
 
-	writer, err := q.askForWriter(listed.Host, WriterQuery{Ino: n.Ino, Session: listed.session, Index: v.Index()})
+	writer, err := q.askForWriter(v, n, *listed)
 	switch {
 	case errors.Is(err, ErrOlderVersion):
-		writer = listed
-		isAuthor = seemsCommittedSince(n, listed.Since)
+		return listed, seemsCommittedSince(n, listed.Since)
 	case err != nil:
 		known, _ := q.findAuthorship(n, listed.Token) // another caller may have had an answer
 		return listed, known.IsAuthor
@@ -71,27 +73,52 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 		// The lock is becoming an orphan, or its host has only just named it. Without it, a key that
 		// changes hands quickly would look free.
 		return listed, false
-	default:
-		writer.Ino = n.Ino
-		writer.Host = listed.Host
-		isAuthor = writer.hasCommitIn(v)
+	case writer.Token == listed.Token:
+		return listed, writer.hasCommitIn(v)
 	}
-
-	q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: isAuthor})
-	if writer.Token == listed.Token {
-		return listed, isAuthor
-	}
-	return writer, isAuthor
+	writer.Ino = n.Ino
+	writer.Host = listed.Host
+	return writer, writer.hasCommitIn(v)
 }
 
-func (q *holderQueries) askForWriter(host string, query WriterQuery) (writer *LockInfo, err error) {
-	if q.hasFailedWithin(query.Session, writerRetryTime) {
+// askForWriter waits for fetchWriter as long as for any other query. A later answer serves the next
+// caller.
+func (q *holderQueries) askForWriter(v *state.View, n *state.Node, listed LockInfo) (*LockInfo, error) {
+	if q.hasFailedWithin(listed.session, writerRetryTime) {
 		return nil, ErrHostUnreachable
 	}
-	err = q.callSession(query.Session, func(ctx context.Context) (err error) {
-		writer, err = q.cfg.Log.FindWriter(ctx, host, query)
-		return err
+
+	var writer *LockInfo
+	err := q.callSession(listed.session, func(ctx context.Context) error {
+		answered := make(chan error, 1)
+		go func() {
+			var err error
+			writer, err = q.fetchWriter(v, n, &listed)
+			answered <- err
+		}()
+		select {
+		case err := <-answered:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	})
+	if err != nil {
+		return nil, err
+	}
+	return writer, nil
+}
+
+// fetchWriter asks the host of a listed lock for its writer, and keeps the Authorship.
+func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *LockInfo) (*LockInfo, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), writerQueryTime)
+	defer cancel()
+	writer, err := q.cfg.Log.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.session, Index: v.Index()})
+	if writer != nil {
+		q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: writer.hasCommitIn(v)})
+	} else if errors.Is(err, ErrOlderVersion) {
+		q.keepAuthorship(n.Ino, Authorship{Token: listed.Token, Generation: n.Generation, IsAuthor: seemsCommittedSince(n, listed.Since)})
+	}
 	return writer, err
 }
 

@@ -126,3 +126,19 @@ func TestUnreachableWriterIsTheAuthorOnlyIfThatWasKnown(t *testing.T) {
 		r.mustFindAuthor(unknown, true, r.h)
 	})
 }
+
+func TestLateAnswerOfAWriterServesTheNextCaller(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, member := r.start(lockd.Config{Name: "host2"})
+		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
+		r.publishWithSkew(host2, l, 0)
+		time.Sleep(time.Second)
+
+		member.SetDeliveryPaused(true)
+		r.make("/b") // host2 cannot answer until it has this entry
+		r.mustFindAuthor(l, false, r.h)
+		member.SetDeliveryPaused(false)
+		synctest.Wait()
+		r.mustFindAuthor(l, true, r.h)
+	})
+}

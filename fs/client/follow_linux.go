@@ -305,7 +305,7 @@ func (f *keyFollower) readState() (keyState, error) {
 		return valueState(value), err
 	}
 
-	// The value belongs to the leader only if neither has changed around the read.
+	// The value belongs to the leader if it was the writer both before and after the read.
 	for {
 		before, err := f.readStatus()
 		if err != nil || !leaderState(before, nil).isPresent {
@@ -320,7 +320,7 @@ func (f *keyFollower) readState() (keyState, error) {
 			return keyState{}, err
 		}
 		state := leaderState(after, value)
-		if before.generation == after.generation && leaderState(before, value) == state {
+		if leaderState(before, value) == state {
 			return state, nil
 		}
 	}

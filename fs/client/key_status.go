@@ -46,10 +46,9 @@ func (s *Locks) Status(ctx context.Context, key string) (KeyStatus, error) {
 
 // A fileStatus is the contents of NAME@nl,status. The zero value describes a missing file.
 type fileStatus struct {
-	exists     bool
-	generation uint64
-	isValid    bool
-	waiters    int
+	exists  bool
+	isValid bool
+	waiters int
 
 	// The locks on the file itself, on the directories above it, and on anything below it.
 	held, above, below []listedLock
@@ -69,7 +68,6 @@ func parseStatus(text string) (s fileStatus) {
 		switch kind, _, _ := strings.Cut(line, " "); kind {
 		case "file":
 			s.exists = true
-			s.generation, _ = strconv.ParseUint(ioc.Field(line, "generation"), 10, 64)
 			s.isValid = ioc.Field(line, "valid") == "1"
 			s.waiters, _ = strconv.Atoi(ioc.Field(line, "waiters"))
 		case "held":

@@ -65,7 +65,6 @@ class FakeDirectory {
 	async status(path) {
 		const related = this.#list(this.queues.relatedPaths(path), path);
 		return {
-			generation: "",
 			isValid: !this.invalidPaths.has(path),
 			waiters: this.queues.filesOf(path).filter((file) => file.pending).length,
 			held: this.#list([path], path),

@@ -11,10 +11,9 @@ const { canWrite, parseMode } = require("./modes.js");
 /** @param {string} text of NAME@nl,status, or "" for a key without a file */
 function parseStatus(text) {
 	/** @type {FileStatus} */
-	const status = { generation: "", isValid: true, waiters: 0, held: [], above: [], below: [] };
+	const status = { isValid: true, waiters: 0, held: [], above: [], below: [] };
 	for (const { kind, fields } of parseLines(text)) {
 		if (kind === "file") {
-			status.generation = fields.generation ?? "";
 			status.isValid = fields.valid === "1";
 			status.waiters = Number(fields.waiters);
 		} else if (kind === "stalled") {
@@ -70,11 +69,11 @@ async function readLeader(source, path, stop) {
 		const { host, pid, token } = holder;
 		if (!holder.hasWritten || !status.isValid) return { value: Buffer.alloc(0), host, pid, token };
 
-		const { generation } = status;
 		const value = await source.readValue(path, stop);
 		status = await source.status(path, stop);
-		const isUnchanged =
-			status.generation === generation && exclusiveHolder(status)?.token === token;
+		// If the same lock is still the writer, nobody else can have written in between.
+		const writer = exclusiveHolder(status);
+		const isUnchanged = writer?.token === token && writer.hasWritten && status.isValid;
 		if (isUnchanged) return { value, host, pid, token };
 		stop.throwIfCanceled();
 	}

@@ -23,12 +23,10 @@ def read_leader(directory: Directory, path: str) -> Leader | None:
     while holder := _exclusive_holder(report):
         if report.writer != holder or not report.is_valid:
             return Leader(b"", holder.host, holder.pid, holder.token)
-        generation = report.generation
         value = directory.read_value(path)
-        # The same holder is not enough, because the list of holders can lag behind the value.
+        # If the same lock is still held, nobody else can have written in between.
         report = directory.read_report(path)
-        is_same_writer = report.writer is not None and report.writer.token == holder.token
-        if is_same_writer and report.generation == generation and report.is_valid:
+        if report.writer and report.writer.token == holder.token and report.is_valid:
             return Leader(value, holder.host, holder.pid, holder.token)
     return None
 

@@ -36,7 +36,6 @@ class Report:
     """All that the daemon says about a file. The defaults describe a key without a file."""
 
     has_file: bool = False
-    generation: int = 0
     is_valid: bool = True
     has_hold: bool = False  # a lock that no process is using
     is_stalled: bool = False  # a semaphore's queue, because of a silent host
@@ -58,7 +57,6 @@ def parse_report(text: bytes) -> Report:
         fields = dict(_parse_field(word) for word in rest.split())
         if kind == b"file":
             report.has_file = True
-            report.generation = int(fields["generation"])
             report.is_valid = fields["valid"] == "1"
             report.waiters = int(fields["waiters"])
         elif kind == b"held":

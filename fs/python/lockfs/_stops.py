@@ -10,7 +10,7 @@ import traceback
 
 from ._threads import Doorbell, Job, PerProcess, sleep
 
-_POLL_INTERVAL = 0.05  # seconds
+POLL_INTERVAL = 0.05  # seconds
 
 
 class StopPoller:
@@ -33,7 +33,7 @@ class StopPoller:
         while True:
             if not self._stops:
                 self._new_stop.wait()
-            sleep(_POLL_INTERVAL)
+            sleep(POLL_INTERVAL)
             for on_stop, stop in self._stops.copy().items():
                 try:
                     if stop.is_set():

@@ -53,6 +53,9 @@ const mockLock: declared.Lock = {
 	convert: async () => {},
 };
 ({ ...mockBase, get: () => mockLock }) satisfies declared.LockSet;
-({ using: partner.using, acquire: async () => ({ ...mockLock, slot: 1 }) }) satisfies declared.Slots;
+({
+	using: partner.using,
+	acquire: async () => ({ ...mockLock, slot: 1 }),
+}) satisfies declared.Slots;
 (async () => mockLock) satisfies declared.Locks["acquireDirectory"];
 (await partner.status()) satisfies declared.Status;

@@ -519,15 +519,6 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
     make_locks = lockfs.FakeLocks
     make_slots = lockfs.FakeSlots
 
-    def test_observer_reads_again_if_the_value_has_changed_meanwhile(self) -> None:
-        text = b"file generation=%d valid=1 waiters=0\nheld mode=EX token=7 wrote=1\n"
-        directory = mock.Mock()
-        directory.read_report.side_effect = [
-            lockfs._status.parse_report(text % n) for n in (1, 2, 2)
-        ]
-        directory.read_value.side_effect = [b"unconfirmed", b"confirmed"]
-        self.assertEqual(lockfs._leader.read_leader(directory, "a").value, b"confirmed")
-
     def test_token_can_be_mocked(self) -> None:
         with self.locks.lock("a") as lock:
             token = lock.token
