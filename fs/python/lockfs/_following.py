@@ -18,7 +18,7 @@ from typing import Any, Generic, TypeVar
 from ._backend import Directory
 from ._errors import DisconnectedError, NotMountedError, translate
 from ._event import Event
-from ._stops import stop_poller
+from ._stops import POLL_INTERVAL, stop_poller
 from ._threads import Doorbell, Job, PerProcess, Pool, sleep
 
 _T = TypeVar("_T")
@@ -45,17 +45,27 @@ def follow(
         wait = _Wait(directory, path, read, last)
         try:
             wait.start()
-            if stop is not None:
-                stop_poller.get().add(wait.ended.set, stop)
-            wait.ended.wait()
+            _wait_unless_stopped(wait.ended, stop)
         finally:
             wait.close()
-            if stop is not None:
-                stop_poller.get().remove(wait.ended.set)
         if wait.outcome is _NOTHING_YET:
             return
         last = wait.outcome
         yield wait.result()
+
+
+def _wait_unless_stopped(ended: Event, stop: threading.Event | None) -> None:
+    if stop is None:
+        ended.wait()
+    elif type(stop) is threading.Event:
+        try:
+            stop_poller.get().add(ended.set, stop)
+            ended.wait()
+        finally:
+            stop_poller.get().remove(ended.set)
+    else:  # Anything else may raise, or work only on the caller's thread.
+        while not ended.wait(POLL_INTERVAL) and not stop.is_set():
+            pass
 
 
 async def follow_async(

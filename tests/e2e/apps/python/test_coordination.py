@@ -519,6 +519,12 @@ class Fake(Contract, unittest.IsolatedAsyncioTestCase):
     make_locks = lockfs.FakeLocks
     make_slots = lockfs.FakeSlots
 
+    def test_watch_raises_the_error_of_its_stop(self) -> None:
+        stop = mock.Mock()
+        stop.is_set.side_effect = [False, False, False, BrokenPipeError]
+        with self.assertRaises(BrokenPipeError):
+            list(self.locks.watch("a", stop=stop))
+
     def test_token_can_be_mocked(self) -> None:
         with self.locks.lock("a") as lock:
             token = lock.token
