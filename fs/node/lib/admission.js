@@ -86,7 +86,8 @@ class Admission {
 				const otherWaiters = this.#waiterCount - (isQueued ? 1 : 0);
 				try {
 					const grant = await request(onQueued);
-					if (!this.#hasPassedEarlier(sent)) return grant;
+					// A semaphore's files are never deleted, and giving way would cost the place in its queue.
+					if (options.isForSlot || !this.#hasPassedEarlier(sent)) return grant;
 					await this.#giveWay(sent, grant);
 				} catch (error) {
 					const isAlone = otherWaiters === 0 && this.#sent.size === 1;
