@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"slices"
+	"slices"
 	"strings"
 	"time"
 
@@ -65,10 +66,15 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 	if err != nil {
 		return err
 	}
-	control.NoteKeyFile("events", m.PathInMount(rel)) // either name can have a history without a file
+	keyFile, isUnescaped := control.NoteKeyFile("events", m.PathInMount(rel))
 	lines, err := m.History("events", since, "/"+rel)
 	if err != nil {
 		return err
+	}
+	// Either name can have a history without a file.
+	hasEvents := slices.ContainsFunc(lines, func(line string) bool { return !strings.HasPrefix(line, "#") })
+	if isUnescaped && !hasEvents {
+		return printHistory(cmd, keyFile, since, asJSON)
 	}
 
 	for _, line := range lines {
