@@ -8,7 +8,7 @@ import "github.com/lockfs/lockfs/lockd/state/statepb"
 // run in one cluster. The leader raises the level once every host supports the next one.
 //
 // Code whose behavior depends on the level checks [View.Level] while applying a command, so that
-// the same log produces the same state in every version. See cmd/manual/contributing.md to add a
+// the same log produces the same state in every version. See lockd/DESIGN.md for how to add a
 // level.
 const (
 	FirstLevel = 1 // up to commit 2620714
