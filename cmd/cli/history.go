@@ -3,7 +3,6 @@ package cli
 import (
 	"fmt"
 	"slices"
-	"slices"
 	"strings"
 	"time"
 
