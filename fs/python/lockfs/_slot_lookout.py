@@ -7,7 +7,7 @@ process's waiters, oldest first. A process has one lookout for each semaphore th
 from __future__ import annotations
 
 import math
-import random
+import os
 import time
 from contextlib import suppress
 from itertools import islice
@@ -21,8 +21,6 @@ from ._threads import Job, PerProcess, new_mutex, sleep, start_thread
 _STALL_TIME = 1  # how long the head of the queue may leave a slot unused
 _MIN_PAUSE = 0.25
 _MAX_PAUSE = 5
-
-_random = random.SystemRandom()  # The application may have seeded the shared generator.
 
 
 class Waiter(Protocol):
@@ -72,7 +70,7 @@ class Lookout:
         looked_at = -math.inf
         while True:
             # With a fixed pause, one process could always look just before the others.
-            sleep(_MIN_PAUSE * _random.uniform(0.5, 1.5))
+            sleep(_MIN_PAUSE * (0.5 + _random_fraction()))
             with self._owner.mutex:
                 if not self.waiters:
                     del self._owner.by_semaphore[self._directory.path, self._directory.count]
@@ -96,7 +94,8 @@ class Lookout:
         with self._owner.mutex:
             self.active_at = time.monotonic()
             oldest = list(islice(self.waiters, len(free)))
-        for waiter, slot in zip(oldest, _random.sample(free, len(oldest))):
+        for waiter in oldest:
+            slot = free.pop(int(_random_fraction() * len(free)))
             waiter.offer(slot, survey)
 
     def _check_queue(self) -> None:
@@ -105,3 +104,8 @@ class Lookout:
         self._is_stalled = queue.is_stalled or (head != 0 and head == self._head)
         self._head = head
         self._checked_at = time.monotonic()
+
+
+def _random_fraction() -> float:
+    """The application may have seeded the module random, and rely on its sequence."""
+    return int.from_bytes(os.urandom(4), "big") / 2**32
