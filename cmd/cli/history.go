@@ -71,7 +71,10 @@ func printHistory(cmd *cobra.Command, path string, since time.Time, asJSON bool)
 		return err
 	}
 	// Either name can have a history without a file.
-	hasEvents := slices.ContainsFunc(lines, func(line string) bool { return !strings.HasPrefix(line, "#") })
+	hasEvents := slices.ContainsFunc(lines, func(line string) bool {
+		_, fields := control.ParseWords(line)
+		return strings.HasPrefix(fields.Get("path"), "/"+rel) // hosts have events too
+	})
 	if isUnescaped && !hasEvents {
 		return printHistory(cmd, keyFile, since, asJSON)
 	}
