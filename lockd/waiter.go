@@ -36,7 +36,7 @@ type waiter struct {
 	tid           uint32 // the blocked thread, or 0
 	finished      bool
 	accepted      bool // an asynchronous caller has been told that it is queued
-	isBeyondLimit bool // the waiter limit was reached, so this runs as a try-lock
+	isBeyondLimit bool // the waiter limit was reached, so the request is non-blocking
 
 	// The other owners' parts.
 	isKeyPaused bool          // keyPause; while it is set, no search may run
