@@ -49,8 +49,7 @@ func (d *keyDirectory) readStatus(ctx context.Context, name string) (fileStatus,
 
 func isMissing(err error) bool { return errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE) }
 
-// inspect reads something from a key's file. It returns nil if the key has no file. Unlike a
-// request, it does not create the directory.
+// inspect reads something from a key's file. It returns nil if the key has no file.
 func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error)) ([]byte, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -61,9 +60,9 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 		}
 		defer endTurn()
 
-		if !d.isPrepared.Load() && !d.wasOnMount.Load() {
-			if _, err := d.checkMount(); err != nil {
-				return nil, err
+		if !d.isPrepared.Load() {
+			if err := d.prepare(); err != nil {
+				return nil, d.explain(err)
 			}
 		}
 		data, err := retryInterrupted(read)
@@ -71,14 +70,14 @@ func (d *keyDirectory) inspect(ctx context.Context, read func() ([]byte, error))
 			return data, explainErrno(err, connectionErrors)
 		}
 		if lockfile.CheckMounted(d.path) != nil { // the file is also missing if the whole mount is
-			_, err := d.checkMount()
-			return nil, err
+			return nil, d.explain(d.prepare())
 		}
 		return nil, nil
 	}, ignore)
 }
 
 // checkMount fails unless the directory, which may be missing, is on a mount that has a lease.
+// Unlike prepare, it creates nothing.
 func (d *keyDirectory) checkMount() (exists bool, _ error) {
 	for path := d.path; ; path = filepath.Dir(path) {
 		_, err := os.Stat(path + "/.lock@nl,nodlckwt") // see prepare
@@ -87,7 +86,6 @@ func (d *keyDirectory) checkMount() (exists bool, _ error) {
 		}
 		switch {
 		case err == nil:
-			d.wasOnMount.Store(true)
 			return path == d.path, nil
 		case !isMissing(err):
 			return false, d.explain(err)

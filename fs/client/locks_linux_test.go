@@ -152,7 +152,7 @@ func TestWatchFollowsTheNameOfAKey(t *testing.T) {
 	}
 }
 
-func TestReadersCreateNoDirectory(t *testing.T) {
+func TestWatchCreatesNoDirectory(t *testing.T) {
 	top, err := os.MkdirTemp(lockView, "tenants")
 	fixture.Must(t, err)
 	locks, err := client.OpenLocks(top+"/acme/settings", client.LocksOptions{KeepValues: true, Lazy: true})
@@ -162,13 +162,22 @@ func TestReadersCreateNoDirectory(t *testing.T) {
 	for _, remove := range []string{"true", "rm -r acme", "mv acme old"} {
 		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+remove).Run())
 		mustBeValue(t, next(), "")
-		_, err = locks.Status(t.Context(), "k")
-		must(t, err, nil)
 		_, err = os.Stat(top + "/acme")
 		must(t, err, fs.ErrNotExist)
 
 		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+create).Run())
 		mustBeValue(t, next(), "1")
+	}
+}
+
+func TestQuestionCreatesTheDirectory(t *testing.T) {
+	dir, _ := openNewLocks(t, lockView, client.LocksOptions{KeepValues: true})
+	locks, err := client.OpenLocks(dir+"/acme", client.LocksOptions{Lazy: true})
+	fixture.Must(t, err)
+	for range 2 {
+		_, err = locks.Status(t.Context(), "k")
+		must(t, err, nil)
+		must(t, os.Remove(dir+"/acme"), nil)
 	}
 }
 

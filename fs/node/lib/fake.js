@@ -37,6 +37,10 @@ class FakeDirectory {
 		this.#slotCount = slotCount;
 	}
 
+	forWatch() {
+		return this;
+	}
+
 	start() {
 		return undefined;
 	}

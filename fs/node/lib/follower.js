@@ -71,7 +71,7 @@ class Follower {
 	 */
 	constructor(subject, source, path) {
 		this.#subject = subject;
-		this.#source = source;
+		this.#source = source.forWatch();
 		this.#path = path;
 	}
 

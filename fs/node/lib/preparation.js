@@ -79,7 +79,7 @@ class Preparation {
 		this.lastMount = undefined;
 	}
 
-	/** Checks the mount for a reader, and creates nothing. */
+	/** Checks the mount for a watch, and creates nothing. */
 	async findMount() {
 		try {
 			const lane = this.lastMount?.cluster ?? preparations;

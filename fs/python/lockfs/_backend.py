@@ -102,13 +102,14 @@ class LockSource(Protocol):
 
 
 class Directory(LockSource, Protocol):
-    """Only a request for a lock creates the directory. Without it, no key has a file."""
-
     identity: object  # equal for all objects that have the same keys
 
     def is_locked(self, path: str) -> bool: ...
 
     def read_value(self, path: str) -> bytes:
         """Read a value without its lock. A key without a file has an empty value."""
+
+    def for_watch(self) -> Directory:
+        """Return an object for the same keys that never creates the directory."""
 
     def subscribe(self, path: str, on_change: Job) -> Subscription: ...

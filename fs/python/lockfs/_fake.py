@@ -58,6 +58,9 @@ class FakeDirectory:
                 report.above = [(".", holder) for holder in self._describe_holders(DIRECTORY_LOCK)]
             return report
 
+    def for_watch(self) -> FakeDirectory:
+        return self
+
     def subscribe(self, path: str, on_change: Job) -> _FakeSubscription:
         return _FakeSubscription(self, path, on_change)
 

@@ -166,7 +166,7 @@ class _Follower:
         self._dispatcher = dispatcher
         self._subject = first.subject
         self._path = first.path
-        self._read = partial(first.read, first.directory, first.path)
+        self._read = partial(first.read, first.directory.for_watch(), first.path)
         on_change = partial(dispatcher.submit, self._look)
         self._subscription = first.directory.subscribe(first.path, on_change)
 

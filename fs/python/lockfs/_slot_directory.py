@@ -94,7 +94,7 @@ class SlotDirectory(MountedDirectory):
         queue = self.read_report(self.prefix + QUEUE)
         holders = []
         searchers = len(queue.holders)  # The head waits for every slot, but counts once.
-        for slot in _slots_among(self._list_names()):
+        for slot in _slots_among(os.listdir(self.path)):
             report = self.read_report(f"{self.prefix}{slot}")
             holders += report.holders
             searchers = max(searchers, report.waiters)
@@ -104,12 +104,6 @@ class SlotDirectory(MountedDirectory):
         """An operator may have put a hold on a slot before removing it. That is no call."""
         report = self.read_report(f"{self.prefix}{slot}")
         return any(holder.mode == "ex" for holder in report.holders) and not report.has_hold
-
-    def _list_names(self) -> list[str]:
-        try:
-            return os.listdir(self.path)
-        except FileNotFoundError:
-            return []
 
     def _list_held_names(self) -> list[str]:
         path = os.path.realpath(self.path)

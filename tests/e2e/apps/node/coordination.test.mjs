@@ -549,7 +549,16 @@ mounted("watch follows the name, whatever becomes of its file", async ({ keeper,
 	await values.return();
 });
 
-mounted("readers create no directory", async ({ top }) => {
+mounted("a question creates the directory", async ({ top }) => {
+	const locks = new Locks(`${top}/acme`, { lazy: true });
+	for (const ask of [locks.status, locks.locked, locks.readValue]) {
+		await ask.call(locks, "a");
+		assert.ok(fs.existsSync(`${top}/acme`));
+		fs.rmdirSync(`${top}/acme`);
+	}
+});
+
+mounted("a watch creates no directory", async ({ top }) => {
 	const locks = new Locks(`${top}/acme/settings`, { keepValues: true, lazy: true });
 	const values = locks.watch("a");
 	const create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme";
@@ -557,7 +566,6 @@ mounted("readers create no directory", async ({ top }) => {
 		const change = next(values);
 		await run("sh", ["-c", script], { cwd: top });
 		assert.equal(String(await change), script === create ? "1" : "");
-		assert.deepEqual((await locks.status("a")).holders, []);
 		assert.equal(fs.existsSync(`${top}/acme`), script === create);
 	}
 	await values.return();

@@ -622,7 +622,14 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         with mock.patch("lockfs._file.MountedFile.release", release_and_see_the_exit):
             self.assertFalse(take(self.locks.lock, "a").lost.is_set())
 
-    def test_readers_create_no_directory(self) -> None:
+    def test_question_creates_the_directory(self) -> None:
+        locks = lockfs.Locks(self.top / "acme", lazy=True)
+        for ask in (locks.status, locks.locked, locks.read_value):
+            ask("a")
+            self.assertTrue((self.top / "acme").is_dir())
+            (self.top / "acme").rmdir()
+
+    def test_watch_creates_no_directory(self) -> None:
         locks = lockfs.Locks(self.top / "acme/settings", keep_values=True, lazy=True)
         values = locks.watch("a")
         create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme"
@@ -631,7 +638,6 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
                 change = self.pool.submit(next, values)
                 subprocess.run(script, shell=True, cwd=self.top, check=True)
                 self.assertEqual(change.result(), value)
-                self.assertEqual(locks.status("a").holders, [])
                 self.assertEqual((self.top / "acme").exists(), script == create)
 
     async def test_watches_of_one_key_share_a_stream(self) -> None:
