@@ -190,7 +190,8 @@ func (r *round) awaitProgress() {
 }
 
 // listingInterval gives two listings before a wait fails. They tell a worker that starves while
-// locks change hands from a lock that is stuck.
+// locks change hands from a lock that is stuck. The slot workloads starve first: once a call on the
+// mount takes about a second, each slot's provisional TTL expires before they can confirm it.
 const listingInterval = limit * 2 / 5
 
 // listLocks returns the holders and waiters, as a host that has kept its session sees them.
