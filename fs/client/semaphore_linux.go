@@ -188,7 +188,7 @@ func openSemaphore(dir string, n int) (string, error) {
 		}
 		err := unix.Mkdir(dir, 0o777)
 		if err == nil {
-			err = shareWithTeam(dir)
+			err = letTeamWrite(dir)
 		}
 		if err != nil && !errors.Is(err, unix.EEXIST) {
 			return "", pathError("create", dir, err, nil)
@@ -217,6 +217,21 @@ func openSemaphore(dir string, n int) (string, error) {
 			return "", pathError("open", dir, err, nil)
 		}
 	}
+}
+
+// letTeamWrite makes a new directory group-writable if its parent belongs to a team, unless the umask
+// has made it private. It takes no permission away.
+func letTeamWrite(dir string) error {
+	const teamMode = fs.ModeSetgid | unix.S_IWGRP
+	parent, err := os.Stat(filepath.Dir(dir))
+	if err != nil || parent.Mode()&(teamMode|fs.ModeSticky) != teamMode {
+		return err
+	}
+	info, err := os.Stat(dir)
+	if err != nil || info.Mode()&unix.S_IRWXG != unix.S_IRGRP|unix.S_IXGRP {
+		return err
+	}
+	return os.Chmod(dir, info.Mode()|unix.S_IWGRP)
 }
 
 // slotCount returns the number of slots in a directory, or ENODATA if it has not been set.

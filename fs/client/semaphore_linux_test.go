@@ -14,6 +14,7 @@ import (
 
 	"github.com/lockfs/lockfs/fs/client"
 	"github.com/lockfs/lockfs/fs/ioc"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 )
 
 func TestSlotsLimitTheirHolders(t *testing.T) {
@@ -95,5 +96,34 @@ func TestSlotFilesInheritDirectoryPermissions(t *testing.T) {
 	}
 	if mask := unix.Umask(0o77); mask != 0o77 {
 		t.Errorf("process umask = %#o, want it unchanged at 077", mask)
+	}
+}
+
+func TestModeOfANewSemaphore(t *testing.T) {
+	defer unix.Umask(unix.Umask(0))
+	for _, c := range []struct {
+		parent uint32
+		umask  int
+		want   os.FileMode
+	}{
+		{parent: 0o2770, umask: 0o022, want: 0o775},
+		{parent: 0o2775, umask: 0o077, want: 0o700},
+		{parent: 0o2755, umask: 0o002, want: 0o775},
+		{parent: 0o2755, umask: 0o022, want: 0o755},
+		{parent: 0o3775, umask: 0o022, want: 0o755},
+	} {
+		parent, err := os.MkdirTemp(lockView, "team")
+		fixture.Must(t, err)
+		fixture.Must(t, unix.Chmod(parent, c.parent))
+		unix.Umask(c.umask)
+
+		l, err := client.LockSlot(t.Context(), parent+"/pool", 1)
+		fixture.Must(t, err)
+		mustUnlock(t, l)
+		info, err := os.Stat(parent + "/pool")
+		fixture.Must(t, err)
+		if got := info.Mode().Perm(); got != c.want {
+			t.Errorf("below %#o with umask %#o, the mode is %#o, want %#o", c.parent, c.umask, got, c.want)
+		}
 	}
 }
