@@ -56,6 +56,7 @@ func TestScenariosThatHaveFoundBugs(t *testing.T) {
 		24005,      // requests that were made together keep forcing each other to retreat
 		3002465,    // the same with a host that has no gate
 		5127315,    // a reader follows a writer that follows a stopped reader
+		263070149,  // a reader may pass its own process's writer, which waits for a directory above
 		1519455888, // two hosts, one without a gate, keep retreating for each other's blocked requests
 	} {
 		w := newWorld(randomScenario(seed), seed)
