@@ -71,6 +71,9 @@ var examples = [][]step{
 		lockStep(1, "a", "ex"), {Actor: 2, Op: "watch", Name: "a"}, {Actor: 1, Op: "set", Name: "a", Value: "1"},
 		{Actor: 3, Op: "watch", Name: "a"}, {Actor: 2, Op: "unfollow"}, {Actor: 1, Op: "set", Name: "a", Value: "2"},
 	},
+	{ // A key's waiting conversion is in the way of a request for the directory.
+		lockStep(1, "a", "nl"), lockStep(2, "a", "cw"), convertStep(1, "a", "pw"), lockStep(3, directoryName, "pr"),
+	},
 }
 
 func lockStep(actor int, name, mode string) step {

@@ -69,7 +69,7 @@ func (m *model) checkOrderAtDirectory(l *lock, isBlockedByHolder bool) {
 	directoryWaiters := len(m.waitersFor(directoryName))
 	switch {
 	case l.isKey() && q == &m.directory.queue:
-		m.rejectIf(!isBlockedByHolder || directoryWaiters > 0)
+		m.rejectIf(!isBlockedByHolder || directoryWaiters > 0 || m.mayPassOtherProcess(l))
 	case l.isKey():
 		for _, other := range m.waitersFor(l.name) {
 			isEarlier := slices.Index(m.locks, other) < slices.Index(m.locks, l)
@@ -83,6 +83,15 @@ func (m *model) checkOrderAtDirectory(l *lock, isBlockedByHolder bool) {
 			m.rejectIf(isLater || (len(own) > 0 && !isBlockedByHolder))
 		}
 	}
+}
+
+// mayPassOtherProcess reports whether l's process holds a key, and another process has requested l's
+// key earlier. At the directory, the holder goes first; see "Exceptions to the order".
+func (m *model) mayPassOtherProcess(l *lock) bool {
+	waiters := m.waitersFor(l.name)
+	earlier := waiters[:slices.Index(waiters, l)]
+	isOtherProcess := func(other *lock) bool { return m.processNameOf(other) != m.processNameOf(l) }
+	return slices.ContainsFunc(m.keysOfProcess(l), (*lock).isHeld) && slices.ContainsFunc(earlier, isOtherProcess)
 }
 
 // checkOrderAmongHosts covers "Exceptions to the order" in the manual. Hosts keep only conflicting

@@ -342,6 +342,9 @@ func (m *model) noteWanted(c certainty) {
 			case conflicts(waiter, holder, holder.mode):
 				// The request has yet to pass the directory, or is searching for a free slot.
 				holder.wanted = max(holder.wanted, maybe)
+			case waiter.name == directoryName && holder.isKey() && conflicts(waiter, holder, holder.request):
+				// A waiting conversion can already have its intent. Only a mount reports that.
+				holder.wanted = max(holder.wanted, maybe)
 			}
 		}
 	}
