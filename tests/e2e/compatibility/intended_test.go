@@ -79,6 +79,12 @@ var intendedDifferences = []intendedDifference{
 		example: `echo lost >f@pw,held || echo refused`,
 		want:    "refused\n",
 	},
+	{
+		name: "inotify reports that a killed writer has left the value invalid", releases: only08,
+		mounts: lockViews, steps: []traits{isKilled},
+		example: `rm g; true >f; sh -c 'exec >f; echo lost; kill $$' || exit`,
+		want:    "the script exits with 143\n==> f <==\n# file: f\nuser.lockfs.valid=\"0\"\ninotify events:\nf ATTRIB\n",
+	},
 
 	{
 		name: "cat copies the old value into the new one", releases: only09,
@@ -127,6 +133,13 @@ var intendedDifferences = []intendedDifference{
 		name: "a loop finishes its version on a linearizable mount too", releases: only010,
 		mounts: linearizableLockView, steps: []traits{readsOn, replaces, readsOn},
 		example: `while read -r line; do echo "$line"; echo replacement >f; done <f`,
+		want:    "one\ntwo\nthree\n",
+	},
+	{
+		// 0.10 leaves the version at head's seek, and 0.9 at cat's sendfile(2).
+		name: "a cat that uses sendfile(2) continues after a seek to a line", releases: slices.Concat(only09, only010), sparesGNU: true,
+		mounts: linearizableLockView, steps: []traits{readsOn, replaces, copiesToOutput},
+		example: `dd bs=4 count=1 <&3; echo replacement >f; busybox head -n 1 <&3; busybox cat <&3`,
 		want:    "one\ntwo\nthree\n",
 	},
 }
