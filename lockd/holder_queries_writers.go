@@ -7,6 +7,10 @@
 //
 //   - the view includes that commit, which rules out a predecessor's value, and
 //   - the lock was still held after the view was taken, which rules out a successor's.
+//
+// The second condition takes a round trip for each new value, so a caller has to ask for it. The
+// packages of 0.10 read the status until it shows the same generation twice, and with a busy writer
+// they would never finish.
 
 package lockd
 
@@ -55,8 +59,8 @@ func seemsCommittedSince(n *state.Node, grantedAt time.Time) bool {
 
 // checkWriter returns the lock to list in place of another host's writer, or nil for none, and
 // whether n's value in v was committed during that lock.
-func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockInfo) (writer *LockInfo, isAuthor bool) {
-	if known, ok := q.findAuthorship(n, listed.Token); ok {
+func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockInfo, isSync bool) (writer *LockInfo, isAuthor bool) {
+	if known, ok := q.findAuthorship(n, listed.Token, isSync); ok {
 		return listed, known.IsAuthor
 	}
 
@@ -65,7 +69,7 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 	case errors.Is(err, ErrOlderVersion):
 		return listed, seemsCommittedSince(n, listed.Since)
 	case err != nil:
-		known, _ := q.findAuthorship(n, listed.Token) // another caller may have had an answer
+		known, _ := q.findAuthorship(n, listed.Token, isSync) // another caller may have had an answer
 		return listed, known.IsAuthor
 	case writer == nil && listed.reportID != 0 && listed.Flags&queue.Persistent == 0:
 		return nil, false
@@ -122,11 +126,12 @@ func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *LockIn
 	return writer, err
 }
 
-func (q *holderQueries) findAuthorship(n *state.Node, token uint64) (a Authorship, ok bool) {
+func (q *holderQueries) findAuthorship(n *state.Node, token uint64, isSync bool) (a Authorship, ok bool) {
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	a = q.authorships[n.Ino]
-	if a.Token != token || a.Generation != n.Generation {
+	staysAuthor := !isSync && a.IsAuthor && a.Generation < n.Generation
+	if a.Token != token || (a.Generation != n.Generation && !staysAuthor) {
 		return Authorship{}, false
 	}
 	a.UsedAt = q.cfg.Now()

@@ -20,18 +20,21 @@ func (r *rig) publishWithSkew(h *lockd.Host, l *lockd.Lock, skew time.Duration) 
 	r.must(err)
 }
 
+func findAuthor(h *lockd.Host, ino uint64, isSync bool) (token uint64, holders []*lockd.LockInfo) {
+	h.AskForHolders(nil, ino)
+	v := h.View()
+	for _, l := range h.Locks(ino) {
+		holders = append(holders, &l)
+	}
+	return h.FindAuthor(nil, v, v.Node(ino), holders, isSync)
+}
+
 // mustFindAuthor checks that each host lists only the given writer, and whether as the author.
 func (r *rig) mustFindAuthor(writer *lockd.Lock, want bool, hosts ...*lockd.Host) {
 	r.Helper()
 	synctest.Wait()
 	for _, h := range hosts {
-		h.AskForHolders(nil, writer.Ino())
-		v := h.View()
-		var holders []*lockd.LockInfo
-		for _, l := range h.Locks(writer.Ino()) {
-			holders = append(holders, &l)
-		}
-		token, holders := h.FindAuthor(nil, v, v.Node(writer.Ino()), holders)
+		token, holders := findAuthor(h, writer.Ino(), true)
 		if len(holders) != 1 || holders[0].Token != writer.Token() {
 			r.Fatalf("%s lists %d holders, want only the one with token %d", h.Name(), len(holders), writer.Token())
 		}
@@ -140,5 +143,24 @@ func TestLateAnswerOfAWriterServesTheNextCaller(t *testing.T) {
 		member.SetDeliveryPaused(false)
 		synctest.Wait()
 		r.mustFindAuthor(l, true, r.h)
+	})
+}
+
+func TestOnlyASyncCallerAsksAKnownAuthorAgain(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, member := r.start(lockd.Config{Name: "host2"})
+		l := r.requestOn(host2, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
+		r.publishWithSkew(host2, l, 0)
+		time.Sleep(time.Second)
+		r.mustFindAuthor(l, true, r.h)
+
+		r.publishWithSkew(host2, l, 0)
+		synctest.Wait()
+		member.SetPartitioned(true)
+		if token, _ := findAuthor(r.h, l.Ino(), false); token != l.Token() {
+			r.Errorf("the author's token is %d, want %d", token, l.Token())
+		}
+		r.mustFindAuthor(l, false, r.h)
+		member.SetPartitioned(false)
 	})
 }

@@ -66,8 +66,9 @@ func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
 // have been listed after v was taken.
 //
 // Reports lag, so the writer's host may answer that the lock has been released or passed on.
-// FindAuthor returns the holders with that correction.
-func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo) (token uint64, corrected []*LockInfo) {
+// FindAuthor returns the holders with that correction. Unless isSync is set, it does not ask again
+// about a lock that is known to have committed an earlier value.
+func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, isSync bool) (token uint64, corrected []*LockInfo) {
 	i := slices.IndexFunc(holders, func(l *LockInfo) bool { return l.Mode.Writes() })
 	if i < 0 || n.Generation == 0 {
 		return 0, holders
@@ -77,7 +78,7 @@ func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*Lock
 	isAuthor := writer.hasCommitIn(v)
 	if writer.session != 0 && h.CheckLease() == nil {
 		c.ParkOnce()
-		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer)
+		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer, isSync)
 	}
 	if writer == nil {
 		return 0, slices.Delete(holders, i, i+1)

@@ -327,7 +327,7 @@ func (f *keyFollower) readState() (keyState, error) {
 }
 
 func (f *keyFollower) readStatus() (fileStatus, error) {
-	text, err := readFile(f.file + statusSuffix)
+	text, err := readFileWithFlags(f.file+statusSuffix, unix.O_SYNC) // for an exact "wrote"
 	if errors.Is(err, unix.EINVAL) {
 		err = oldDaemonError("Observe")
 	}

@@ -30,8 +30,10 @@ func readStatusField(dir, key string) (string, error) {
 }
 
 // readFile is like os.ReadFile, which would involve the runtime's poller.
-func readFile(name string) ([]byte, error) {
-	fd, err := lockfile.OpenExisting(name, 0)
+func readFile(name string) ([]byte, error) { return readFileWithFlags(name, 0) }
+
+func readFileWithFlags(name string, flags int) ([]byte, error) {
+	fd, err := lockfile.OpenExisting(name, flags)
 	if err != nil {
 		return nil, err
 	}

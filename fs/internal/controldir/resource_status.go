@@ -16,7 +16,8 @@ const (
 
 // ResourceStatus returns the contents of name@nl,status, or nil if the resource is gone. It tells
 // the caller nothing that held/ and waiting/ would not. The manual's reference describes the format.
-func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Visibility) []byte {
+// For isSync, see lockd.Host.FindAuthor.
+func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Visibility, isSync bool) []byte {
 	c.ParkOnce()
 	f.host.AskForHolders(c, ino)
 	if f.host.IsCrowded(ino) {
@@ -30,7 +31,7 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 		return nil
 	}
 	holders, waiterCount := s.locksOf(n)
-	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders)
+	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders, isSync)
 	s.addResource(n, holders, waiterCount, authorToken)
 
 	s.room = maxListedRelatives
