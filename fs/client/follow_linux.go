@@ -193,7 +193,7 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	}
 	defer endTurn()
 
-	if exists, err := f.dir.checkMount(); err != nil {
+	if exists, err := f.dir.prepareForWatch(); err != nil {
 		return nil, err
 	} else if !exists {
 		return nil, errNoDirectory

@@ -152,14 +152,18 @@ func TestWatchFollowsTheNameOfAKey(t *testing.T) {
 	}
 }
 
-func TestWatchCreatesNoDirectory(t *testing.T) {
+func TestWatchCreatesItsDirectoryOnlyOnce(t *testing.T) {
 	top, err := os.MkdirTemp(lockView, "tenants")
 	fixture.Must(t, err)
 	locks, err := client.OpenLocks(top+"/acme/settings", client.LocksOptions{KeepValues: true, Lazy: true})
 	fixture.Must(t, err)
 	next := pullValues(t, locks.Watch(t.Context(), "k"))
+	mustBeValue(t, next(), "")
+	fixture.Must(t, exec.Command("sh", "-c", "printf 1 >"+top+"/acme/settings/k").Run())
+	mustBeValue(t, next(), "1")
+
 	const create = "mkdir -p new/settings && printf 1 >new/settings/k && mv new acme"
-	for _, remove := range []string{"true", "rm -r acme", "mv acme old"} {
+	for _, remove := range []string{"rm -r acme", "mv acme old"} {
 		fixture.Must(t, exec.Command("sh", "-c", "cd "+top+" && "+remove).Run())
 		mustBeValue(t, next(), "")
 		_, err = os.Stat(top + "/acme")

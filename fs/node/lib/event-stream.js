@@ -132,7 +132,7 @@ class EventStream {
 	}
 
 	async #openFeed() {
-		const mount = this.#preparation.lastMount ?? (await this.#preparation.findMount());
+		const mount = await this.#preparation.runForWatch();
 		return Feed.of(this.#preparation.path, mount);
 	}
 

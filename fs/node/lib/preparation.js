@@ -49,6 +49,8 @@ class Preparation {
 	#setting;
 	/** @type {Promise<Mount> | undefined} */
 	#preparing;
+	/** The directory was prepared once, or a watch has tried that. */
+	#wasUsed = false;
 
 	/**
 	 * Lets the lazy objects that a server makes for each request share their work.
@@ -91,6 +93,17 @@ class Preparation {
 			this.forget();
 			throw this.#explain(error);
 		}
+	}
+
+	/**
+	 * Does what a lazy constructor has put off. It does so only once, so that a watch does not bring
+	 * back a directory that was deleted.
+	 */
+	async runForWatch() {
+		const mount = this.lastMount ?? (await this.findMount());
+		if (!this.#wasUsed) await this.run().catch(() => {}); // A watch needs no write permission.
+		this.#wasUsed = true;
+		return mount;
 	}
 
 	async openFeed() {
@@ -149,6 +162,7 @@ class Preparation {
 
 	/** @param {Prepared} result */
 	#notePrepared({ device, isCurrent, canLend, pilesUp, slotCount }) {
+		this.#wasUsed = true;
 		this.slotCount = slotCount;
 		if (pilesUp && !warnedDirectories.has(this.path)) {
 			warnedDirectories.add(this.path);

@@ -110,6 +110,9 @@ class Directory(LockSource, Protocol):
         """Read a value without its lock. A key without a file has an empty value."""
 
     def for_watch(self) -> Directory:
-        """Return an object for the same keys that never creates the directory."""
+        """Return an object for the same keys that never creates the directory.
+
+        If this is the first use, it does what a lazy constructor has put off, and can block.
+        """
 
     def subscribe(self, path: str, on_change: Job) -> Subscription: ...

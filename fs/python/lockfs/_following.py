@@ -166,7 +166,9 @@ class _Follower:
         self._dispatcher = dispatcher
         self._subject = first.subject
         self._path = first.path
-        self._read = partial(first.read, first.directory.for_watch(), first.path)
+        self._read = first.read
+        self._directory = first.directory
+        self._watched: Directory | None = None
         on_change = partial(dispatcher.submit, self._look)
         self._subscription = first.directory.subscribe(first.path, on_change)
 
@@ -259,8 +261,10 @@ class _Follower:
 
     def _read_outcome(self) -> object:
         try:
+            if self._watched is None:
+                self._watched = self._directory.for_watch()
             self._subscription.renew()
-            return self._read()
+            return self._read(self._watched, self._path)
         except Exception as error:
             self._subscription.close()  # On a dead mount, it would hold up the next daemon.
             explained = translate(error, self._path)

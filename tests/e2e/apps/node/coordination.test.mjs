@@ -558,11 +558,15 @@ mounted("a question creates the directory", async ({ top }) => {
 	}
 });
 
-mounted("a watch creates no directory", async ({ top }) => {
+mounted("a watch creates its directory only once", async ({ top }) => {
 	const locks = new Locks(`${top}/acme/settings`, { keepValues: true, lazy: true });
 	const values = locks.watch("a");
+	assert.equal(String(await next(values)), "");
+	await run("sh", ["-c", "printf 1 >acme/settings/a"], { cwd: top });
+	assert.equal(String(await next(values)), "1");
+
 	const create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme";
-	for (const script of ["true", create, "rm -r acme", create, "mv acme old", create]) {
+	for (const script of ["rm -r acme", create, "mv acme old", create]) {
 		const change = next(values);
 		await run("sh", ["-c", script], { cwd: top });
 		assert.equal(String(await change), script === create ? "1" : "");

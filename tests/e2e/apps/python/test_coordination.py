@@ -629,11 +629,15 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
             self.assertTrue((self.top / "acme").is_dir())
             (self.top / "acme").rmdir()
 
-    def test_watch_creates_no_directory(self) -> None:
+    def test_watch_creates_its_directory_only_once(self) -> None:
         locks = lockfs.Locks(self.top / "acme/settings", keep_values=True, lazy=True)
         values = locks.watch("a")
+        self.assertEqual(next(values), b"")
+        (self.top / "acme/settings/a").write_bytes(b"1")
+        self.assertEqual(next(values), b"1")
+
         create = "mkdir -p new/settings && printf 1 >new/settings/a && mv new acme"
-        for remove in ("true", "rm -r acme", "mv acme old"):
+        for remove in ("rm -r acme", "mv acme old"):
             for script, value in ((remove, b""), (create, b"1")):
                 change = self.pool.submit(next, values)
                 subprocess.run(script, shell=True, cwd=self.top, check=True)
