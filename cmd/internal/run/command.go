@@ -14,8 +14,7 @@ import (
 
 const runHelp = `run takes a lock on PATH, runs CMD, and releases the lock when CMD exits. Its options and exit codes
 follow flock(1). PATH is created if it does not exist, but its parent directory is not. If PATH is a
-directory, run locks the directory itself. A PATH that ends with a slash is created as a directory.
-CMD receives these environment variables:
+directory, run locks the directory itself. CMD receives these environment variables:
 
   LOCKFS_PATH    the absolute path of the lock file
   LOCKFS_MODE    the granted mode

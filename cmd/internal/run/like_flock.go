@@ -145,9 +145,6 @@ func (o *options) lockByFlock(fd int, info ioc.Info) (ioc.Request, error) {
 // executeUnlocked implements `lockfs run -u PATH CMD`. It creates the lock file, and execs the
 // command without taking a lock.
 func (o *options) executeUnlocked(path string, argv []string) error {
-	if err := o.ensureDirectory(path); err != nil {
-		return err
-	}
 	file, err := lockFileOf(path)
 	if err != nil {
 		return err

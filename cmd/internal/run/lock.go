@@ -45,9 +45,6 @@ func (h acquiredLock) LossReason() string {
 
 // acquireLock opens the lock file for path, creating it if necessary, and waits for the lock.
 func (o *options) acquireLock(path string) (acquiredLock, error) {
-	if err := o.ensureDirectory(path); err != nil {
-		return acquiredLock{}, err
-	}
 	path, err := lockFileOf(path)
 	if err != nil {
 		return acquiredLock{}, err

@@ -32,8 +32,7 @@ type options struct {
 	supervised    supervise.Job // the command, once it is being executed
 	isQuietIfBusy bool          // the caller, not requestError, reports a busy lock
 
-	hasWarnedOfKey   bool // see warnOfUnescapedKey
-	hasWarnedOfSlash bool // see warnOfFileWithSlash
+	hasWarnedOfKey bool // see warnOfUnescapedKey
 
 	reentrant bool
 	byteRange byteRange

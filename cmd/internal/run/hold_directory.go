@@ -14,24 +14,23 @@ import (
 	"github.com/lockfs/lockfs/fs/lockfile"
 )
 
-// This file creates the directory for a PATH that ends with a slash.
+// This file creates the directory for a hold whose PATH ends with a slash.
 
 func isSpelledAsDirectory(path string) bool {
 	return strings.HasSuffix(path, "/") || strings.HasSuffix(path, "/.")
 }
 
 // warnOfFileWithSlash warns if path ends with a slash, but is a file. That is no error, because
-// version 0.10 creates a file for such a path, and scripts must keep excluding those that use it.
+// run creates a file for such a path, and the hold must exclude its commands.
 func (o *options) warnOfFileWithSlash(path, file string) {
-	if info, err := os.Stat(file); err == nil && !info.IsDir() && !o.hasWarnedOfSlash {
-		o.hasWarnedOfSlash = true
+	if info, err := os.Stat(file); err == nil && !info.IsDir() {
 		output.Linef(os.Stderr, "lockfs: %s %s: this locks a file, not a directory; remove the file, or omit the slash", o.commandName, path)
 	}
 }
 
 // ensureDirectory creates path as a directory if it is missing and ends with a slash.
 func (o *options) ensureDirectory(path string) error {
-	if !isSpelledAsDirectory(path) || o.isAdoption() {
+	if !isSpelledAsDirectory(path) {
 		return nil
 	}
 	dir, err := pathInMount(path)
