@@ -65,7 +65,7 @@ var removals = []removal{
 	{"failing leader", "election.go", []string{"len(voters) == 1 ||", "true ||"}},
 	{"unknown vote", "election.go", []string{"&clusterpb.VacantAnswer{Missed: missed}", "&clusterpb.VacantAnswer{Missed: missed && slices.Contains(e.roster.voters(), raft.ServerID(e.id()))}"}},
 	{"vote before removal", "member_removal.go", []string{
-		"m.demoteLocked(raft.ServerID(op.Id))", "checkQuorumWithout(id, m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
+		"m.demoteLocked(raft.ServerID(op.Id))", "checkQuorumWithout(raft.ServerID(op.Id), m.roster.voters(), func(v raft.ServerID) bool { return !m.roster.isGone(v) })"}},
 	{"recovered entries", "storage/disk_log.go", []string{"s.end > 0 || s.torn", "s.torn"}},
 	{"whole vote", "storage/vote_store.go", []string{
 		"v.term = value\n\t\treturn nil", "v.term = value", "if v.term <= voted {", "if v.term < voted {"}},
@@ -75,8 +75,9 @@ var removals = []removal{
 // comparison of states stops the same host, and only the arranged order of events shows that it has
 // stopped too late.
 var scenarios = map[string]string{
-	"rolled-back disk":  "TestContradictedHostSavesItsOwnHistory",
-	"overlapping entry": "TestSplitEndsWhereverTheLogsMeet",
+	"rolled-back disk":        "TestContradictedHostSavesItsOwnHistory",
+	"overlapping entry":       "TestSplitEndsWhereverTheLogsMeet",
+	"applied in another term": "TestHostNoticesAShorterHistoryWithTheSameTerm",
 }
 
 // TestRemovedCorrections checks that the simulation would notice if one of our workarounds for the

@@ -144,6 +144,14 @@ func (s *simulation) awaitProgress(hosts []*simHost) {
 	})
 }
 
+// reachTerm restarts the given hosts' leader until their log ends in that term, or a later one.
+func (s *simulation) reachTerm(hosts []*simHost, term uint64) {
+	for s.leaderAmong(hosts).node().replica.logEnd().term < term {
+		(&randomRun{simulation: s}).restart(s.leaderAmong(hosts))
+		s.awaitProgress(hosts)
+	}
+}
+
 // createLostFile creates the file that will be lost when a disk is rolled back. It returns a log
 // index at which the file exists.
 func (s *simulation) createLostFile(hosts []*simHost) (index uint64) {
@@ -369,12 +377,39 @@ func TestContradictedHostSavesItsOwnHistory(t *testing.T) {
 		restored.start()
 		absent.start()
 		s.awaitProgress(side)
-		for s.leaderAmong(side).node().replica.logEnd().term <= lost.term {
-			(&randomRun{simulation: s}).restart(s.leaderAmong(side))
-			s.awaitProgress(side)
-		}
+		s.reachTerm(side, lost.term+1)
 		proposeEmpty(s.leaderAmong(side).node(), int(lost.index))
 		s.awaitProgress(side)
+
+		keeper.start()
+		s.awaitOwnHistorySaved(keeper, lost)
+	})
+}
+
+// In this test, both histories end in the same term, but the cluster's has reached it with fewer
+// entries. The lost entries start in the term of the backup, so no entry of the cluster's has the
+// same index and term as one of them. Only a comparison of terms can show the difference.
+func TestHostNoticesAShorterHistoryWithTheSameTerm(t *testing.T) {
+	simulateFault(t, 3, func(o *simOptions) { o.ttl, o.limits = 30*time.Second, storage.Limits{} }, func(s *simulation, _ []*simHost) {
+		keeper, followers := s.settle()
+		restored, absent := followers[0], followers[1]
+		present := []*simHost{keeper, restored}
+		image := s.backUpDisk(restored, absent)
+		s.createLostFile(present)
+		proposeEmpty(s.leaderAmong(present).node(), 500)
+		s.awaitProgress(present)
+		s.reachTerm(present, keeper.node().replica.logEnd().term+1)
+		s.awaitProgress(present)
+		lost := keeper.node().replica.logEnd()
+
+		s.history.hasLostEntries.Store(true)
+		keeper.powerOff()
+		restored.powerOff()
+		restored.disk = image
+		restored.start()
+		absent.start()
+		s.awaitProgress(followers)
+		s.reachTerm(followers, lost.term)
 
 		keeper.start()
 		s.awaitOwnHistorySaved(keeper, lost)
