@@ -51,6 +51,7 @@ def follow(
         if wait.outcome is _NOTHING_YET:
             return
         last = wait.outcome
+        directory = wait.directory
         yield wait.result()
 
 
@@ -80,6 +81,7 @@ async def follow_async(
         finally:
             wait.close()
         last = wait.outcome
+        directory = wait.directory
         yield wait.result()
 
 
@@ -239,6 +241,9 @@ class _Follower:
             if outcome == wait.last:
                 self._settled_waits.add(wait)
             else:
+                if self._watched is not None:
+                    # Otherwise its next wait could count as a first use, and create the directory.
+                    wait.directory = self._watched
                 wait.outcome = outcome
                 wait.ended.set()
         self._served_waits.clear()

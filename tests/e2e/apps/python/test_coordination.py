@@ -644,6 +644,20 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
                 self.assertEqual(change.result(), value)
                 self.assertEqual((self.top / "acme").exists(), script == create)
 
+    async def test_watch_that_joined_another_brings_back_no_directory(self) -> None:
+        subprocess.run("mkdir acme && printf 1 >acme/a", shell=True, cwd=self.top, check=True)
+        first = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
+        second = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
+        self.assertEqual(await first.__anext__(), b"1")
+        change = asyncio.ensure_future(first.__anext__())
+        await asyncio.sleep(0)  # It starts to wait.
+        self.assertEqual(await second.__anext__(), b"1")
+
+        subprocess.run(["rm", "-r", self.top / "acme"], check=True)
+        self.assertEqual(await change, b"")
+        self.assertEqual(await second.__anext__(), b"")
+        self.assertFalse((self.top / "acme").exists())
+
     async def test_watches_of_one_key_share_a_stream(self) -> None:
         self.write("a", b"1")
         watches = [self.make_locks(keep_values=True).awatch("a") for _ in range(50)]
