@@ -51,18 +51,28 @@ choose_seed() {
 	fi
 }
 
+# It also keeps its length, because a shorter run could end before the round that failed.
+choose_percent() {
+	local failed_percent=0
+	if [ "$(latest_result "$1")" = FAILED ]; then
+		failed_percent=$(latest_row "$1" | cut -f 5 | tr -d %)
+	fi
+	echo $((PERCENT > failed_percent ? PERCENT : failed_percent))
+}
+
 run_target() {
-	local target=$1 began=$SECONDS commit seed log unmet result note=
+	local target=$1 began=$SECONDS commit seed percent log unmet result note=
 	commit=$(git describe --always --dirty --exclude '*' 2>/dev/null) || commit=unknown
 	seed=${SEED:-$(choose_seed "$target")}
+	percent=$(choose_percent "$target")
 	log=$(mktemp "$dir/$target-XXXX.log") || exit 1
 	unmet=$(list_unmet_needs "$target" | paste -s -d ,)
 
-	echo "== make $target SEED=$seed PERCENT=$PERCENT >$log"
+	echo "== make $target SEED=$seed PERCENT=$percent >$log"
 	if [ -n "$unmet" ]; then
 		result="could not run"
 		note="needs $unmet"
-	elif make --no-print-directory "$target" SEED="$seed" </dev/null >"$log" 2>&1; then
+	elif make --no-print-directory "$target" SEED="$seed" PERCENT="$percent" </dev/null >"$log" 2>&1; then
 		result=passed
 	elif grep -q '^govulncheck: fetching vulnerabilities' "$log"; then
 		result="could not run"
@@ -79,7 +89,7 @@ run_target() {
 		return
 	fi
 	printf '%s\t%s\t%s\t%s\t%s%%\t%d s\t%s\n' \
-		"$target" "$result" "$commit" "$seed" "$PERCENT" $((SECONDS - began)) "$note" >>$results || exit 1
+		"$target" "$result" "$commit" "$seed" "$percent" $((SECONDS - began)) "$note" >>$results || exit 1
 }
 
 print_table() {
