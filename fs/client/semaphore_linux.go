@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -231,7 +232,17 @@ func letTeamWrite(dir string) error {
 	if err != nil || info.Mode()&unix.S_IRWXG != unix.S_IRGRP|unix.S_IXGRP {
 		return err
 	}
+	if !keepsSetgid(int(info.Sys().(*syscall.Stat_t).Gid)) {
+		return nil
+	}
 	return os.Chmod(dir, info.Mode()|unix.S_IWGRP)
+}
+
+// keepsSetgid reports whether this process can chmod a directory of the given group without clearing
+// its setgid bit.
+func keepsSetgid(gid int) bool {
+	groups, _ := os.Getgroups() // without them, the directory stays as it is
+	return os.Geteuid() == 0 || os.Getegid() == gid || slices.Contains(groups, gid)
 }
 
 // slotCount returns the number of slots in a directory, or ENODATA if it has not been set.
