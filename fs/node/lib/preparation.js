@@ -10,6 +10,7 @@ const {
 	codeOf,
 	directoryErrors,
 	explain,
+	isOutage,
 	NotMountedError,
 	semaphoreErrors,
 } = require("./errors.js");
@@ -101,7 +102,12 @@ class Preparation {
 	 */
 	async runForWatch() {
 		const mount = this.lastMount ?? (await this.findMount());
-		if (!this.#wasUsed) await this.run().catch(() => {}); // A watch needs no write permission.
+		try {
+			if (!this.#wasUsed) await this.run();
+		} catch (error) {
+			// Other errors do not matter, because a watch needs no write permission.
+			if (isOutage(explain(error, this.path))) throw error;
+		}
 		this.#wasUsed = true;
 		return mount;
 	}

@@ -49,7 +49,7 @@ func TestFollowersOutlastOutages(t *testing.T) {
 	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Network: true, TTL: guaranteeTTL})
 	writer, daemon := c.Hosts[0].Shell(t), c.Hosts[1]
 	defer daemon.Continue()
-	f := startFollowers(t, daemon)
+	f := startFollowers(t, daemon, "$M/kept")
 
 	// A term has a new setting and a new leader, both with the term's number as their value.
 	term := 0
@@ -103,13 +103,36 @@ func TestFollowersOutlastOutages(t *testing.T) {
 	}
 }
 
+func TestLazyFollowersCreateTheirDirectoryAfterAnOutage(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "python3", "node")
+	shortTimeout := func(int, string) []string { return []string{"--op-timeout", "2s"} }
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1, Args: shortTimeout})
+	voter, daemon := c.Hosts[0], c.Hosts[1]
+	defer voter.Continue()
+
+	// The host still has its lease, so only the attempt to create the directory notices the outage.
+	voter.Pause(t)
+	f := startFollowers(t, daemon, "$M/$L/lazy/kept")
+	f.await("none", "none")
+	// This waits for the kernel's lock on the directory, and so for the followers' attempts.
+	daemon.MustRunScript(t, "if mkdir $M/probe; then exit 1; fi")
+	voter.Continue()
+	f.await("", "none")
+	for name := range f.logs {
+		daemon.MustRunScript(t, "ls -d $M/"+name+"/lazy/kept")
+	}
+}
+
 // followers are the programs described at followInGo.
 type followers struct {
 	t    *testing.T
 	logs map[string]string // the output file of each language
 }
 
-func startFollowers(t *testing.T, d *harness.Daemon) followers {
+// startFollowers starts them on a directory of keys, in which $L expands to the language's name. They
+// open it lazily if it ends in "/lazy/kept".
+func startFollowers(t *testing.T, d *harness.Daemon, keys string) followers {
 	f, dir, shell := followers{t: t, logs: map[string]string{}}, t.TempDir(), d.Shell(t)
 	for name, command := range map[string]string{
 		"python":  python() + " " + top + "/tests/e2e/apps/python/follower.py sync",
@@ -119,7 +142,7 @@ func startFollowers(t *testing.T, d *harness.Daemon) followers {
 	} {
 		f.logs[name] = filepath.Join(dir, name)
 		writeFile(t, f.logs[name], "")
-		shell.MustRun(fmt.Sprintf("%s $M/kept >>%s 2>&1 &", command, f.logs[name]))
+		shell.MustRun(fmt.Sprintf("L=%s; %s %s >>%s 2>&1 &", name, command, keys, f.logs[name]))
 	}
 	return f
 }

@@ -21,7 +21,10 @@ func runGoClient(args []string) int {
 		"lock": lockInGo, "lead": leadInGo, "yield": yieldInGo, "contend": contendInGo, "nest": nestInGo,
 		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
 	}
-	locks, err := client.OpenLocks(args[1], client.LocksOptions{KeepValues: strings.HasSuffix(args[1], "/kept")})
+	locks, err := client.OpenLocks(args[1], client.LocksOptions{
+		KeepValues: strings.HasSuffix(args[1], "/kept"),
+		Lazy:       strings.HasSuffix(args[1], "/lazy/kept"),
+	})
 	if err == nil {
 		fmt.Println("ready")
 		err = commands[args[0]](locks, args[2:])

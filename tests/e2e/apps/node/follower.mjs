@@ -1,7 +1,8 @@
 // A program for followers_test.go: follower.mjs DIR.
 import { Locks } from "../../../../fs/node/lockfs.js";
 
-const locks = new Locks(process.argv[2], { keepValues: true });
+const directory = process.argv[2];
+const locks = new Locks(directory, { keepValues: true, lazy: directory.endsWith("/lazy/kept") });
 
 async function watch() {
 	for await (const value of locks.watch("setting")) console.log(`value=${value ?? "none"}`);

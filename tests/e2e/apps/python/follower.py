@@ -44,7 +44,7 @@ async def afollow(locks: lockfs.Locks) -> None:
 
 
 if __name__ == "__main__":
-    kept = lockfs.Locks(sys.argv[2], keep_values=True)
+    kept = lockfs.Locks(sys.argv[2], keep_values=True, lazy=sys.argv[2].endswith("/lazy/kept"))
     if sys.argv[1] == "sync":
         follow(kept)
     else:
