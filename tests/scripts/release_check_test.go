@@ -111,6 +111,14 @@ func TestFailureStaysUntilItsSeedPasses(t *testing.T) {
 	})
 }
 
+func TestShorterRunDoesNotReplaceAFailure(t *testing.T) {
+	c := newCheckout(t)
+	c.write("first.sh", "test $PERCENT -lt 50")
+	failure := outcome{fails: true, runs: "first", prints: []string{"first +FAILED .* 50% "}}
+	c.expect("make release-check TARGETS=first PERCENT=50", failure)
+	c.expect("make release-check TARGETS=first PERCENT=10", failure)
+}
+
 func TestInterruptedCheckResumes(t *testing.T) {
 	c := newCheckout(t)
 	c.write("second.sh", "kill 0") // the process group that expect has created
