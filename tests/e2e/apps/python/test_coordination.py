@@ -645,7 +645,8 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
                 self.assertEqual((self.top / "acme").exists(), script == create)
 
     async def test_watch_that_joined_another_brings_back_no_directory(self) -> None:
-        subprocess.run("mkdir acme && printf 1 >acme/a", shell=True, cwd=self.top, check=True)
+        (self.top / "acme").mkdir()
+        (self.top / "acme/a").write_bytes(b"1")
         first = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
         second = lockfs.Locks(self.top / "acme", keep_values=True, lazy=True).awatch("a")
         self.assertEqual(await first.__anext__(), b"1")
@@ -653,7 +654,8 @@ class Mounted(Contract, unittest.IsolatedAsyncioTestCase):
         await asyncio.sleep(0)  # It starts to wait.
         self.assertEqual(await second.__anext__(), b"1")
 
-        subprocess.run(["rm", "-r", self.top / "acme"], check=True)
+        (self.top / "acme/a").unlink()
+        (self.top / "acme").rmdir()
         self.assertEqual(await change, b"")
         self.assertEqual(await second.__anext__(), b"")
         self.assertFalse((self.top / "acme").exists())
