@@ -278,6 +278,7 @@ func (c *checker) checkResource(r *resource) {
 		c.require(r.recall.isListed && r.host.mode != queue.None, "inode %d: recalled, but the host lock is %v, in the list: %v", r.ino,
 			r.host.mode, r.recall.isListed)
 	}
+	c.require(r.recall.isListed || len(r.recall.tryLocks()) == 0, "inode %d: a try-lock awaits a response, but is not in the list", r.ino)
 
 	c.checkWaitOrder(r)
 	c.require((r.recall.details != nil) == (r.recall.mode != queue.None || len(r.recall.tryLocks()) > 0),
