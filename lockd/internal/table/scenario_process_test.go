@@ -44,6 +44,7 @@ type lock struct {
 	since          int64
 	passableUntil  int64            // see noteExcuses
 	sharesIntentAt [len(paths)]bool // see noteSharedIntents
+	mayPass        []*lock          // see noteHoldersAtDirectories
 	seq            uint64
 	waitID, heldID uint64
 	isWaitReported bool

@@ -58,6 +58,8 @@ func TestScenariosThatHaveFoundBugs(t *testing.T) {
 		5127315,    // a reader follows a writer that follows a stopped reader
 		263070149,  // a reader may pass its own process's writer, which waits for a directory above
 		1519455888, // two hosts, one without a gate, keep retreating for each other's blocked requests
+		1839406703, // a task passes a request at a directory, because its sibling holds a lock below
+		1839420314, // a try-lock's recall arrives during a raise that then stops at a directory above
 	} {
 		w := newWorld(randomScenario(seed), seed)
 		w.run()

@@ -208,6 +208,7 @@ func (w *world) run() {
 		at := min(p.due, h.nextEventAt())
 		w.now = max(w.now, at)
 		w.checkProgress()
+		w.noteHoldersAtDirectories()
 		if p.due == never && w.now-w.lastActivity > hangAfter {
 			w.find("hang", "%v wait, and %v hold", w.waiting, w.held)
 			return
