@@ -125,6 +125,24 @@ func TestFormerLeaderThatAnswersIsNotMissing(t *testing.T) {
 	})
 }
 
+func TestLeaderKeepsContactWhileItHandsOver(t *testing.T) {
+	slowDisks := func(o *simOptions) { o.disk = 20 * time.Millisecond }
+	simulateFault(t, 3, slowDisks, func(s *simulation, h []*simHost) {
+		former := s.leader().node()
+		s.pause(2 * lostContactFactor * defaultLeaderTimeout)
+		s.goroutines.Go(former.leadershipManager.transferLeadership)
+		for range 1000 {
+			if lostAt := former.Contact().LostAt; !lostAt.IsZero() {
+				s.fail("the former leader says that it has had no contact for %v", time.Since(lostAt))
+			}
+			s.pause(time.Millisecond)
+		}
+		if former.replica.isLeading() {
+			s.fail("the leader has not handed over")
+		}
+	})
+}
+
 func TestFullLeaderStaysIfNoVoterHasSpace(t *testing.T) {
 	simulateFault(t, 4, nil, func(s *simulation, h []*simHost) {
 		h[1].disk.setTrouble(diskLacksRoom)

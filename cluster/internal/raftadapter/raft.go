@@ -89,13 +89,17 @@ func (r *Raft) LastContact() time.Time {
 	return last
 }
 
-// LastLeaderContact returns when this host last heard from a leader. Unlike LastContact, it ignores
-// granted votes, which may go to candidates that cannot win.
+// LastLeaderContact returns when this host last heard from a leader, or was one. Unlike LastContact,
+// it ignores granted votes, which may go to candidates that cannot win.
 func (r *Raft) LastLeaderContact() time.Time {
+	last := r.LastContact()
 	if before := r.trans.contactBeforeVotes.Load(); before != nil && r.Leader().ID == "" {
-		return *before
+		last = *before
 	}
-	return r.LastContact()
+	if ledAt := r.trans.lastLedAt.Load(); ledAt != nil && ledAt.After(last) {
+		return *ledAt
+	}
+	return last
 }
 
 // LastEntry returns the last entry of this host's log, or of its snapshot if that is newer.

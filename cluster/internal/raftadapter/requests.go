@@ -40,6 +40,9 @@ func (t *Transport) passToRaft(ctx context.Context, rpc raft.RPC) error {
 	}
 	defer func() { <-t.requestTurn }()
 
+	if t.raft().State() == raft.Leader {
+		t.lastLedAt.Store(new(time.Now()))
+	}
 	switch r := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
 		if err := t.checkHistory(r); err != nil {

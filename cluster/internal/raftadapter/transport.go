@@ -48,6 +48,9 @@ type Transport struct {
 	// that during an election, because granting a vote updates it too. The field is set on the
 	// first vote request, and reset to nil once there is a leader again.
 	contactBeforeVotes atomic.Pointer[time.Time]
+	// lastLedAt is when this host last got a request while it was the leader. If a request deposes
+	// it, raft updates LastContact only after it has stored the new term.
+	lastLedAt atomic.Pointer[time.Time]
 
 	isContradicted atomic.Bool // see ErrContradiction
 	appliedBefore  uint64      // last index that a previous daemon process applied
