@@ -2,6 +2,7 @@ package run
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -10,11 +11,20 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// This file creates the directory for a hold whose PATH ends with a slash.
+// This file creates the directory for a hold whose PATH ends with a slash. Such a PATH can also name
+// a job that has not run yet, so a job can replace the directory with its file.
+
+// madeByHoldAttribute marks a directory that a hold has created.
+const madeByHoldAttribute = "user.lockfs-made-by-hold"
+
+// errHeldDirectory means that a job cannot create its file until the hold on its path has ended.
+var errHeldDirectory = fmt.Errorf("a hold has locked the job's path: %w", unix.EAGAIN)
 
 func isSpelledAsDirectory(path string) bool {
 	return strings.HasSuffix(path, "/") || strings.HasSuffix(path, "/.")
@@ -93,11 +103,31 @@ func (o *options) makeDirectory(dir string) error {
 	} else if err != nil {
 		return &fs.PathError{Op: "create", Path: dir, Err: err}
 	}
+	_ = unix.Lsetxattr(dir, madeByHoldAttribute, []byte("1"), 0) // the hold itself works without the mark
 	if hasOtherWriters := parent.Mode&0o022 != 0; hasOtherWriters && !belongsToTeam {
 		output.Linef(os.Stderr, "lockfs: %s %s: created the directory; if another user's application will use it, chown it to that user",
 			o.commandName, dir)
 	}
 	return nil
+}
+
+// removeUnusedDirectory removes path if it is a directory that a hold has created, and that nothing
+// else has used. It leaves any other path alone.
+func removeUnusedDirectory(path string) error {
+	dir, err := filepath.EvalSymlinks(path)
+	if err != nil || !isFlagSet(dir, madeByHoldAttribute) || isFlagSet(dir, state.XattrEphemeral) {
+		return nil
+	}
+	_, err = WithSignalsBlocked(func() (any, error) { return nil, unix.Rmdir(dir) })
+	switch {
+	case errors.Is(err, unix.EBUSY):
+		return errHeldDirectory
+	case err == nil, errors.Is(err, unix.ENOTEMPTY):
+		return nil
+	case errors.Is(err, unix.ENOENT), errors.Is(err, unix.ENOTDIR): // another host was first
+		return nil
+	}
+	return exit.Of("run", path, err)
 }
 
 // actAsOwnerOf makes the calling goroutine of a root process access files as a directory's owner.

@@ -28,6 +28,11 @@ import (
 // openJobFile opens or creates a job's file. It does not lock the file.
 func (o *options) openJobFile(path string) (int, error) {
 	file, err := lockFileOf(path)
+	if err == nil && control.IsLockFile(file) {
+		if err = removeUnusedDirectory(path); err == nil {
+			file, err = lockFileOf(path)
+		}
+	}
 	if err != nil {
 		return 0, err
 	}
@@ -39,8 +44,7 @@ func (o *options) openJobFile(path string) (int, error) {
 	if err != nil {
 		real = file
 	}
-	var flag [1]byte
-	if _, err := unix.Getxattr(filepath.Dir(real), state.XattrEphemeral, flag[:]); err == nil && flag[0] == '1' {
+	if isFlagSet(filepath.Dir(real), state.XattrEphemeral) {
 		return 0, exit.Usagef("run", "%s is in an ephemeral directory, which would forget the last start: choose another file", path)
 	}
 
@@ -53,6 +57,13 @@ func (o *options) openJobFile(path string) (int, error) {
 		return 0, fileError(file, err)
 	}
 	return fd, nil
+}
+
+// isFlagSet reports whether an extended attribute of path has the value 1.
+func isFlagSet(path, attribute string) bool {
+	var flag [1]byte
+	_, err := unix.Getxattr(path, attribute, flag[:])
+	return err == nil && flag[0] == '1'
 }
 
 // readJobFile reads a job's value and attributes. To get a consistent result, it retries whenever

@@ -174,7 +174,9 @@ func (j *periodicJob) startUnderLock(h acquiredLock) (binary string, err error) 
 func (j *periodicJob) acquire() (acquiredLock, error) {
 	o := j.options
 	fd, err := o.openJobFile(j.path)
-	if err != nil {
+	if errors.Is(err, errHeldDirectory) && j.period.Between(j.calledAt, j.now()) > 0 {
+		return acquiredLock{}, errPeriodOver
+	} else if err != nil {
 		return acquiredLock{}, err
 	}
 	defer unix.Close(fd)
@@ -312,6 +314,9 @@ func (j *periodicJob) shouldRetry(err error) bool {
 		return false
 	case errors.Is(err, errRunning):
 		j.note("waiting for the outcome of the run " + j.describeLastStart())
+		return true
+	case errors.Is(err, errHeldDirectory):
+		j.note("waiting for the hold to end")
 		return true
 	case !isOutage(j.path, err):
 		return errors.Is(err, unix.ESTALE) // the file was removed
