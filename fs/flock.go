@@ -132,8 +132,13 @@ func (h *handle) checkFlock(mode queue.Mode) error {
 func (h *handle) flockPlain(c *lockd.Call, r lockd.Request) error {
 	// Writes made through a memory mapping must be committed while the write lock is still held. If
 	// that commit fails, lost records the error.
+	//
+	// If the lock is lost, this discards them instead. Once the unlock has ended the loss, they would
+	// be accepted, and overwrite the next holder's value.
 	var lost error
-	if h.lock.Mode().Writes() && !r.Mode.Writes() {
+	isEndingWrites := h.lock.Mode().Writes() && !r.Mode.Writes()
+	isEndingLoss := r.Mode == queue.None && h.lock.Err() != nil // read last, so that no loss slips between
+	if isEndingWrites || isEndingLoss {
 		lost = h.flushMappedWrites(c)
 	}
 	if r.Mode == queue.None {

@@ -185,3 +185,44 @@ func TestUnlockInTheViewLockCommitsStoresOrFails(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+// storeAndLoseLock is a Python program that locks a file, writes to its mapping, and pauses. It then
+// prints the result of the unlock, and unmaps the file. Its arguments are the path and the name of
+// the locking function. It starts no process, whose close(2) would write the page back.
+const storeAndLoseLock = `
+import fcntl, mmap, os, sys, time
+fd, lock = os.open(sys.argv[1], os.O_RDWR), getattr(fcntl, sys.argv[2])
+lock(fd, fcntl.LOCK_EX)
+try: page = mmap.mmap(fd, 3); page[:] = b"new"
+except OSError as e: page = print(e.strerror, end="")
+open(os.environ["T"] + "/pauses", "w").close()
+while not os.path.exists(os.environ["T"] + "/goes-on"): time.sleep(0.01)
+if page:
+    try: lock(fd, fcntl.LOCK_UN); print("unlocked", end="")
+    except OSError as e: print(e.strerror, end="")
+    page.close()
+`
+
+// TestUnlockOfALostLockDiscardsStores checks that no dirty page outlives a lost lock. After the
+// unlock, the posix view would accept it, and overwrite the next holder's value.
+func TestUnlockOfALostLockDiscardsStores(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	want := "No locks available"
+	if !harness.HasSharedMappings() {
+		want = "No such device"
+	}
+	for _, function := range []string{"flock", "lockf"} {
+		s := d.Shell(t)
+		s.MustRun("rm -f $T/pauses $T/goes-on; echo old >$M/m")
+		p := d.Shell(t).Start("python3 -c '" + storeAndLoseLock + "' $P/m " + function)
+		s.WaitUntil("test -e $T/pauses")
+		s.MustRun("$BIN revoke $M/m; : >$T/goes-on")
+		if got := strings.TrimSpace(p.Wait().Out); got != want {
+			t.Errorf("%s: the unlock gives %q, want %q", function, got, want)
+		}
+		if got := strings.TrimSpace(s.MustRun("cat $M/m")); got != "old" {
+			t.Errorf("%s: the value is %q, want old", function, got)
+		}
+	}
+}
