@@ -112,7 +112,7 @@ var intendedDifferences = []intendedDifference{
 	},
 	{
 		name: "a cat that uses sendfile(2) continues with its reader's version", releases: only09, sparesGNU: true,
-		mounts: lockViews, steps: []traits{readsOn | readsField, replaces, readsOn},
+		mounts: lockViews, steps: []traits{readsOn | readsField | readsFromStart, replaces, readsOn},
 		example: `dd bs=3 count=1 <&3; echo bravo >f; busybox cat <&3`,
 		want:    "one\ntwo\nthree\n",
 	},
