@@ -5,9 +5,10 @@
 # nothing behind.
 set -eu
 cd "$(dirname "$0")/../../.."
-if [ "${1:-}" != inside ]; then # a private mount namespace cleans up all mounts
+if [ "${1:-}" != inside ]; then # the namespaces end all mounts, and podman's cleanup processes
 	work=$(mktemp -d)
-	timeout --foreground --kill-after=60 600 unshare --mount --propagation private "$PWD/tests/system/kubernetes/run.sh" inside "$work" && status=0 || status=$?
+	timeout --foreground --kill-after=60 600 unshare --mount --pid --fork --mount-proc --kill-child --propagation private \
+		"$PWD/tests/system/kubernetes/run.sh" inside "$work" && status=0 || status=$?
 	rm -rf "$work"
 	exit $status
 fi

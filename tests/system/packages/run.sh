@@ -148,14 +148,15 @@ podman() {
 }
 
 # with_podman runs a script that starts containers. The script gets its own network namespace, and
-# shares its mounts only with the containers.
+# shares its mounts only with the containers. Its PID namespace ends the cleanup process that podman
+# starts in the background, which could otherwise write to $work while that is being removed.
 with_podman() {
 	work=$(mktemp -d) packages=$dir || return 1 # not local, for the trap
 	trap 'rm -rf "$work"' EXIT
 	export work packages
 	export -f podman
 	mkdir "$work/tmp" && on_page "$page" mkdir >"$work/command" || return 1
-	timeout -k 10 300 unshare --mount --net --propagation private \
+	timeout -k 10 300 unshare --mount --net --pid --fork --mount-proc --kill-child --propagation private \
 		bash -c 'mount --make-rshared / && ip link set lo up && exec "$0"' "tests/system/packages/$1"
 }
 
