@@ -14,7 +14,6 @@ import (
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
 	"github.com/lockfs/lockfs/fs/lockfile"
-	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file creates the directory for a hold whose PATH ends with a slash. Such a PATH can also name
@@ -115,7 +114,7 @@ func (o *options) makeDirectory(dir string) error {
 // else has used. It leaves any other path alone.
 func removeUnusedDirectory(path string) error {
 	dir, err := filepath.EvalSymlinks(path)
-	if err != nil || !isFlagSet(dir, madeByHoldAttribute) || isFlagSet(dir, state.XattrEphemeral) {
+	if err != nil || !isFlagSet(dir, madeByHoldAttribute) || lockfile.IsKeyDirectory(dir) {
 		return nil
 	}
 	_, err = WithSignalsBlocked(func() (any, error) { return nil, unix.Rmdir(dir) })
