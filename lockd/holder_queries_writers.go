@@ -2,8 +2,9 @@
 // that a leader is never listed with its predecessor's address.
 //
 // The replicated state cannot tell, because a host passes a lock between its processes without a
-// log entry, and wall clocks can disagree. So the writer's host records the log index of the first
-// commit during each lock. The value in a view belongs to a lock if
+// log entry, and wall clocks can disagree. So the writer's host records the generation of the first
+// commit during each lock. A view's log index would not do, because each host applies the log in
+// its own batches. The value in a view belongs to a lock if
 //
 //   - the view includes that commit, which rules out a predecessor's value, and
 //   - the lock was still held after the view was taken, which rules out a successor's.
@@ -78,11 +79,11 @@ func (q *holderQueries) checkWriter(v *state.View, n *state.Node, listed *LockIn
 		// changes hands quickly would look free.
 		return listed, false
 	case writer.Token == listed.Token:
-		return listed, writer.hasCommitIn(v)
+		return listed, writer.hasCommitIn(n)
 	}
 	writer.Ino = n.Ino
 	writer.Host = listed.Host
-	return writer, writer.hasCommitIn(v)
+	return writer, writer.hasCommitIn(n)
 }
 
 // askForWriter waits for fetchWriter as long as for any other query. A later answer serves the next
@@ -119,7 +120,7 @@ func (q *holderQueries) fetchWriter(v *state.View, n *state.Node, listed *LockIn
 	defer cancel()
 	writer, err := q.cfg.Log.FindWriter(ctx, listed.Host, WriterQuery{Ino: n.Ino, Session: listed.session, Index: v.Index()})
 	if writer != nil {
-		q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: writer.hasCommitIn(v)})
+		q.keepAuthorship(n.Ino, Authorship{Token: writer.Token, Generation: n.Generation, IsAuthor: writer.hasCommitIn(n)})
 	} else if errors.Is(err, ErrOlderVersion) {
 		q.keepAuthorship(n.Ino, Authorship{Token: listed.Token, Generation: n.Generation, IsAuthor: seemsCommittedSince(n, listed.Since)})
 	}

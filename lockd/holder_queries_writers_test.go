@@ -95,6 +95,29 @@ func TestLaggingObserverDoesNotCreditAnOlderValue(t *testing.T) {
 	})
 }
 
+// The writer's host applies the commit together with a later entry, which the observer lacks.
+func TestAuthorDoesNotDependOnBatches(t *testing.T) {
+	bubble(t, func(r *rig) {
+		writer, writerMember := r.start(lockd.Config{Name: "host2"})
+		observer, observerMember := r.start(lockd.Config{Name: "host3"})
+		l := r.requestOn(writer, 1, lockd.Request{Ino: r.make("/a"), Mode: queue.EX}).mustEnd(nil).l
+		time.Sleep(time.Second)
+
+		writerMember.SetDeliveryPaused(true)
+		go r.publishWithSkew(writer, l, 0)
+		synctest.Wait()
+		observerMember.SetDeliveryPaused(true)
+		r.make("/later")
+		synctest.Wait()
+		writerMember.BatchPendingEntries()
+		writerMember.SetDeliveryPaused(false)
+
+		r.mustFindAuthor(l, true, observer)
+		observerMember.SetDeliveryPaused(false)
+		r.mustFindAuthor(l, true, observer)
+	})
+}
+
 func TestAuthorSurvivesAReloadOfItsHost(t *testing.T) {
 	bubble(t, func(r *rig) {
 		observer, _ := r.start(lockd.Config{Name: "host2"})

@@ -7,9 +7,10 @@ import (
 	"github.com/lockfs/lockfs/lockd/state"
 )
 
-// HandleEntry updates the host for an applied log entry, given the entry's changes and the
-// resulting state. Package cluster calls it for every entry, in order, from the apply goroutine. It
-// is fast, and blocks only while the host is suspended.
+// HandleEntry updates the host for a batch of applied log entries, given the last entry's index,
+// the changes of all of them, and the resulting state. Batches differ from host to host. Package
+// cluster calls it in log order, from the apply goroutine. It is fast, and blocks only while the
+// host is suspended.
 func (h *Host) HandleEntry(index uint64, changes []state.Change, view *state.View) {
 	h.applyMu.Lock()
 	defer h.applyMu.Unlock()
@@ -81,7 +82,7 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.reservations.NoteMiss(c, at.view)
 		}
 	case state.ValueCommitted:
-		h.noteCommit(c.Ino, at.view)
+		h.noteCommit(c)
 	case state.SeqGap:
 		h.proposer.resendAll(c.Session)
 	case state.SessionOpened:

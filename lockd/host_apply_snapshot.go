@@ -38,7 +38,7 @@ func (h *Host) HandleSnapshot(view *state.View) {
 	// This precedes the snapshot's grants, whose locks have not seen these commits.
 	for i := range changes {
 		if changes[i].Kind == state.ValueCommitted {
-			h.noteCommit(changes[i].Ino, view)
+			h.noteCommit(&changes[i])
 		}
 	}
 

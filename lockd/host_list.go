@@ -217,7 +217,7 @@ func (h *Host) lockInfo(t *table.Lock, base time.Time) LockInfo {
 	info := LockInfo{
 		Ino: t.Ino, Host: h.cfg.Name, IsLocal: true, Listener: l.Listener, Mode: t.Mode, Wanted: t.Wanted, Convert: t.IsConverting(), Flags: t.Flags,
 		PID: t.PID, Tgid: l.tgid, PseudoPID: l.pseudoPID(), UID: t.UID, Since: base.Add(time.Duration(t.Since)), Token: t.Token, lock: l,
-		FirstCommit: l.firstCommitIndex(), record: h.recordOf(l),
+		FirstCommit: l.firstCommitGeneration(), record: h.recordOf(l),
 		Task: t.Task, IsLost: l.lost.Load(),
 	}
 	if t := l.ttl(); t != nil {

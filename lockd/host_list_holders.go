@@ -75,7 +75,7 @@ func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*Lock
 	}
 
 	writer := holders[i]
-	isAuthor := writer.hasCommitIn(v)
+	isAuthor := writer.hasCommitIn(n)
 	if writer.session != 0 && h.CheckLease() == nil {
 		c.ParkOnce()
 		writer, isAuthor = h.holderQueries.checkWriter(v, n, writer, isSync)
@@ -129,10 +129,10 @@ func (h *Host) writerOf(ino uint64) (writer *Lock) {
 	return writer
 }
 
-// noteCommit tells a resource's local writer that the step to v has committed its value.
-func (h *Host) noteCommit(ino uint64, v *state.View) {
-	if l := h.writerOf(ino); l != nil {
-		l.noteCommit(v.Index())
+// noteCommit tells a resource's local writer of a ValueCommitted change.
+func (h *Host) noteCommit(c *state.Change) {
+	if l := h.writerOf(c.Ino); l != nil {
+		l.noteCommit(c.Generation)
 	}
 }
 
@@ -144,9 +144,8 @@ func (h *Host) importFirstCommit(l *Lock, x *LockHandover) {
 	if x.TracksCommits || !l.entry.Mode.Writes() {
 		return
 	}
-	v := h.View()
 	grantedAt := h.bootWallTime().Add(time.Duration(l.entry.Since))
-	if n := v.Node(l.entry.Ino); n != nil && seemsCommittedSince(n, grantedAt) {
-		l.noteCommit(v.Index())
+	if n := h.View().Node(l.entry.Ino); n != nil && seemsCommittedSince(n, grantedAt) {
+		l.noteCommit(n.Generation)
 	}
 }

@@ -33,8 +33,8 @@ type LockInfo struct {
 	Comm      string
 	Since     time.Time // time of the grant, or of the request if nothing is granted yet
 	Token     uint64
-	// FirstCommit is the log index of the first commit during a PW or EX lock, or 0 if there was none.
-	// Reports lack it; see [Host.FindAuthor].
+	// FirstCommit is the generation of the first value that was committed during a PW or EX lock, or 0
+	// if there was none. Reports lack it; see [Host.FindAuthor].
 	FirstCommit uint64
 	// Place is the request's position among the host's waiters for this resource, starting at 1. It
 	// is 0 if the lock is not waiting.
@@ -82,7 +82,7 @@ func (l *LockInfo) Identity() LockIdentity {
 // became an orphan.
 func (l *LockInfo) IsOrphan() bool { return l.orphanID != 0 }
 
-// hasCommitIn reports whether v includes a commit that was made during the lock.
-func (l *LockInfo) hasCommitIn(v *state.View) bool {
-	return l.FirstCommit != 0 && l.FirstCommit <= v.Index()
+// hasCommitIn reports whether n includes a commit that was made during the lock.
+func (l *LockInfo) hasCommitIn(n *state.Node) bool {
+	return l.FirstCommit != 0 && l.FirstCommit <= n.Generation
 }

@@ -430,6 +430,21 @@ func (m *Member) CheckSpace() error {
 	return m.log.spaceErr
 }
 
+// BatchPendingEntries merges the entries that wait for delivery, so that the host gets one view
+// for all of them. Real hosts do that with a backlog, each at different points in the log.
+func (m *Member) BatchPendingEntries() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.outbox) == 0 {
+		return
+	}
+	var batch appliedEntry
+	for _, a := range m.outbox {
+		batch = appliedEntry{index: a.index, changes: append(batch.changes, a.changes...), view: a.view}
+	}
+	m.outbox = []appliedEntry{batch}
+}
+
 func (m *Member) feed(a appliedEntry) {
 	m.mu.Lock()
 	m.outbox = append(m.outbox, a)
