@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -74,6 +75,9 @@ func (r *randomRun) takeLeadersAddress(h *simHost) {
 // fallBehind partitions a host so that it misses entries and snapshots. If the host was the leader,
 // it keeps appending entries of its own meanwhile.
 func (r *randomRun) fallBehind(h *simHost) {
+	if r.random.IntN(2) == 0 {
+		r.endLogWithLargeEntry()
+	}
 	r.split([]*simHost{h}, r.hosts)
 	r.burst(h)
 	r.pause(time.Duration(r.random.Int64N(int64(6 * time.Second))))
@@ -94,6 +98,16 @@ func (r *randomRun) fallBehind(h *simHost) {
 	}
 	r.network.Heal()
 	r.pause(time.Duration(r.random.Int64N(int64(8 * time.Second))))
+}
+
+// endLogWithLargeEntry replicates an entry that is too large to accompany the entries after it. If a
+// host's log later conflicts with the leader's right after that entry, the leader resends the entry
+// in a message of its own, which ends before the conflict.
+func (r *randomRun) endLogWithLargeEntry() {
+	if l := r.leader(); l != nil {
+		l.node().Propose(sessionEntry("write"+strings.Repeat("x", 17<<10), r.nonces.Add(1), time.Second), nil)
+		r.pause(3 * (r.options.network + r.options.disk))
+	}
 }
 
 // deposeLeader gets another host elected while the current leader keeps writing. Sometimes it first
@@ -370,8 +384,10 @@ func (r *randomRun) hideVote() {
 	r.awaitCommit(r.promptly(3 * defaultLeaderTimeout))
 }
 
-// failWhileTakingAVote causes the leader to demote a voter. Just as the demotion starts, the leader
-// is partitioned from every host except that voter.
+// failWhileTakingAVote causes the leader to replace a voter, which takes two changes of the
+// configuration. Just as the second one starts, the leader is partitioned from every host except
+// one voter. That change is a demotion if a better host has been promoted first. It is a promotion
+// if the old voter has left or has given up its vote.
 func (r *randomRun) failWhileTakingAVote(*simHost) {
 	leader := r.leader()
 	if leader == nil || len(r.otherVoters(leader)) == 0 {
@@ -392,12 +408,18 @@ func (r *randomRun) failWhileTakingAVote(*simHost) {
 		},
 	})
 
-	if r.random.IntN(2) == 0 {
+	switch r.random.IntN(4) {
+	case 0:
 		r.pause(r.promptly(time.Second))
 		r.leave(h)
-	} else {
+	case 1:
 		h.vote = VoteNever
 		r.restart(h)
+	default:
+		r.pause(r.promptly(time.Second))
+		newest := r.hosts[len(r.hosts)-1]
+		newest.vote = VotePrefer
+		r.restart(newest)
 	}
 	r.pause(r.promptly(time.Second))
 }

@@ -53,11 +53,15 @@ func (s *simulation) outrunAbsentHosts(leader *simHost) {
 func TestPromptRecovery(t *testing.T) {
 	for _, check := range promptChecks {
 		t.Run(check.name, func(t *testing.T) {
-			simulateFault(t, 4, nil, func(s *simulation, _ []*simHost) {
-				if !check.run(s) {
-					t.Error("the cluster does not suit the check")
-				}
-			})
+			var suits bool
+			run := func(s *simulation, _ []*simHost) { suits = check.run(s) }
+			simulateFault(t, 4, nil, run)
+			if !suits {
+				simulateFault(t, 5, fiveVoters, run)
+			}
+			if !suits {
+				t.Error("the check suits neither three voters nor five")
+			}
 		})
 	}
 }

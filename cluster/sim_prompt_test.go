@@ -20,6 +20,8 @@ var promptChecks = []struct {
 	{"the leader fails", failLeader},
 	{"the leader's disk fails", failLeadersDisk},
 	{"the leader's disk hangs", hangLeadersDisk},
+	{"a deposed leader's disk fails", failDeposedLeadersDisk},
+	{"the disk of a needed voter fails", failNeededVotersDisk},
 	{"a follower is cut off in a burst", cutFollowerInBurst},
 	{"a follower is away for long", keepFollowerAway},
 	{"the leader's connections break", breakConnections},
@@ -101,6 +103,40 @@ func failLeadersDisk(s *simulation) bool {
 
 func hangLeadersDisk(s *simulation) bool {
 	return s.outliveLeader((hangFactor+2)*defaultLeaderTimeout, func(h *simHost) { h.disk.setTrouble(diskHangs) })
+}
+
+// failDeposedLeadersDisk makes a former leader truncate its log while it cannot append. It must
+// catch up promptly once its disk works again, without waiting for a snapshot.
+func failDeposedLeadersDisk(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	s.split([]*simHost{leader}, s.hosts)
+	proposeEmpty(leader.node(), 50)
+	s.within(commitLimit, "another leader", func() bool { return s.leader() != nil && s.leader() != leader })
+
+	leader.disk.setTrouble(diskFailsWrite)
+	s.network.Heal()
+	s.pause(s.promptly(3 * time.Second))
+	leader.disk.setTrouble(diskWorks)
+	s.awaitCommit(commitLimit)
+	s.awaitCatchUp(s.promptly(5*time.Second), leader)
+	return true
+}
+
+// failNeededVotersDisk cuts the leader off from two of its four followers, and makes the disk of a
+// third one fail. The leader must step down, so that the three healthy followers can elect another.
+func failNeededVotersDisk(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) != 4 {
+		return false
+	}
+	s.split([]*simHost{leader}, followers[:2])
+	followers[2].disk.setTrouble(diskFailsWrite)
+	s.pause(s.promptly(0))
+	s.awaitCommit(commitLimit)
+	return true
 }
 
 func cutFollowerInBurst(s *simulation) bool {
