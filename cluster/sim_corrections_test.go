@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -138,7 +139,10 @@ func (r removal) runScenario(t *testing.T, program, scenario string) {
 	if err == nil {
 		t.Fatalf("%s passes without the correction", scenario)
 	}
-	keepLog(t, "without "+r.name, log)
+	path := keepLog(t, "without "+r.name, log)
+	if hasTimedOut(log) {
+		t.Fatalf("%s has timed out; the log is in %s", scenario, path)
+	}
 	fmt.Printf("without %q: %s: %s\n", r.name, scenario, firstFailure(log))
 }
 
@@ -148,6 +152,10 @@ func (r removal) runUntilNoticed(t *testing.T, program string) {
 	var once sync.Once
 	first, count := numberOf(t, "LOCKFS_CLUSTER_FIRST", 1), numberOf(t, "LOCKFS_CLUSTER_SEEDS", 1000)
 	runSeeds(ctx, program, first, count, func(seed uint64, log []byte) {
+		if hasTimedOut(log) {
+			t.Logf("seed %d has timed out, and does not count", seed)
+			return
+		}
 		once.Do(func() {
 			notice()
 			keepLog(t, "without "+r.name, log)
@@ -158,3 +166,7 @@ func (r removal) runUntilNoticed(t *testing.T, program string) {
 		t.Errorf("%d seeds pass without the correction", count)
 	}
 }
+
+// hasTimedOut reports whether a log ends because seedTimeout has passed. That proves nothing about a
+// removal, because a busy machine can cause it too.
+func hasTimedOut(log []byte) bool { return bytes.Contains(log, []byte("panic: test timed out")) }
