@@ -21,6 +21,7 @@ var promptChecks = []struct {
 	{"the leader's disk fails", failLeadersDisk},
 	{"the leader's disk hangs", hangLeadersDisk},
 	{"a deposed leader's disk fails", failDeposedLeadersDisk},
+	{"the disk with the longest log fails", failLongestLogsDisk},
 	{"the disk of a needed voter fails", failNeededVotersDisk},
 	{"a follower is cut off in a burst", cutFollowerInBurst},
 	{"a follower is away for long", keepFollowerAway},
@@ -122,6 +123,28 @@ func failDeposedLeadersDisk(s *simulation) bool {
 	leader.disk.setTrouble(diskWorks)
 	s.awaitCommit(commitLimit)
 	s.awaitCatchUp(s.promptly(5*time.Second), leader)
+	return true
+}
+
+// failLongestLogsDisk makes the disk of a voter fail while its log is longer than any other. That
+// voter can win every election but cannot lead, so it must leave the elections to the others.
+func failLongestLogsDisk(s *simulation) bool {
+	leader, followers := s.settle()
+	if len(followers) < 2 {
+		return false
+	}
+	for _, h := range followers {
+		h.kill()
+	}
+	proposeEmpty(leader.node(), 5)
+	s.within(commitLimit, "the loss of the leader", func() bool { return s.leader() == nil })
+
+	leader.disk.setTrouble(diskFailsWrite)
+	for _, h := range followers {
+		h.start()
+	}
+	// The voter may win once, because only the next append reveals the failure.
+	s.logf("committed after %v", s.awaitCommit(s.promptly(5*defaultLeaderTimeout)))
 	return true
 }
 
