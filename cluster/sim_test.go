@@ -294,8 +294,9 @@ func (s *simulation) describe() string {
 				members += o.name
 			}
 		}
-		fmt.Fprintf(&b, "%v in term %d, leads %v, ready %v, members %s, log ends at %v, state at %d, relayed %v\n", n.replica.raft.State(),
-			n.replica.raft.CurrentTerm(), n.replica.isLeading(), n.IsReady(), members, n.replica.logEnd(), n.replica.stateIndex(), n.placement.isRelayed())
+		fmt.Fprintf(&b, "%v in term %d, leads %v, ready %v, members %s, log ends at %v, state at %d, read at %d, relayed %v\n",
+			n.replica.raft.State(), n.replica.raft.CurrentTerm(), n.replica.isLeading(), n.IsReady(), members, n.replica.logEnd(),
+			n.replica.stateIndex(), h.daemon.readIndex.Load(), n.placement.isRelayed())
 	}
 	return b.String()
 }
