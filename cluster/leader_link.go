@@ -162,7 +162,7 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	}
 	defer c.Close()
 
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := u.newStreamContext(ctx)
 	defer cancel()
 	stream, err := clusterpb.NewClusterClient(c).Forward(ctx)
 	if err != nil {
@@ -182,6 +182,24 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 	u.relayState.reportLeader(accepted.Name)
 	defer u.relayState.reportLeader("")
 	return true, u.forwardEntries(c, stream, first, accepted.Index)
+}
+
+// newStreamContext returns the context for a stream that forwards entries. It is canceled if this
+// host starts or stops leading, because the router gives no more entries to a stream after that.
+//
+// A host can start leading while it has a link. If its disk stalls right after its election, it
+// links to the next leader before raft has completed the barrier of its own term.
+func (u *uplink) newStreamContext(parent context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	_, changed := u.replica.leadership.get()
+	go func() {
+		select {
+		case <-changed:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, cancel
 }
 
 // forwardEntries sends entries and renewals to the leader or a relay until the stream breaks. In

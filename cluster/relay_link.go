@@ -220,6 +220,8 @@ func (l *relayLink) follow(m *clusterpb.Feed) (err error) {
 
 // forward sends entries and renewals to the relay until the link ends.
 func (l *relayLink) forward(ctx context.Context, c *wire.Client) error {
+	ctx, cancel := l.uplink.newStreamContext(ctx)
+	defer cancel()
 	stream, err := clusterpb.NewClusterClient(c).Relay(ctx)
 	if err != nil {
 		return err
