@@ -185,7 +185,8 @@ func (u *uplink) runLink(ctx context.Context, to raftadapter.Leader) (worked boo
 }
 
 // newStreamContext returns the context for a stream that forwards entries. It is canceled if this
-// host starts or stops leading, because the router gives no more entries to a stream after that.
+// host starts or stops leading. Starting takes the stream away from the router, and stopping clears
+// the leader's name. Only a new stream restores them.
 //
 // A host can start leading while it has a link. If its disk stalls right after its election, it
 // links to the next leader before raft has completed the barrier of its own term.
