@@ -1,6 +1,8 @@
 package mount
 
 import (
+	"fmt"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -136,6 +138,16 @@ func TestNestedFlocksDeadlock(t *testing.T) {
 	}
 }
 
+// waitUntilReported waits until one host has reported count locks on a file. The shell must be on
+// another host.
+//
+// A listing of the file alone does not prove that: before the first report, it asks the holders'
+// host, and shows locks that are not reported yet. A listing of the file's directory never asks.
+func waitUntilReported(s *harness.Shell, file string, count int) {
+	s.WaitUntil(fmt.Sprintf("ls $M/.lockfs/held/%s | grep -qx %s", path.Dir(file), path.Base(file)))
+	s.WaitUntil(fmt.Sprintf("test $(ls $M/.lockfs/held/%s | wc -l) = %d", file, count))
+}
+
 // TestDetachedHeirInACrowd checks that a waiting process is listed with the lock that it has
 // inherited. The process has detached from its ancestors and moved the descriptor to another
 // number. Many other processes hold locks on the same file, and the waiting process has also taken
@@ -151,7 +163,7 @@ func TestDetachedHeirInACrowd(t *testing.T) {
 		hosts[0].Shell(t).MustRun("exec 6<$M/a@pr 7<$M/a@pr 8<$M/a@pr")
 	}
 	opener.MustRun("exec 9<$M/a@pr")
-	other.WaitUntil("test $(ls $M/.lockfs/held/a | wc -l) = 37")
+	waitUntilReported(other, "a", 37)
 	opener.MustRun(`setsid --fork sh -c "exec flock $M/b touch $M/done 4<$M/a@pr" 5<&9 9<&-`)
 	other.WaitUntil("cat $M/.lockfs/waiting/b/* | grep -q ^inherits=")
 	other.MustRun("exec 8<&-")
@@ -177,9 +189,8 @@ func TestDetachedHeirOvertakesDirectoryWaiter(t *testing.T) {
 	}
 	host.Shell(t).MustRun("exec 6<$M/d@ex,async")
 
-	// Locks count toward a crowd only once they have been reported. Wait for that by checking
-	// another host's listing, which shows only reported locks.
-	hosts[1].Shell(t).WaitUntil("test $(ls $M/.lockfs/held/d/a | wc -l) = 25")
+	// Locks count toward a crowd only once they have been reported.
+	waitUntilReported(hosts[1].Shell(t), "d/a", 25)
 	for _, files := range []string{"$M/d/b@pr,wait=0", "$M/d/b@pr", "$(yes $M/d/b@pr,wait=0 | head -3000)"} {
 		// The command substitution waits for the heir, which holds its pipe open.
 		opener.MustRun(`test "$(setsid --fork sh -c 'read x <$0; cat "$@" && echo done' $GO ` + files + ` 5<&9 9<&-; echo >$GO)" = done`)
