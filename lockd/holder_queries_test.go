@@ -49,6 +49,28 @@ func TestQuestionFindsAnUnreportedHolder(t *testing.T) {
 	})
 }
 
+// A revoked lock excludes others during its grace period, even if it is too young to be reported.
+func TestQuestionFindsAnUnreportedHolderThatMustStop(t *testing.T) {
+	bubble(t, func(r *rig) {
+		host2, _ := r.start(lockd.Config{Name: "host2"})
+		ino := r.make("/a")
+		l := r.requestOn(host2, 1, lockd.Request{Ino: ino, Mode: queue.EX}).mustEnd(nil).l
+		r.must(host2.SetGrace(l, time.Second))
+		r.must(host2.Revoke(nil, &host2.Locks(ino)[0], "test"))
+		r.mustListHolders(ino)
+		r.h.AskForHolders(nil, ino)
+		r.mustListHolders(ino, 1)
+
+		time.Sleep(200 * time.Millisecond) // the report arrives
+		r.mustListHolders(ino, 1)
+
+		host2.Release(l)
+		time.Sleep(200 * time.Millisecond) // the report is withdrawn
+		r.h.AskForHolders(nil, ino)
+		r.mustListHolders(ino)
+	})
+}
+
 func TestAnswerGivesWayToTheState(t *testing.T) {
 	bubble(t, func(r *rig) {
 		host2, _ := r.start(lockd.Config{Name: "host2"})

@@ -21,7 +21,8 @@ func (h *Host) AskForHolders(c *Call, ino uint64) {
 }
 
 // LocalHolders answers another host's AskForHolders, oldest lock first. It omits persistent locks,
-// which the replicated state has from the start.
+// which the replicated state has from the start. Like the reports, it includes a lost lock that
+// excludes others until its holder has stopped.
 func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error) {
 	if err := h.awaitCloses(ctx, ino); err != nil {
 		return nil, err
@@ -36,7 +37,9 @@ func (h *Host) LocalHolders(ctx context.Context, ino uint64) ([]LockInfo, error)
 		if looks > maxHoldersAnswered {
 			break
 		}
-		if t.User.(*Lock).isHeldByProgram() && t.Flags&queue.Persistent == 0 {
+		l := t.User.(*Lock)
+		hasHolder := l.isHeldByProgram() || l.termination() != nil
+		if hasHolder && t.Flags&queue.Persistent == 0 {
 			infos = append(infos, h.lockInfo(t, base))
 		}
 	}
