@@ -30,8 +30,7 @@ revoke every lock below it. Only root, the daemon's user and the owner of PATH c
 and only root can revoke another user's fenced lock.
 
 If several processes hold the lock, specify HOLDER: either HOST:PID as shown by lockfs ls, or HOST
-for all holders on that host. Other hosts learn of a holder about 50 ms after the grant; until then,
-revoke on those hosts reports that PATH is free.
+for all holders on that host.
 
 If the holder's host is unreachable, revoke waits for its session to expire, which frees its locks.
 
