@@ -54,6 +54,7 @@ var stepEdits = map[released.Version][]released.Edit{
 	released.V08:  {exportSpentSteps},
 	released.V09:  {exportSpentSteps},
 	released.V010: {exportSpentSteps},
+	released.V011: {exportSpentSteps},
 }
 
 var exportSpentSteps = released.Edit{File: "lockd/state/entry_steps.go", Old: "func (s *State) spend", New: `

@@ -18,7 +18,7 @@ import (
 var searchTime = flag.Duration("search-time", 0, "generate programs for this long, instead of a fixed number")
 
 // comparedReleases are the releases that have every feature in the grammar.
-var comparedReleases = []released.Version{released.V08, released.V09, released.V010}
+var comparedReleases = []released.Version{released.V08, released.V09, released.V010, released.V011}
 
 // recentReleases always run, because each has the correct results for the other's bugs.
 var recentReleases = comparedReleases[len(comparedReleases)-2:]

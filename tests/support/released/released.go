@@ -35,8 +35,9 @@ var (
 	V08  = Version{Name: "0.8", Level: 5, commit: "608a6e70c28e846697c757faaf0ec5aafd3cb4f3"}
 	V09  = Version{Name: "0.9", Level: 5, commit: "cd6fb67118fd27e7791957553c11b697baeae5a6"}
 	V010 = Version{Name: "0.10", Level: 5, commit: "1725b5fd0bf967cea867a2c447853bc3d9dc63d5"}
+	V011 = Version{Name: "0.11", Level: 5, commit: "a900a67379dad272af6236c1ae92823680a7e8b2"}
 
-	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010} // oldest first
+	All  = []Version{V01, V02, V03, V04, V05, V06, V07, V08, V09, V010, V011} // oldest first
 	Last = All[len(All)-1]
 )
 
