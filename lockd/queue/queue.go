@@ -296,6 +296,18 @@ func (q *Queue[H]) Promote(h H) (grants []Grant[H], isMoved bool) {
 	return q.grantWaiters(), true
 }
 
+// Requeue puts h's waiting request back in line, as if it had just been made. A conversion remains
+// one. Requeue grants nothing, so call [Queue.Recheck] or [Queue.SetCeiling] afterward.
+func (q *Queue[H]) Requeue(h H) {
+	i := q.waiterIndex(h)
+	if i < 0 {
+		return
+	}
+	w := *q.waiters()[i]
+	q.removeWaiter(i)
+	q.insertWaiter(w)
+}
+
 // newWaiter builds the waiter for a request, without queuing it.
 func (q *Queue[H]) newWaiter(r *Request[H]) waiter[H] {
 	w := waiter[H]{

@@ -99,6 +99,8 @@
 //   - The owner's other locks on the same resource do block its request. That is a [Deadlock].
 //   - A lock on a directory and one below it do conflict if they name different tasks; see
 //     task_locks.go and retreat_tasks.go.
+//   - A request for a directory that counts as a conversion only because of another task's key stays
+//     behind the other conversions; see borrowed_priority.go.
 //
 // # Duties of the caller
 //

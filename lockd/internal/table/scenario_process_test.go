@@ -44,7 +44,7 @@ type lock struct {
 	since          int64
 	passableUntil  int64            // see noteExcuses
 	sharesIntentAt [len(paths)]bool // see noteSharedIntents
-	mayPass        []*lock          // see noteHoldersAtDirectories
+	mayPass        []*lock          // see noteHoldersAtDirectories and noteOwnWaitsAbove
 	seq            uint64
 	waitID, heldID uint64
 	isWaitReported bool
@@ -52,6 +52,7 @@ type lock struct {
 	place          place
 	earlier        []*lock // the requests that all hosts listed when this one was made
 	flags          queue.Flags
+	isByWorker     bool
 }
 
 type place struct {
@@ -71,7 +72,7 @@ func (p *proc) step() {
 	u := &p.uses[0]
 	switch {
 	case p.phase == pausing:
-		k := &lock{proc: p, node: u.node, flags: u.flags}
+		k := &lock{proc: p, node: u.node, flags: u.flags, isByWorker: u.isByWorker}
 		if p.isTask {
 			k.flags |= queue.NoDlckWt
 		}
@@ -133,6 +134,9 @@ func (k *lock) reset() {
 	k.Lock = table.Lock{Ino: inoOf(k.node), PID: k.proc.pid(), User: k}
 	if k.proc.isTask {
 		k.Task = uint32(k.proc.number + 1)
+		if k.isByWorker {
+			k.Task += uint32(len(k.proc.procs))
+		}
 	}
 }
 

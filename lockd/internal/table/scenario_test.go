@@ -17,12 +17,15 @@ import (
 // first failure of each kind is shrunk and traced.
 //
 // LOCKFS_SCENARIOS sets their number, and LOCKFS_SCENARIOS_FROM the first seed. A fifth as many
-// more are about each of these: the tasks of one process, a task that widens its lock, and a slot.
+// more are about each of these: the tasks of one process, a task that widens its lock, a backup among
+// nested keys, a holder that waits for a backup, and a slot.
 func TestScenarios(t *testing.T) {
 	count := numberFromEnv("LOCKFS_SCENARIOS", 1500)
 	t.Run("mixed", func(t *testing.T) { runScenarios(t, randomScenario, count) })
 	t.Run("tasks", func(t *testing.T) { runScenarios(t, randomTaskScenario, (count+4)/5) })
 	t.Run("widening", func(t *testing.T) { runScenarios(t, randomWideningScenario, (count+4)/5) })
+	t.Run("backups", func(t *testing.T) { runScenarios(t, randomBackupScenario, (count+4)/5) })
+	t.Run("workers", func(t *testing.T) { runScenarios(t, randomWorkerScenario, (count+4)/5) })
 	t.Run("slots", func(t *testing.T) { runScenarios(t, randomSlotScenario, (count+4)/5) })
 }
 
@@ -52,6 +55,7 @@ func TestScenariosThatHaveFoundBugs(t *testing.T) {
 		309,        // requests pass one that has been stopped just before its grant
 		4473,       // a retreat grants a later request for the directory
 		7317,       // a try-lock enters ahead of a stopped request
+		12213,      // a reader stays ahead of its own process's writer, which it passed at a directory
 		13661,      // a request advances in the same batch as one that is stopped
 		24005,      // requests that were made together keep forcing each other to retreat
 		3002465,    // the same with a host that has no gate
@@ -204,9 +208,6 @@ func randomTaskScenario(seed uint64) *scenario {
 
 // randomWideningScenario has one task take a key and then a directory above it. All other tasks and
 // processes take one lock at a time, so there is no deadlock.
-//
-// No other task requests that directory. Its request could count as a conversion too, because of a
-// sibling's key, and the table does not let the later of two such requests go first.
 func randomWideningScenario(seed uint64) *scenario {
 	rng := rand.New(rand.NewPCG(seed, 3))
 	keys := pick(rng, []int{5}, []int{5, 5, 6}, []int{3, 3, 5}, []int{3, 4})
@@ -229,11 +230,72 @@ func randomWideningScenario(seed uint64) *scenario {
 	s.programs = append(s.programs, widener)
 	for range 1 + rng.IntN(5) {
 		p := program{isTask: rng.IntN(3) > 0, host: pick(rng, 0, 0, 1)}
-		choices := nodes
-		if p.isTask && slices.Contains(nodes, 1) {
-			choices = keys
+		p.uses = []use{randomUse(nodes...), randomUse(nodes...)}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomBackupScenario has tasks and processes nest keys in the order of their names, in any modes,
+// while others lock the directory of those keys. Nobody holds a lock while requesting the directory,
+// so there is no deadlock.
+func randomBackupScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 4))
+	keys := pick(rng, []int{3, 4, 5}, []int{3, 4, 5, 6}, []int{5, 6})
+	directories := pick(rng, []int{1}, []int{1}, []int{0, 1})
+	directoryModes := pick(rng, []queue.Mode{queue.PR}, []queue.Mode{queue.PR, queue.EX})
+	s := &scenario{latency: make([]int64, 1+rng.IntN(3)), checksTables: rng.IntN(10) == 0}
+	for i := range s.latency {
+		s.latency[i] = pick(rng, ms, ms, 25*ms)
+	}
+	if rng.IntN(10) == 0 {
+		s.reloadEvery = 300 * ms
+	}
+	randomUse := func(node int, modes ...queue.Mode) use {
+		return use{pause: rng.Int64N(200) * ms, node: node, mode: pick(rng, modes...), hold: rng.Int64N(200) * ms}
+	}
+
+	for range 3 + rng.IntN(5) {
+		p := program{isTask: rng.IntN(4) > 0, host: pick(rng, 0, rng.IntN(len(s.latency)))}
+		for range 2 {
+			if rng.IntN(3) == 0 {
+				p.uses = append(p.uses, randomUse(pick(rng, directories...), directoryModes...))
+				continue
+			}
+			for next := rng.IntN(len(keys)); next < len(keys); {
+				u := randomUse(keys[next], queue.PR, queue.EX)
+				next += 1 + rng.IntN(2)
+				u.keeps = next < len(keys)
+				p.uses = append(p.uses, u)
+			}
 		}
-		p.uses = []use{randomUse(choices...), randomUse(choices...)}
+		s.programs = append(s.programs, p)
+	}
+	return s
+}
+
+// randomWorkerScenario has a task read a key, and wait for a worker that shares the key's directory.
+// The worker is another task. All other processes take one lock at a time.
+func randomWorkerScenario(seed uint64) *scenario {
+	rng := rand.New(rand.NewPCG(seed, 5))
+	s := &scenario{latency: []int64{ms, pick(rng, ms, 25*ms)}, checksTables: rng.IntN(10) == 0}
+	randomUse := func(node int, mode queue.Mode) use {
+		return use{pause: rng.Int64N(200) * ms, node: node, mode: mode, hold: rng.Int64N(200) * ms}
+	}
+
+	reader := program{isTask: true}
+	for range 2 {
+		key, directory := randomUse(5, queue.PR), randomUse(1, queue.PR)
+		key.keeps = true
+		directory.isByWorker = true
+		reader.uses = append(reader.uses, key, directory)
+	}
+	s.programs = append(s.programs, reader)
+	for range 1 + rng.IntN(4) {
+		p := program{host: rng.IntN(len(s.latency))}
+		for range 2 {
+			p.uses = append(p.uses, randomUse(pick(rng, 1, 5, 5, 6), pick(rng, queue.PR, queue.EX, queue.EX)))
+		}
 		s.programs = append(s.programs, p)
 	}
 	return s

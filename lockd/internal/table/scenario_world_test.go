@@ -48,6 +48,8 @@ type use struct {
 	then  queue.Mode // the mode to convert to halfway through hold, or None
 	hold  int64      // after this time the process releases all its locks
 	keeps bool       // instead, it goes on to the next use
+
+	isByWorker bool // a task has another one take the lock, and waits for that
 }
 
 type program struct {
@@ -77,6 +79,9 @@ func (s *scenario) String() string {
 			fmt.Fprintf(&b, " [after %d ms %v %s", u.pause/ms, u.mode, paths[u.node])
 			if u.flags != 0 {
 				fmt.Fprintf(&b, " %v", u.flags)
+			}
+			if u.isByWorker {
+				b.WriteString(" by a worker")
 			}
 			if u.limit > 0 {
 				fmt.Fprintf(&b, " wait=%dms", u.limit/ms)
@@ -209,6 +214,7 @@ func (w *world) run() {
 		w.now = max(w.now, at)
 		w.checkProgress()
 		w.noteHoldersAtDirectories()
+		w.noteOwnWaitsAbove()
 		if p.due == never && w.now-w.lastActivity > hangAfter {
 			w.find("hang", "%v wait, and %v hold", w.waiting, w.held)
 			return
