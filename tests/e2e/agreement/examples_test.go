@@ -74,6 +74,17 @@ var examples = [][]step{
 	{ // A key's waiting conversion is in the way of a request for the directory.
 		lockStep(1, "a", "nl"), lockStep(2, "a", "cw"), convertStep(1, "a", "pw"), lockStep(3, directoryName, "pr"),
 	},
+	nestedKeyBehindABackup,
+	{ // A writer gets the directory before a backup that waits for it, although a third task is reading.
+		lockStep(1, "a", "ex"), lockStep(3, "b", "pr"), lockStep(2, directoryName, "pr"),
+		lockStep(1, directoryName, "ex"), {Actor: 3, Op: "leave"},
+	},
+}
+
+// A reader nests a free key, while a backup of its process waits for a set that waits for the reader.
+var nestedKeyBehindABackup = []step{
+	lockStep(1, "b", "pr"), {Actor: 2, Op: "lockAll", Keys: []string{"a", "b"}, Mode: "ex"},
+	lockStep(3, directoryName, "pr"), lockStep(1, "c", "ex"),
 }
 
 func lockStep(actor int, name, mode string) step {
@@ -92,8 +103,12 @@ func findExample(s setup, number int) (scenario, bool) {
 	if number > len(examples) {
 		return scenario{}, false
 	}
-	sc := scenario{keys: []string{"a", "b"}, steps: examples[number-1]}
+	sc := exampleScenario(examples[number-1])
 	return sc, sc.newModel(s) != nil
+}
+
+func exampleScenario(steps []step) scenario {
+	return scenario{keys: []string{"a", "b", "c"}, steps: steps}
 }
 
 // A model that rejected too much would let every other test pass.

@@ -66,6 +66,16 @@ func TestMixedHostsFollowTheModel(t *testing.T) {
 	playScenarios(t, setup{mounts: startMounts(t, 3), processes: processes}, chooseCount(24, 300))
 }
 
+// Each of two servers has two actors, whose locks the daemon counts as those of one process.
+func TestServersOnTwoHostsFollowTheModel(t *testing.T) {
+	processes := []process{{python, 0}, {golang, 1}}
+	s := setup{mounts: startMounts(t, 2), processes: processes}
+	if exampleScenario(nestedKeyBehindABackup).newModel(s) == nil {
+		t.Error("the model rejects nestedKeyBehindABackup, which no other setup can make hang")
+	}
+	playScenarios(t, s, chooseCount(24, 300))
+}
+
 func chooseCount(short, long int) int {
 	switch {
 	case *scenarioCount > 0:

@@ -50,12 +50,15 @@ func (m *model) certainDependencies(waiter *lock) (waits []*lock) {
 }
 
 // possibleDependencies also follows all requests ahead in the queue, the other workers of a task,
-// and the other tasks of an actor. The manual leaves open whether those cycles are broken.
+// and the other tasks of an actor. The manual leaves open whether those cycles are broken. Among
+// processes, it follows all waits of the holder's process, because the manual says that independent
+// handlers can look like a deadlock there.
 func (m *model) possibleDependencies(waiter *lock) []*lock {
 	holders := m.findLocks(func(l *lock) bool { return l.isHeld() && conflicts(waiter, l, l.mode) })
 	waits := m.findLocks(func(next *lock) bool {
 		return next.detectsDeadlocks() && slices.ContainsFunc(holders, func(holder *lock) bool {
-			return next.block.actor == holder.block.actor || next.block.task == holder.block.task
+			isSameServer := len(m.setup.processes) > 1 && m.processNameOf(next) == m.processNameOf(holder)
+			return isSameServer || next.block.actor == holder.block.actor || next.block.task == holder.block.task
 		})
 	})
 	for blocker := range m.queueOf(waiter).Blockers(waiter) {

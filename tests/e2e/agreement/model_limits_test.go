@@ -1,7 +1,7 @@
 package agreement
 
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
-// scenario gets into one of them. The last rule in checkNewRequest avoids a known defect instead.
+// scenario gets into one of them.
 
 import (
 	"slices"
@@ -38,12 +38,6 @@ func (m *model) checkNewRequest(l *lock) {
 
 		// The model's queue does not learn of the keys that a task takes while it waits.
 		m.rejectIf(other.name == directoryName && other.block.task == l.block.task)
-
-		// The daemon can put a new request for the directory behind a key that is waiting for this
-		// very task, if the process has other keys.
-		if l.name == directoryName && !l.isHeld() && other.isKey() && m.queueOf(other) == &m.directory.queue {
-			m.rejectIf(slices.ContainsFunc(m.keysOfProcess(l), (*lock).isHeld))
-		}
 	}
 }
 
@@ -72,17 +66,29 @@ func (m *model) checkOrderAtDirectory(l *lock, isBlockedByHolder bool) {
 		m.rejectIf(!isBlockedByHolder || directoryWaiters > 0 || m.mayPassOtherProcess(l))
 	case l.isKey():
 		for _, other := range m.waitersFor(l.name) {
-			isEarlier := slices.Index(m.locks, other) < slices.Index(m.locks, l)
-			m.rejectIf(m.queueOf(other) != q && (isEarlier || other.isHeld()))
+			m.rejectIf(m.queueOf(other) != q && (m.isEarlier(other, l) || other.isHeld()))
 		}
 	default:
 		own := m.findLocks(func(other *lock) bool { return other.block.task == l.block.task && other.isHeld() })
-		m.rejectIf(directoryWaiters > 1 && len(m.keysOfProcess(l)) > 0)
+		m.rejectIf(m.waitersFor(directoryName)[0] != l && m.mayBorrowPriority(l))
 		for _, key := range m.findLocks(func(key *lock) bool { return key.isKey() && key.isWaiting() }) {
-			isLater := slices.Index(m.locks, key) > slices.Index(m.locks, l)
-			m.rejectIf(isLater || (len(own) > 0 && !isBlockedByHolder))
+			isOtherProcess := m.processNameOf(key) != m.processNameOf(l)
+			mayPassKey := len(own) > 0 || (isOtherProcess && m.mayBorrowPriority(l))
+			m.rejectIf(m.isEarlier(l, key) || (mayPassKey && !isBlockedByHolder))
 		}
 	}
+}
+
+// mayBorrowPriority reports whether a request for the directory may pass earlier ones, because another
+// task of its process has a key that does not block it; see "Exceptions to the order".
+func (m *model) mayBorrowPriority(l *lock) bool {
+	return slices.ContainsFunc(m.keysOfProcess(l), func(key *lock) bool {
+		return key.block.task != l.block.task && !modesConflict(l, key, queue.Join(key.mode, key.request))
+	})
+}
+
+func (m *model) isEarlier(a, b *lock) bool {
+	return slices.Index(m.locks, a) < slices.Index(m.locks, b)
 }
 
 // mayPassOtherProcess reports whether l's process holds a key, and another process has requested l's
@@ -101,10 +107,16 @@ func (m *model) checkOrderAmongHosts(l *lock, isBlockedByHolder bool) {
 	isBehindRival := slices.ContainsFunc(rivals, func(other *lock) bool { return m.queueOf(l).IsAhead(other, l) })
 	m.rejectIf(!isBlockedByHolder && !isBehindRival)
 
-	ownLocks := m.findLocks(func(other *lock) bool { return other.block.actor == l.block.actor && other.isHeld() })
-	hasRivalElsewhere := slices.ContainsFunc(rivals, func(other *lock) bool { return other.file != l.file })
+	ownLocks := m.findLocks(func(other *lock) bool { return m.processNameOf(other) == m.processNameOf(l) && other.isHeld() })
+	hasRivalElsewhere := slices.ContainsFunc(rivals, func(other *lock) bool {
+		return other.file != l.file && m.isEarlier(other, l) && !other.isLaterKeyOfSet()
+	})
 	m.rejectIf(len(ownLocks) > 0 && (isBehindRival || hasRivalElsewhere) && !isInCycle(l, m.certainDependencies))
 }
+
+// isLaterKeyOfSet reports whether l's set already holds a key. Nobody can pass l at the directory,
+// because that key stays in the way.
+func (l *lock) isLaterKeyOfSet() bool { return l.block.locks[0] != l && !l.isHeld() }
 
 // checkAbandonment rejects giving up a conversion between CW and PR, which loses the lock if the
 // daemon is slow to confirm it.
