@@ -2,6 +2,10 @@
 # Blocking notices (OpenVMS calls them blocking ASTs) let a program hold a lock until someone else
 # needs it. When another request starts waiting, lockfs run signals the program, which finishes its
 # current item and releases the lock.
+#
+# What ends it: besides a waiting request, a daemon restart, or a partition that outlasts the host's
+# lease, ends the job. lockfs run then terminates it, even in the middle of an item, and exits with
+# 74.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -3,6 +3,10 @@
 # shared (PR) lock, and reads it without contacting other hosts. A writer requests EX, and a
 # blocking notice tells the other hosts to release their locks. When they reacquire the lock, the
 # generation (the commit count) tells them whether the value has changed.
+#
+# What ends it: a daemon restart. The cache then drops its copy and exits, so run it under a
+# supervisor. During a partition, it drops its copy and waits for the cluster. Unlike the packages,
+# it does not notice a daemon that hangs, and keeps a stale copy meanwhile.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)
@@ -21,7 +25,8 @@ cache() { # MOUNT NAME: keeps the copy work/NAME consistent
 		fi
 		[ "$(cat "$work/$2")" != end ] || return 0
 		: >"$work/$2.true"
-		until lockfs notices 8 -w 60 | grep -q ^blocking; do :; done
+		# Any notice or error may mean that the lock is wanted, in jeopardy or lost. 1 is a timeout.
+		until lockfs notices 8 -w 60 >/dev/null || [ $? != 1 ]; do :; done
 		rm "$work/$2.true"                                 # the copy must not be used from here on
 		exec 8<&-
 	done

@@ -3,6 +3,9 @@
 # builds the text first, and then writes it with a single command, which is one commit. A moment later
 # all hosts have the new version. Programs read it under a shared lock, so they get all of it even if
 # they go by the file's size, as cp does.
+#
+# What ends it: a daemon restart. The programs then keep their old configuration and hear of no more
+# changes, so restart them with the daemon. After a partition, they catch up by themselves.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)

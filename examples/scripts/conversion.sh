@@ -1,6 +1,10 @@
 #!/bin/sh
 # Conversion changes the mode of a lock without releasing it. Converting to a weaker mode succeeds
 # immediately. Converting to a stronger mode may wait, but goes ahead of all new requests.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock
+# away. Nothing stops the shell, which finds out only when its next command on the lock fails. Use
+# lockfs run for work that must not overlap with the next holder's.
 set -eu
 cd "${LOCKS:-/locks}"
 

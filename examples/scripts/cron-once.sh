@@ -5,6 +5,9 @@
 #
 # The other hosts exit with 0, whether the job is still running or has finished. The file's value
 # records when it started.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates a
+# running job. No host repeats it in that period, unless you add --retry-failed.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 

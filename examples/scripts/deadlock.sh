@@ -4,6 +4,10 @@
 # and fails the younger request with EDEADLK (flock and lockfs run exit with 65). That job must
 # release all its locks and retry. To avoid deadlocks altogether, always take locks in the same
 # order.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the locks
+# away, but flock(1) lets its command continue alongside the next holder. Use lockfs run if that
+# would cause damage.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}                      # mounts on two hosts; one host is enough to try it
 work=$(mktemp -d)

@@ -1,6 +1,10 @@
 #!/bin/sh
 # Directories can be locked too, through DIR/.lock. An EX lock on a directory excludes all locks
 # below it. Each lock below the directory automatically takes an intent lock on it.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the locks
+# away. Nothing stops the shell, which finds out only when its next command on a lock fails. Use
+# lockfs run for work that must not overlap with the next holder's.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -3,6 +3,10 @@
 # value. The directory is ephemeral, so a file disappears with its last lock, whether the service
 # exits, is killed or loses its host. Clients list the directory, read the addresses and watch for
 # changes.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates that
+# host's services and removes their files, and nothing registers them again. A client fails when its
+# daemon restarts, and catches up after a partition. Run both under a supervisor.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)

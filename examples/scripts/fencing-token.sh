@@ -2,6 +2,10 @@
 # Fencing tokens: a lock's token increases with every grant. An external system (here, a file
 # outside the mount) rejects any request whose token is lower than the highest it has seen, so a
 # holder that has lost its lock without noticing can do no harm.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock away
+# without stopping the shell. Its sequencer is refused from then on, and the next holder gets a
+# higher token.
 set -eu
 cd "${LOCKS:-/locks}"
 store=$(mktemp); echo 0 >"$store"

@@ -2,6 +2,10 @@
 # A service that gives up its lock when it becomes unhealthy. The lock has a TTL, and only a passing
 # health check renews it. If the service hangs, or the check fails or hangs, lockfs run terminates
 # the service and the standby on another host takes over.
+#
+# What ends it: besides a failed check, a daemon restart, or a partition that outlasts the host's
+# lease, terminates the service, and the standby takes over. serve then exits with 74, and does not
+# become a standby until you start it again.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}
 work=$(mktemp -d)

@@ -2,6 +2,11 @@
 # Leader election: whoever holds the `leader` lock is the leader, and stores its address as the
 # value. One candidate per host waits in the queue, and the next one takes over as soon as the
 # leader dies. Followers on any host read the value, and use inotify to learn of changes.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates the
+# leader, which exits with 74 and does not campaign again. Its address stays in the file until a
+# successor replaces it. A follower catches up after a partition, but hears nothing more once its
+# daemon has restarted. The packages' lead and observe continue through both.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)

@@ -1,6 +1,10 @@
 #!/bin/sh
 # Four processes increment a counter under flock(1), and no increment is lost. flock(1) opens the
 # file read-only, which takes no lock, and then calls flock(2), which locks it across all hosts.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock
+# away, but flock(1) lets its command continue alongside the next holder. Use lockfs run if that
+# would cause damage.
 set -eu
 cd "${LOCKS:-/locks}"
 

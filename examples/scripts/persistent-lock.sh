@@ -2,6 +2,9 @@
 # A migration that fails halfway must keep everyone else out until it is fixed, even if its host
 # goes down. It therefore takes a persistent lock, and releases it only on success. Another host
 # then adopts the lock and finishes the job.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates the
+# migration, but its lock stays until a host adopts or revokes it.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}

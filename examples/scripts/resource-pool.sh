@@ -2,6 +2,9 @@
 # A pool of GPUs or test rigs. Each job takes a slot, and the slot number selects its device. To
 # take a device out of service, put a hold on its slot. The hold waits for the current job to
 # finish, and its note tells everyone why the device is unavailable.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates that
+# host's jobs and frees their slots. The holds stay.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a}
 

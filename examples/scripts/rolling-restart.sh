@@ -2,6 +2,10 @@
 # A rolling restart: all hosts are told to restart their servers at once, and lockfs allows only two
 # restarts at a time across the cluster. Each restart holds its slot until the server is back up. If
 # a host dies during a restart, its slot is freed when its session expires.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, terminates that
+# host's commands, and frees their slots even if their servers are still down. To keep a slot until
+# its server is back, see ../reboot.
 set -eu
 a=${LOCKS:-/locks} b=${LOCKS2:-$a} c=${LOCKS3:-$a}     # mounts on three hosts; one host is enough to try it
 work=$(mktemp -d)

@@ -2,6 +2,9 @@
 # Compare-and-swap on several values: a host and a port must change together. Two operators update
 # both, based on what they last read. One succeeds, and the other must reread. No reader ever sees
 # one operator's host with the other's port.
+#
+# What ends it: lockfs commit fails if the daemon is down when it starts. During a partition, it
+# waits for the cluster unless you pass -w. The values outlast both.
 set -eu
 a=${LOCKS:-/locks}
 b=${LOCKS2:-$a}

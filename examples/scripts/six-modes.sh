@@ -2,6 +2,10 @@
 # The six lock modes. Opening NAME@MODE locks NAME in that mode, and lockfs run -m MODE does the
 # same for a command. CR (concurrent read) is compatible with CW (concurrent write), PR excludes
 # writers, and EX excludes every mode except NL.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock
+# away. Nothing stops the shell, which finds out only when its next command on the lock fails. Use
+# lockfs run for work that must not overlap with the next holder's.
 set -eu
 cd "${LOCKS:-/locks}"
 

@@ -2,6 +2,10 @@
 # The value block: you can store up to 256 KiB of the data that a lock protects in the lock itself.
 # Readers on any host see either the old value or the new one, never a mixture, and do not wait for
 # the lock.
+#
+# What ends it: a daemon restart, or a partition that outlasts the host's lease, takes the lock away
+# without stopping the shell, whose next write fails. The last committed value stays, and is marked
+# invalid.
 set -eu
 cd "${LOCKS:-/locks}"
 
