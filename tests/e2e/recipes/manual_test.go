@@ -1,0 +1,252 @@
+package recipes
+
+import (
+	"fmt"
+	"strings"
+)
+
+const (
+	backupPage          = "cmd/manual/backup.md"
+	blockingPage        = "cmd/manual/blocking.md"
+	cronPage            = "cmd/manual/cron.md"
+	fencingPage         = "cmd/manual/fencing.md"
+	locksPage           = "cmd/manual/locks.md"
+	recoveryPage        = "cmd/manual/recovery.md"
+	runningPage         = "cmd/manual/running.md"
+	troubleshootingPage = "cmd/manual/troubleshooting.md"
+	valuesPage          = "cmd/manual/values.md"
+	viewsPage           = "cmd/manual/views.md"
+)
+
+func safeScriptIsTerminated(s scene) checks {
+	s.faulty.install("job.sh", codeBlock(s.t, cronPage, "#!/bin/sh")+"sleep 1000")
+	s.faulty.start("job", "./job.sh")
+	s.faulty.awaitOutput("job", "only one host")
+	return checks{during: func() { s.faulty.awaitExit("job", exitLost) }}
+}
+
+// shellOutlivesItsLocks also covers the scripts in examples/scripts that hold their locks through
+// flock(1) or a descriptor.
+func shellOutlivesItsLocks(s scene) checks {
+	s.faulty.start("flock", "flock /locks/counter sh -c 'echo started; exec sleep 1000'")
+	s.faulty.awaitOutput("flock", "started")
+	s.faulty.run("mkdir /locks/db; exec 7</locks/db@ex 8</locks/report@pr,create")
+	s.faulty.run(consoleCommand(s.t, cronPage, "exec 9<>"))
+	s.faulty.run("lockfs token 9 >token; lockfs token 9 --sequencer >sequencer")
+	mustBeLost := func() {
+		s.faulty.fails(consoleCommand(s.t, cronPage, "lockfs value 9"))
+		s.faulty.fails("lockfs convert 8 ex")
+		s.healthy.exits(1, `lockfs check --mount $M "$(cat sequencer)"`)
+		s.healthy.run("for name in counter db report job; do lockfs run -q /locks/$name true; done")
+		s.healthy.run(`test "$(lockfs run -q /locks/job printenv LOCKFS_TOKEN)" -gt "$(cat token)"`)
+		s.faulty.mustBeRunning("flock")
+	}
+	return checks{during: mustBeLost, after: mustBeLost}
+}
+
+func interruptedJobIsNotRetried(s scene) checks {
+	line := cronCommand(s.t, "README.md", "/locks/backup")
+	s.faulty.install("backup", endlessJob)
+	s.faulty.start("job", line)
+	s.faulty.awaitOutput("job", "started")
+	return checks{during: func() {
+		s.faulty.awaitExit("job", exitLost)
+		s.healthy.install("backup", "#!/bin/sh\ntouch repeated")
+		s.healthy.run(line + "; test ! -e repeated")
+		s.healthy.await("lockfs jobs /locks | grep -q '/backup  *interrupted '")
+		s.healthy.exits(1, "lockfs jobs --check /locks")
+		mustContain(s.t, s.healthy.run(cronCommand(s.t, cronPage, "/locks/check")), "/backup", "interrupted")
+	}}
+}
+
+func interruptedJobIsRetried(s scene) checks {
+	line := cronCommand(s.t, cronPage, "--retry-failed")
+	s.faulty.install("backup", endlessJob)
+	s.faulty.start("first", line)
+	s.faulty.awaitOutput("first", "started")
+	s.healthy.start("second", line)
+	return checks{during: func() {
+		s.faulty.awaitExit("first", exitLost)
+		s.healthy.awaitOutput("second", "started")
+		s.healthy.await("lockfs jobs /locks | grep -q ' interrupted,running '")
+	}}
+}
+
+func survivingJobStaysRunning(s scene) checks {
+	s.faulty.install("backup", "#!/bin/sh\necho started; until [ -e finish ]; do sleep 0.2; done")
+	s.faulty.start("job", "lockfs run --once-per 1d --max-outage 10m /locks/backup -- backup")
+	s.faulty.awaitOutput("job", "started")
+	return checks{
+		during: func() { s.healthy.run("lockfs jobs /locks | grep '/backup  *running '") },
+		after: func() {
+			s.faulty.run("touch finish")
+			s.faulty.awaitExit("job", 0)
+			s.healthy.await("lockfs jobs /locks | grep -q '/backup  *ok '")
+		},
+	}
+}
+
+// missedJobCatchesUp types the line for @reboot before the host is back, as cron does during a boot.
+func missedJobCatchesUp(s scene) checks {
+	atBoot, atNight := cronCommand(s.t, cronPage, "22:55 -w"), cronCommand(s.t, cronPage, "22:55 /locks")
+	s.faulty.install("close-day", "#!/bin/sh\necho closed >>days")
+	s.faulty.run(`echo "started $(date -Iseconds -d '2 days ago 23:00') on b" >/locks/close`)
+	return checks{
+		during: func() {
+			s.faulty.start("boot", strings.Replace(atBoot, "run", "run --verbose", 1))
+			s.faulty.awaitOutput("boot", "waiting for")
+		},
+		after: func() {
+			s.faulty.awaitExit("boot", 0)
+			s.healthy.run(atBoot)
+			s.healthy.run(atNight)
+			s.healthy.prints("cat days", "closed\n")
+		},
+	}
+}
+
+func serverStopsItsOwnWorkers(s scene) checks {
+	s.faulty.install("my-server", `#!/bin/bash
+		trap 'kill -USR1 $!; wait $!; echo "the server has stopped"; exit' TERM
+		bash -c 'trap "echo the worker has finished; exit" USR1; echo started; sleep 1000 & wait' &
+		wait`)
+	s.faulty.start("web", codeBlock(s.t, runningPage, "lockfs run --on-loss URG"))
+	s.faulty.awaitOutput("web", "started")
+	return checks{during: func() {
+		mustContain(s.t, s.faulty.awaitExit("web", exitLost), "the worker has finished\n", "the server has stopped\n")
+	}}
+}
+
+func startWatchScript(s scene) {
+	s.faulty.install("watch.sh", codeBlock(s.t, valuesPage, "# watch.sh"))
+	s.faulty.run("echo db1 >/locks/leader")
+	s.faulty.start("watch", "bash watch.sh /locks/leader")
+	s.faulty.awaitOutput("watch", "db1")
+}
+
+func watchScriptReportsTheOutage(s scene) checks {
+	startWatchScript(s)
+	if s.outage != partition {
+		return checks{during: func() { s.faulty.awaitExit("watch", 1) }}
+	}
+	return checks{
+		during: func() {
+			s.faulty.awaitOutput("watch", "no contact with the cluster")
+			s.healthy.run("echo db2 >/locks/leader")
+		},
+		after: func() {
+			s.faulty.awaitOutput("watch", "db2")
+			s.healthy.run("echo db3 >/locks/leader")
+			s.faulty.awaitOutput("watch", "db3")
+		},
+	}
+}
+
+func startInotifywait(s scene, name string) {
+	s.faulty.start(name, strings.Replace(inlineCode(s.t, valuesPage, "inotifywait -m"), "FILE", "/locks/file", 1))
+	s.faulty.awaitOutput(name, "Watches established")
+}
+
+func inotifywaitIsSilent(s scene) checks {
+	s.faulty.run("touch /locks/file")
+	startInotifywait(s, "old")
+	return checks{
+		during: func() {
+			s.healthy.run("echo during >/locks/file")
+			s.faulty.fails("grep CLOSE_WRITE old.out")
+		},
+		after: func() {
+			if s.outage == partition {
+				s.faulty.awaitOutput("old", "CLOSE_WRITE")
+				return
+			}
+			startInotifywait(s, "new")
+			s.healthy.run("echo after >/locks/file")
+			s.faulty.awaitOutput("new", "CLOSE_WRITE")
+			s.faulty.fails("grep CLOSE_WRITE old.out")
+		},
+	}
+}
+
+func noticeScriptsAfterALoss(s scene) checks {
+	s.faulty.install("await_notice.py", codeBlock(s.t, blockingPage, "# await_notice.py"))
+	s.faulty.install("await_notice.sh", codeBlock(s.t, blockingPage, "# await_notice.sh"))
+	s.faulty.run("exec 9<>/locks/a")
+	s.faulty.start("inotify", "bash await_notice.sh blocking")
+	s.faulty.await(`grep -qs ^inotify $(printf '/proc/%s/fdinfo/* ' $(pgrep -f '^inotifywait .*/locks/a'))`)
+	s.faulty.run("exec 9<>/locks/b")
+	s.faulty.start("poll", "python3 await_notice.py blocking")
+	return checks{
+		during: func() {
+			if s.outage == crash {
+				mustContain(s.t, s.faulty.awaitExit("poll", 1), "Transport endpoint is not connected")
+			} else {
+				mustContain(s.t, s.faulty.awaitExit("poll", 0), "lost mode=EX")
+			}
+		},
+		after: func() { s.faulty.mustBeRunning("inotify") },
+	}
+}
+
+// commandsReportTheOutage checks the commands that must fail rather than pretend to have stored or
+// read the latest value.
+func commandsReportTheOutage(s scene) checks {
+	s.faulty.run("mkdir /locks/primary /locks/later; " + consoleCommand(s.t, valuesPage, "lockfs commit /locks/primary"))
+	s.faulty.run("echo old >/locks/app.env; exec 9<>/locks/app.env")
+	return checks{
+		during: func() {
+			s.faulty.fails("echo new | dd conv=fsync status=none >&9")
+			s.faulty.fails(inlineCode(s.t, valuesPage, "sync /locks"))
+			s.faulty.fails("lockfs commit -w 1 /locks/primary host=db2 port=5432")
+			s.faulty.start("commit", "lockfs commit /locks/later host=db2 9<&-")
+			if s.outage != partition {
+				s.faulty.fails("wait ${pid[commit]}")
+			}
+			s.healthy.prints("cat /locks/app.env@pr", "old\n")
+			s.healthy.prints("getfattr --absolute-names --only-values -n user.lockfs.valid /locks/app.env", "0")
+		},
+		after: func() {
+			mustContain(s.t, s.faulty.run(consoleCommand(s.t, valuesPage, "lockfs run -s /locks/primary")), "db1:5431\n")
+			if s.outage == partition {
+				s.faulty.awaitExit("commit", 0)
+			}
+		},
+	}
+}
+
+func historyOutlivesTheDaemon(s scene) checks {
+	s.faulty.run(consoleCommand(s.t, valuesPage, "flock /locks/nightly"))
+	s.faulty.await(fmt.Sprintf("grep -q 'released.*/nightly ' %s/data/history", s.faultyDaemon.Dir))
+	return checks{after: func() {
+		s.healthy.await(consoleCommand(s.t, valuesPage, "lockfs events --since") + " | grep -q 'released mode=EX by=b:'")
+	}}
+}
+
+func linkOutlivesItsHost(s scene) checks {
+	recipe := codeBlock(s.t, viewsPage, "ln -s")
+	s.faulty.install("work", endlessJob)
+	s.faulty.start("work", recipe)
+	s.faulty.awaitOutput("work", "started")
+	mustBeTaken := func() { mustContain(s.t, s.healthy.exits(1, recipe), "File exists") }
+	return checks{during: mustBeTaken, after: mustBeTaken}
+}
+
+func bindMountStaysDisconnected(s scene) checks {
+	if s.outage == partition {
+		return checks{}
+	}
+	const bind = "mount --bind /locks part"
+	s.faulty.run("mkdir part; " + bind + "; flock part/job true")
+	return checks{after: func() {
+		mustContain(s.t, s.faulty.run("! flock part/job true"), "Transport endpoint is not connected")
+		s.faulty.run("umount -l part; " + bind + "; flock part/job true; umount -l part")
+	}}
+}
+
+func fenceKillsFlock(s scene) checks {
+	s.faulty.install("write-to-the-shared-disk", endlessJob)
+	s.faulty.install("recipe", "#!/bin/sh -e\n"+codeBlock(s.t, fencingPage, "mkdir /locks/vms"))
+	s.faulty.start("writer", "recipe")
+	s.faulty.awaitOutput("writer", "started")
+	return checks{during: func() { s.faulty.awaitExit("writer", exitKilled) }}
+}
