@@ -33,6 +33,7 @@ func TestLibrary(t *testing.T) {
 	run(t, "cc", "-Wall", "-Wextra", "-Werror", "-o", filepath.Join(dir, "volume"), "testdata/volume.c", "-L"+dir, "-ldlm_lt")
 
 	t.Run("persistent locks", func(t *testing.T) { t.Parallel(); testPersistentLocks(t, dir) })
+	t.Run("volume through outages", func(t *testing.T) { t.Parallel(); testVolumeThroughOutages(t, dir) })
 	t.Run("header", func(t *testing.T) { t.Parallel(); testHeader(t) })
 	t.Run("calls", func(t *testing.T) { t.Parallel(); testCalls(t, dir) })
 	t.Run("three hosts", func(t *testing.T) { t.Parallel(); testThreeHosts(t, dir) })

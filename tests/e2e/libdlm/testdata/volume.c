@@ -61,6 +61,8 @@ static int take_step(const char *step)
 		return printf("%s ", lksb.sb_flags & DLM_SBF_VALNOTVALID ? "invalid" : value);
 	if (!strcmp(step, "pid"))
 		return printf("%d ", getpid());
+	if (!strcmp(step, "pause")) /* until the next line of input */
+		return printf("paused ") + getchar();
 	if (sscanf(step, "purge=%d,%d", &node, &pid) == 2)
 		return dlm_ls_purge(ls, node, pid);
 	if (!strcmp(step, "purge-own"))
