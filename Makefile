@@ -217,7 +217,8 @@ test-packages: ## do the same for both architectures, then install, upgrade and 
 	@tests/system/packages/run.sh
 
 .PHONY: test-containers
-test-containers: ## run the examples/kubernetes daemons in containers, and hand over while locks are held; needs root and podman
+test-containers: ## follow the manual's container recipe through daemon restarts, then hand over between the examples/kubernetes daemons; needs root and podman
+	@tests/system/containers/run.sh
 	@tests/system/kubernetes/run.sh
 
 .PHONY: test-manifests

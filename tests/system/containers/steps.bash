@@ -1,0 +1,145 @@
+# Steps for run.sh. Each step continues from the state that the previous one left.
+install_page=cmd/manual/install.md
+image=localhost/job
+nightly=/run/lockfs/locks/nightly
+
+run_steps() {
+	local name
+	: >"$dir/daemon.log"
+	for name in image prepare_host reload crash restart boot mount_point_volume; do
+		step "$name" eval "set -x; test_$name"
+	done
+}
+
+# block_of_page HEADING LANGUAGE prints the first code block in that language after a heading.
+block_of_page() {
+	sed -n "/^### $1\$/,\$p" $install_page | sed -n "/^\`\`\`$2\$/,/^\`\`\`\$/{p; /^\`\`\`\$/q}" |
+		sed "1d; \$d; s,IMAGE,$image," | grep .
+}
+
+run_job() { eval "$(block_of_page 'Run a container' sh)"; }
+
+# start_idle_containers SUFFIX starts podman-SUFFIX and compose-SUFFIX with the page's volumes. They
+# only sleep, because the page's own command exits when it loses its lock.
+start_idle_containers() {
+	local job='lockfs run .*'
+	eval "$(block_of_page 'Run a container' sh | sed "s/podman run/& --detach --name podman-$1/; s/$job/sleep infinity/")"
+	start_compose "$1" "s/$job/sleep infinity/"
+}
+
+# start_compose SUFFIX [SED-SCRIPT] starts the page's Compose file as compose-SUFFIX.
+start_compose() {
+	mkdir "/root/$1"
+	block_of_page 'Run a container' yaml | sed "${2:-}" >"/root/$1/compose.yaml"
+	echo "services: {job: {container_name: compose-$1}}" >"/root/$1/override.yaml"
+	(cd "/root/$1" && podman-compose -f compose.yaml -f override.yaml up --detach)
+}
+
+is_held() { exits 1 flock --nonblock /locks/nightly true; }
+
+# share_locks CONTAINER… checks that each one takes the same lock as the host does in /locks.
+share_locks() {
+	local container
+	for container; do
+		podman exec "$container" lockfs run -w 60 $nightly true
+		flock /locks/nightly sh -c "podman exec $container flock --nonblock -E 42 $nightly true; [ \$? = 42 ]"
+	done
+}
+
+# cannot_lock CONTAINER… checks that none gets a local file in place of a lock, even as root.
+cannot_lock() {
+	local container
+	for container; do
+		exits 69 podman exec "$container" lockfs run -n $nightly true
+		prints 'cannot open lock file' podman exec "$container" flock $nightly true
+		prints 'cannot open lock file' podman exec "$container" flock /run/lockfs/nightly true
+		prints 'cannot create directory' podman exec "$container" mkdir -p /run/lockfs/locks/team
+	done
+}
+
+# The image's job runs until the test creates /locks/finish.
+test_image() {
+	local programs=(/bin/{sh,sleep,flock,mkdir,true}) libraries
+	mapfile -t libraries < <(ldd "${programs[@]}" /usr/bin/lockfs | grep -oE '/\S+ \(' | cut -d' ' -f1 | sort -u)
+	mkdir /root/image
+	cp --parents --dereference "${programs[@]}" "${libraries[@]}" /root/image
+	printf '%s\n' '#!/bin/sh' 'until [ -e /run/lockfs/locks/finish ]; do sleep 0.1; done' >/root/image/job.sh
+	chmod +x /root/image/job.sh
+	ln -s /run/lockfs/locks /root/image/locks
+	tar --create --directory=/root/image . | podman import --change 'ENV PATH=/usr/bin:/bin' - $image
+}
+
+test_prepare_host() {
+	systemctl start lockfs
+	echo kept >/locks/nightly
+	eval "$(block_of_page 'Prepare the host' sh)"
+	start_idle_containers first
+	share_locks {podman,compose}-first
+	prints kept podman exec podman-first sh -c 'read -r value </locks/nightly; echo "$value"'
+}
+
+# reload_under_job checks that the job that has been started keeps its lock through a reload.
+reload_under_job() {
+	local before
+	await prints EX@ ls /locks/.lockfs/held/nightly
+	before=$(daemon_pid)
+	systemctl reload lockfs
+	[ "$(daemon_pid)" != "$before" ]
+	is_held
+	touch /locks/finish
+}
+
+test_reload() {
+	run_job &
+	reload_under_job
+	wait $!
+	rm /locks/finish
+
+	start_compose job
+	reload_under_job
+	[ "$(podman wait compose-job)" = 0 ]
+	share_locks {podman,compose}-first
+}
+
+test_crash() {
+	end_daemon KILL
+	start_idle_containers crashed
+	cannot_lock {podman,compose}-{first,crashed}
+	exits 69 run_job
+	systemctl start lockfs
+	share_locks {podman,compose}-{first,crashed}
+	run_job
+}
+
+test_restart() {
+	systemctl stop lockfs
+	cannot_lock {podman,compose}-{first,crashed}
+	systemctl start lockfs
+	share_locks {podman,compose}-{first,crashed}
+	run_job
+}
+
+# At boot, nothing is mounted, and a container may start before any command of the service has run.
+test_boot() {
+	podman rm --all --force --time 0
+	systemctl stop lockfs
+	fails grep fuse.lockfs /proc/mounts
+	start_idle_containers early
+	cannot_lock {podman,compose}-early
+	exits 69 run_job
+	systemctl start lockfs
+	share_locks {podman,compose}-early
+}
+
+# The volume that the page warns about stays dead, and the commands say why.
+test_mount_point_volume() {
+	local cause="this container's volume still has the old mount"
+	podman run --detach --name stale -v /locks:/locks:rslave -v /usr/bin/lockfs:/usr/bin/lockfs:ro $image sleep infinity
+	podman exec stale lockfs run /locks/nightly true
+	systemctl restart lockfs
+	exits 69 podman exec stale lockfs run /locks/nightly true
+	prints "$cause" podman exec stale lockfs run /locks/nightly true
+	prints "$cause" podman exec stale lockfs ls /locks
+	podman restart --time 0 stale
+	podman exec stale lockfs run -w 60 /locks/nightly true
+}
