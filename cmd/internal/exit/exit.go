@@ -84,7 +84,7 @@ func (e *Error) Error() string {
 
 	what, do := e.What, e.Do
 	if m, ok := meaningOf(e.Err); ok && what == "" {
-		what, do = m.what, cmp.Or(do, m.do)
+		what, do = m.what, cmp.Or(do, m.advice())
 	}
 	if what == "" && e.Err != nil {
 		what = e.Err.Error()

@@ -11,6 +11,7 @@ import (
 )
 
 func TestReport(t *testing.T) {
+	pretendContainer(t, false)
 	for _, c := range []struct {
 		err  error
 		code int
