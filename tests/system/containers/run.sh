@@ -39,7 +39,7 @@ remove_machine() {
 	rm -rf "$work"
 }
 
-mkdir -p "$dir" && work=$(mktemp -d) || exit
+mkdir -p "$dir" && : >"$dir/daemon.log" && work=$(mktemp -d) || exit
 trap remove_machine EXIT
 step compose install_packages podman-compose
 step package stage_package

@@ -5,7 +5,6 @@ nightly=/run/lockfs/locks/nightly
 
 run_steps() {
 	local name
-	: >"$dir/daemon.log"
 	for name in image prepare_host reload crash restart boot mount_point_volume; do
 		step "$name" eval "set -x; test_$name"
 	done
