@@ -6,9 +6,11 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/fuse"
 
+	"github.com/lockfs/lockfs/fs/internal/controldir"
 	"github.com/lockfs/lockfs/fs/internal/nodeid"
 	"github.com/lockfs/lockfs/lockd"
 	"github.com/lockfs/lockfs/lockd/state"
+	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
 
 // slotQueueName is the file whose lock orders the waiters of a semaphore.
@@ -43,6 +45,40 @@ func (f *FS) ensureSlots(h *fuse.InHeader, a aliasNode) fuse.Status {
 			return st
 		}
 	}
+}
+
+// changeSlotCount executes a command that sets or removes a directory's number of slots.
+func (f *FS) changeSlotCount(c *lockd.Call, ino uint64, command *statepb.Command) error {
+	if op := command.GetSetXattr(); !op.GetCreate() {
+		newCount, err := strconv.Atoi(string(op.GetValue()))
+		isValid := err == nil && newCount > 0
+		if isValid || command.GetRemoveXattr() != nil {
+			if err := f.recordFormerSlots(c, ino, newCount); err != nil {
+				return err
+			}
+		}
+	}
+	_, err := f.host.Execute(c, command)
+	return err
+}
+
+// recordFormerSlots records a directory's number of slots if newCount is lower. The record must come
+// first, so that whoever sees the lower number also counts the holders of the removed slots.
+func (f *FS) recordFormerSlots(c *lockd.Call, ino uint64, newCount int) error {
+	if _, err := f.host.Barrier(c); err != nil { // another host may have just raised the number
+		return err
+	}
+	dir := f.host.View().Node(ino)
+	if dir == nil {
+		return nil // the change itself reports that
+	}
+	count := controldir.SlotCountIn(dir, state.XattrSlots)
+	if count <= max(newCount, controldir.SlotCountIn(dir, controldir.FormerSlotsXattr)) {
+		return nil
+	}
+	op := &statepb.SetXattr{Ino: ino, Name: []byte(controldir.FormerSlotsXattr), Value: []byte(strconv.Itoa(count))}
+	_, err := f.host.Execute(c, &statepb.Command{Op: &statepb.Command_SetXattr{SetXattr: op}})
+	return err
 }
 
 // isStalledSlotQueue reports whether a file is a semaphore's queue, and has no head because of a host

@@ -57,6 +57,7 @@ type fileStatus struct {
 type listedLock struct {
 	Holder
 	path       string // empty for a lock on the file itself
+	job        string // what `lockfs run` is running, or "hold"
 	isHold     bool   // no process is using it
 	hasWritten bool   // the present value was set under this lock
 }
@@ -88,6 +89,7 @@ func parseListedLock(line string) (l listedLock) {
 	l.Command = ioc.Field(line, "comm")
 	l.Since, _ = time.Parse(time.RFC3339Nano, ioc.Field(line, "since"))
 	l.path = ioc.Field(line, "path")
+	l.job = ioc.Field(line, "job")
 	l.isHold = ioc.Field(line, "hold") == "1"
 	l.hasWritten = ioc.Field(line, "wrote") == "1"
 	if l.Mode.writes() {

@@ -165,11 +165,15 @@ func (l *slotLookout) checkQueue() {
 	l.checkedAt = time.Now()
 }
 
-// queueAttribute returns "" if the attribute cannot be read.
 func (l *slotLookout) queueAttribute(name string) string {
+	return readAttribute(filepath.Join(l.dir, queueName), name)
+}
+
+// readAttribute returns "" if the attribute user.lockfs.NAME cannot be read.
+func readAttribute(path, name string) string {
 	var text [256]byte
 	size, _ := retryInterrupted(func() (int, error) {
-		return unix.Getxattr(filepath.Join(l.dir, queueName), "user.lockfs."+name, text[:])
+		return unix.Getxattr(path, "user.lockfs."+name, text[:])
 	})
 	return string(text[:max(size, 0)])
 }

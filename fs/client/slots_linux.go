@@ -84,7 +84,8 @@ func (d *slotDirectory) listSlots(ctx context.Context) ([]int, error) {
 		if isMissing(err) {
 			return nil, nil
 		}
-		return slotsAmong(entries, os.DirEntry.Name), explainErrno(withoutPath(err), connectionErrors)
+		slots := withoutOtherLocks(d.files.path, 0, slotsAmong(entries, os.DirEntry.Name))
+		return slots, explainErrno(withoutPath(err), connectionErrors)
 	}, ignore)
 }
 

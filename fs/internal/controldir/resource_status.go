@@ -32,7 +32,7 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 	}
 	holders, waiterCount := s.locksOf(n)
 	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders, isSync)
-	s.addResource(n, holders, waiterCount, authorToken)
+	s.addResource(n, holders, waiterCount, authorToken, f.HighestSlot(n))
 
 	s.room = maxListedRelatives
 	for dir := s.view.Node(n.Parent); dir != nil; dir = s.view.Node(dir.Parent) {
@@ -76,7 +76,7 @@ type statusText struct {
 	room   int // how many more locks addRelative may list
 }
 
-func (s *statusText) addResource(n *state.Node, holders []*lockd.LockInfo, waiterCount int, authorToken uint64) {
+func (s *statusText) addResource(n *state.Node, holders []*lockd.LockInfo, waiterCount int, authorToken uint64, highestSlot string) {
 	valid := "1"
 	if n.Invalid {
 		valid = "0"
@@ -89,6 +89,7 @@ func (s *statusText) addResource(n *state.Node, holders []*lockd.LockInfo, waite
 	line.add("holders", strconv.Itoa(len(holders)))
 	line.add("waiters", strconv.Itoa(waiterCount))
 	line.add("slots", string(slots))
+	line.add("highest-slot", highestSlot)
 	s.addLine(line)
 
 	for _, l := range holders[:min(len(holders), maxListedHolders)] {

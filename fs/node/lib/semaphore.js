@@ -12,7 +12,7 @@ const { codeOf, LostError, systemError } = require("./errors.js");
 const { directoryLockOf, queueName } = require("./keys.js");
 const { SlotLookout } = require("./slot-lookout.js");
 const { SlotSearch } = require("./slot-search.js");
-const { RecentSlots, slotsAmong, surveySlots } = require("./slot-survey.js");
+const { readHighestSlot, RecentSlots, slotsAmong, surveySlots } = require("./slot-survey.js");
 const { publicStatus } = require("./status.js");
 const { Cancellation, outagePause } = require("./waiting.js");
 
@@ -89,7 +89,9 @@ class Semaphore {
 		const queue = await read(queueName);
 		const holders = [];
 		let searchers = queue.holders.length; // The head waits for every slot, but counts once.
-		for (const slot of slotsAmong(await this.#source.listNames(stop))) {
+		const numbers = slotsAmong(await this.#source.listNames(stop));
+		const highest = (await readHighestSlot(this.#source, stop)) ?? Infinity;
+		for (const slot of numbers.filter((number) => number <= highest)) {
 			const status = await read(slot);
 			holders.push(...status.holders);
 			searchers = Math.max(searchers, status.waiters);

@@ -1,6 +1,7 @@
 // What this host knows about a semaphore's slots.
 "use strict";
 
+const { directoryLockOf } = require("./keys.js");
 const { Cancellation } = require("./waiting.js");
 
 /** @import { LockSource } from "./types.js" */
@@ -24,25 +25,42 @@ const maxReclaims = 2;
  */
 async function surveySlots(source, count) {
 	const { size, heldNames } = await source.readSlots();
-	const held = slotsAmong(heldNames);
+	const numbers = slotsAmong(heldNames);
+	const hasHigherNumber = numbers.some((number) => number > size);
+	const highest = hasHigherNumber ? await readHighestSlot(source, new Cancellation()) : size;
+	const held = numbers.filter((number) => number <= (highest ?? maxSlots));
 	// Each holder of a removed slot closes another one. A count would miss the newest holders.
 	let usable = size;
 	for (const slot of [...held].reverse()) {
 		if (slot <= usable || usable === 0) break;
-		if (slot <= size || (await hasRunningHolder(source, slot))) usable--;
+		if (slot <= size || (await hasRunningHolder(source, slot, highest === undefined))) usable--;
 	}
 	// The lower number breaks neither limit, and lets a deployment change them one at a time.
 	return { size, usable: Math.min(usable, count), isShrinking: usable < size, held: new Set(held) };
 }
 
 /**
+ * Returns the highest number that a slot has ever had. Daemons before 0.12 do not know it. A file with
+ * a higher number is an ordinary lock, such as an order's.
+ * @param {LockSource} source
+ * @param {Cancellation} stop
+ */
+async function readHighestSlot(source, stop) {
+	return (await source.status(directoryLockOf(source.path), stop)).highestSlot;
+}
+
+/**
  * An operator may have put a hold on a slot before removing it. That is no call.
  * @param {LockSource} source
  * @param {number} slot
+ * @param {boolean} mayDaemonBeOld
  */
-async function hasRunningHolder(source, slot) {
+async function hasRunningHolder(source, slot, mayDaemonBeOld) {
 	const { held } = await source.status(`${source.path}/${slot}`, new Cancellation());
-	return held.some((lock) => lock.mode === "ex" && !lock.isHold);
+	// A daemon of 0.10 does not mark holds. A command could be named "hold" too, so the job is ignored
+	// if the daemon is certain to be newer.
+	const holders = held.filter((lock) => !(mayDaemonBeOld && lock.job === "hold"));
+	return holders.some((lock) => lock.mode === "ex" && !lock.isHold);
 }
 
 /**
@@ -94,4 +112,4 @@ class RecentSlots {
 	}
 }
 
-module.exports = { maxSlots, RecentSlots, slotsAmong, surveySlots };
+module.exports = { maxSlots, readHighestSlot, RecentSlots, slotsAmong, surveySlots };

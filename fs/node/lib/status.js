@@ -16,6 +16,7 @@ function parseStatus(text) {
 		if (kind === "file") {
 			status.isValid = fields.valid === "1";
 			status.waiters = Number(fields.waiters);
+			if (fields["highest-slot"]) status.highestSlot = Number(fields["highest-slot"]);
 		} else if (kind === "stalled") {
 			status.isStalled = true;
 		} else if (kind === "held" || kind === "above" || kind === "below") {
@@ -38,6 +39,7 @@ function parseLock(fields) {
 		command: unescapeField(fields.comm),
 		token: BigInt(fields.token ?? 0),
 		since: new Date(fields.since ?? 0),
+		job: unescapeField(fields.job),
 		isHold: fields.hold === "1",
 		hasWritten: fields.wrote === "1",
 	};

@@ -54,6 +54,8 @@ class SlotDirectory(MountedDirectory):
     def survey(self) -> Survey:
         size = self.read_size()
         held = _slots_among(self._list_held_names())
+        if held and held[-1] > size:
+            held = self._without_other_locks(held)
         # Each holder of a removed slot closes another one. A count would miss the newest holders.
         usable = size
         for slot in reversed(held):
@@ -94,16 +96,33 @@ class SlotDirectory(MountedDirectory):
         queue = self.read_report(self.prefix + QUEUE)
         holders = []
         searchers = len(queue.holders)  # The head waits for every slot, but counts once.
-        for slot in _slots_among(os.listdir(self.path)):
+        for slot in self._without_other_locks(_slots_among(os.listdir(self.path))):
             report = self.read_report(f"{self.prefix}{slot}")
             holders += report.holders
             searchers = max(searchers, report.waiters)
         return Status(holders, queue.waiters + searchers)
 
+    def _without_other_locks(self, numbers: list[int]) -> list[int]:
+        """Drop the numbers that have never been those of slots, such as an order's."""
+        highest = self._read_highest_slot() or MAX_SLOTS
+        return [number for number in numbers if number <= highest]
+
+    def _read_highest_slot(self) -> int | None:
+        """Return the highest number that a slot has ever had. A daemon before 0.12 cannot tell."""
+        try:
+            text = os.getxattr(self.path, "user.lockfs.highest-slot")
+        except OSError:
+            return None
+        return int(text) if text else None
+
     def _has_running_holder(self, slot: int) -> bool:
         """An operator may have put a hold on a slot before removing it. That is no call."""
         report = self.read_report(f"{self.prefix}{slot}")
-        return any(holder.mode == "ex" for holder in report.holders) and not report.has_hold
+        # A daemon of 0.10 does not mark holds. A command could be named "hold" too, so the job is
+        # ignored if the daemon is certain to be newer.
+        if report.has_hold or (report.has_hold_job and self._read_highest_slot() is None):
+            return False
+        return any(holder.mode == "ex" for holder in report.holders)
 
     def _list_held_names(self) -> list[str]:
         path = os.path.realpath(self.path)

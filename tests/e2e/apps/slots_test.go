@@ -163,7 +163,7 @@ func TestHoldersOfRemovedSlotsCount(t *testing.T) {
 func TestHoldOnARemovedSlotDoesNotCount(t *testing.T) {
 	t.Parallel()
 	s := harness.Start(t, "lock", "posix").Shell(t)
-	s.MustRun("$BIN run --slots 4 $M/pool true; $BIN hold $M/pool/3; $BIN hold $M/pool/4; setfattr -n user.lockfs.slots -v 2 $M/pool")
+	s.MustRun("$BIN run --slots 6 $M/pool true; $BIN hold $M/pool/3; $BIN hold $M/pool/4; setfattr -n user.lockfs.slots -v 2 $M/pool")
 	mustGetFreeSlots(t, s)
 	s.MustRun("$BIN run -n --slots 2 $P/pool true")
 	s.MustRun("exec 8<>$M/pool/5 9<>$M/pool/6")

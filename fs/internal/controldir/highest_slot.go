@@ -1,0 +1,55 @@
+package controldir
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/lockfs/lockfs/lockd/state"
+)
+
+// FormerSlotsXattr records the highest number of slots that a directory had before the number was
+// lowered or removed. It is an ordinary attribute, so that older versions can store it.
+const FormerSlotsXattr = "user.lockfs-former-slots"
+
+// HighestSlot returns the highest number that a slot in dir has ever had. A file with a higher
+// number is an ordinary lock. The result is "" if dir has no slots, or if the number is unknown.
+func (f *FS) HighestSlot(dir *state.Node) string {
+	count := SlotCountIn(dir, state.XattrSlots)
+	if count == 0 || f.hasHostWithoutFormerSlots() {
+		return ""
+	}
+	return strconv.Itoa(max(count, SlotCountIn(dir, FormerSlotsXattr)))
+}
+
+// SlotCountIn returns the number in one of dir's attributes, or 0 if there is none.
+func SlotCountIn(dir *state.Node, xattr string) int {
+	text, _ := dir.Xattr(xattr)
+	count, _ := strconv.Atoi(string(text))
+	return count
+}
+
+// hasHostWithoutFormerSlots reports whether another host could lower a number of slots without
+// setting FormerSlotsXattr.
+func (f *FS) hasHostWithoutFormerSlots() bool {
+	if f.options.Hosts == nil {
+		return false
+	}
+	versions := map[string]bool{}
+	for _, host := range f.options.Hosts() {
+		for _, fact := range host.Facts {
+			if fact.Key == "version" && fact.Value != "" {
+				versions[fact.Value] = true
+			}
+		}
+	}
+	isMixed := len(versions) > 1
+	return isMixed && slices.ContainsFunc(slices.Collect(maps.Keys(versions)), predatesFormerSlots)
+}
+
+func predatesFormerSlots(version string) bool {
+	var minor int
+	_, err := fmt.Sscanf(version, "0.%d", &minor)
+	return err == nil && minor < 12
+}
