@@ -13,6 +13,7 @@ const { directoryLockOf, queueName } = require("./keys.js");
 const { SlotLookout } = require("./slot-lookout.js");
 const { SlotSearch } = require("./slot-search.js");
 const { readHighestSlot, RecentSlots, slotsAmong, surveySlots } = require("./slot-survey.js");
+const { SlotWorker } = require("./slot-worker.js");
 const { publicStatus } = require("./status.js");
 const { Cancellation, outagePause } = require("./waiting.js");
 
@@ -62,6 +63,27 @@ class Semaphore {
 	 * @param {Cancellation} stop
 	 */
 	async request(_path, options, stop) {
+		if (this.#count > 1) return this.#takeSlot(options, stop);
+		const worker = new SlotWorker(this.path, options.task);
+		for (;;) {
+			worker.noteRequest();
+			try {
+				const grant = await this.#takeSlot(options, stop);
+				worker.noteGrant(grant);
+				return grant;
+			} catch (error) {
+				// The stand-in refuses only real cycles.
+				const mayBeFalse = codeOf(error) === "EDEADLK" && this.#source.canStall;
+				if (!mayBeFalse || !worker.hasWaitedForOtherWorker()) throw error;
+			}
+		}
+	}
+
+	/**
+	 * @param {TaskRequest} options
+	 * @param {Cancellation} stop
+	 */
+	async #takeSlot(options, stop) {
 		this.#checkSize(await outlastOutage(() => this.#source.prepareSlots(), options, stop));
 		const skipsQueue = options.timeout === 0 || this.#isLikeKey(options);
 		const place = skipsQueue ? undefined : await this.#waitInQueue(options, stop);

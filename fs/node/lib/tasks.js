@@ -45,6 +45,8 @@ class TaskMember {
 		this.#enclosingIds = enclosing.map((outer) => outer.#id);
 		/** @type {number} */
 		this.number = enclosing.at(-1)?.number ?? nextNumber();
+		/** @type {TaskMember} the member that has started the task */
+		this.first = enclosing.at(-1)?.first ?? this;
 		/** @type {boolean} whether other tasks' requests for these keys may be waiting for this task */
 		this.mayBlockOthers = enclosing.some((outer) => this.#isExplicit || this.#overlaps(outer));
 		/** @type {Grant[]} its own lock on a directory, and those under which it was requested */

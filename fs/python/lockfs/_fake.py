@@ -240,7 +240,15 @@ class FakeSemaphore(FakeDirectory):
             return Status(holders, len(self.queues.get(self.ANY_SLOT, [])))
 
     def is_deadlock_victim(self, file: FakeFile) -> bool:
-        return self._count == 1 and any(holder.task == file.task for holder in self._holders("1"))
+        """Other workers of the holder's task only wait for their turn; see _slot_workers.py."""
+        if self._count != 1:
+            return False
+        member = file.options.slot_member
+        for holder in self._holders("1"):
+            outer = holder.options.slot_member
+            if holder.task == file.task and member and outer and member.is_nested_in(outer):
+                return True
+        return False
 
     def settle(self, path: str) -> None:
         waiters = self.queues.get(self.ANY_SLOT, [])

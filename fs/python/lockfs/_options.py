@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import SupportsFloat
 
 from ._modes import MODES
+from ._tasks import InheritingMember
 
 _MAX_SECONDS = 10**8  # three years; a longer timeout or TTL counts as none
 
@@ -21,6 +22,7 @@ class Options:
     is_leader: bool = False
     stop: threading.Event | None = None  # see Locks.lock and Locks.lead
     task: int = 0  # set when the request starts; see _tasks.py
+    slot_member: InheritingMember | None = None  # set if the request is for a slot
 
 
 def checked_options(

@@ -19,6 +19,7 @@ from ._file import MountedFile
 from ._options import Options
 from ._slot_directory import QUEUE, SlotDirectory, Survey
 from ._slot_lookout import Lookout, lookouts
+from ._slot_workers import SlotWorker
 from ._status import Report, Status
 from ._threads import Doorbell, start_thread
 
@@ -73,6 +74,9 @@ class _Search:
         self._provisional = Options(
             ttl=_PROVISIONAL_TTL, detect_deadlocks=self._is_like_key, task=options.task
         )
+        self._worker: SlotWorker | None = None
+        if directory.count == 1 and options.slot_member:
+            self._worker = SlotWorker(directory.path, options.slot_member)
 
         self._lookout: Lookout | None = None  # while we wait in the queue
         self._offer: tuple[int, Survey] | None = None
@@ -180,6 +184,8 @@ class _Search:
 
     def _start_over(self) -> None:
         self._withdraw_slots()
+        if self._worker:
+            self._worker.note_request()
         self._survey = self._directory.survey()
         order = self._directory.order_slots(self._survey.usable)
         self._free_slots = deque(slot for slot in order if slot not in self._survey.held)
@@ -240,12 +246,17 @@ class _Search:
                 if answer := self._confirm(slot, self._survey):
                     return answer
             except OSError as error:
-                # The file was deleted, or the TTL has expired before we saw the grant.
-                if error.errno not in (errno.ESTALE, errno.EIO) or self._is_try_lock:
+                if not self._should_ask_again(error):
                     raise
             self._start_over()
             break
         return None
+
+    def _should_ask_again(self, error: OSError) -> bool:
+        if error.errno == errno.EDEADLK and self._worker:
+            return self._worker.has_waited_for_other_worker()
+        # The file was deleted, or the TTL has expired before we saw the grant.
+        return error.errno in (errno.ESTALE, errno.EIO) and not self._is_try_lock
 
     def _confirm(self, slot: int, survey: Survey) -> tuple[MountedFile, Grant] | None:
         """Replace the provisional TTL of a slot that is granted, unless the survey is outdated."""
@@ -256,6 +267,8 @@ class _Search:
         answer = request.read_grant()
         del self._requests[slot]
         self._directory.note_grant(slot)
+        if self._worker:
+            self._worker.note_grant()
         return answer
 
     def _start_ticker(self) -> None:

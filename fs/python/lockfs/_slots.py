@@ -16,6 +16,7 @@ from ._requests import BaseRequest
 from ._semaphore import MountedSemaphore
 from ._slot_directory import MAX_SLOTS
 from ._status import Status
+from ._tasks import InheritingMember
 
 
 class SlotLock(Lock):
@@ -73,7 +74,9 @@ class Slots:
         options = checked_options(
             None, None, timeout, ttl, detect_deadlocks, invalidate_on_error, stop
         )
-        return SlotRequest(Claim(self._semaphore, [self._path], options))
+        member = InheritingMember()
+        options.slot_member = member
+        return SlotRequest(Claim(self._semaphore, [self._path], options, member))
 
     def status(self) -> Status:
         """Like Locks.status, for all slots. The holders are in the order of their slots."""

@@ -105,6 +105,7 @@ class InheritingMember(TaskMember):
         caller = _current_caller()
         self.task = _own_task(caller)
         self._scopes = [self._find_scope(caller)]
+        self._visible_scopes: tuple[_Scope, ...] = ()  # in the context that starts the request
         self._block: tuple[dict[FrameType, object], FrameType] | None = None
 
     def join(self) -> int:
@@ -116,7 +117,17 @@ class InheritingMember(TaskMember):
         for scope in self._scopes:
             scope.is_new = False
             scope.members.add(self)
+        self._visible_scopes = _scopes.get()
         return super().join()
+
+    def has_left(self) -> bool:
+        return self.task is None
+
+    def is_nested_in(self, other: InheritingMember) -> bool:
+        """Report whether this request comes from the other's caller, or from one of its workers."""
+        if self._scopes[0].caller_id == other._scopes[0].caller_id:
+            return True
+        return any(other in scope.members for scope in (*self._scopes, *self._visible_scopes))
 
     def enter_block(self, frame: FrameType) -> None:
         tasks = _open_blocks.tasks
