@@ -2,8 +2,10 @@ package client
 
 import (
 	"container/list"
+	"context"
 	"math/rand/v2"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -11,23 +13,30 @@ import (
 )
 
 const (
-	// stallTime is how long the head of the queue may leave a slot unused before others take it.
-	stallTime = time.Second
-	// A lookout pauses for a tenth of the time since the last arrival or offer, within these bounds,
-	// so that a crowd of commands that wait for hours costs little.
-	minLookoutPause = 250 * time.Millisecond
+	// fullStallTime is how long the head of the queue may leave a slot unused before others take it.
+	fullStallTime = time.Second
+	minStallTime  = fullStallTime / 128
+	// stallShare is the part of a timeout that a stall may last. It leaves time to start over if the
+	// head's TTL expires meanwhile.
+	stallShare = 0.3
+	// A lookout pauses for a tenth of the time since the last arrival or offer, up to this limit, so
+	// that a crowd of commands that wait for hours costs little.
 	maxLookoutPause = 5 * time.Second
 )
 
 // A slotOffer invites a waiter to try one slot, without leaving the queue.
 type slotOffer struct {
-	slot   int
-	survey slotSurvey
+	slot      int
+	survey    slotSurvey
+	isHurried bool // see slotLookout
 }
 
 // A slotLookout notices when a semaphore's queue stands still although slots are free, as behind a
 // stopped process or a dead host. It then offers each free slot to one of this process's waiters,
 // oldest first. Its goroutine ends when it has no waiters.
+//
+// A waiter whose deadline is too close for that also joins a hurried lookout, which needs less time
+// to call it a stall. Its offers are only for a try-lock, which cannot pass the head's requests.
 type slotLookout struct {
 	lookoutKey
 	arrivals chan struct{} // capacity 1
@@ -40,8 +49,21 @@ type slotLookout struct {
 }
 
 type lookoutKey struct {
-	dir      string
-	maxSlots int // see slotTerms
+	dir       string
+	maxSlots  int // see slotTerms
+	stallTime time.Duration
+}
+
+// stallTimesFor returns the stall times of a waiter's lookouts. Halving lets similar deadlines share
+// one.
+func stallTimesFor(ctx context.Context) []time.Duration {
+	deadline, hasDeadline := ctx.Deadline()
+	limit := max(time.Until(deadline).Seconds()*stallShare, minStallTime.Seconds())
+	stallTime := fullStallTime
+	for hasDeadline && stallTime.Seconds() > limit {
+		stallTime /= 2
+	}
+	return slices.Compact([]time.Duration{fullStallTime, stallTime})
 }
 
 // lookoutRegistry gives a process one lookout for each semaphore that it is waiting for.
@@ -52,7 +74,7 @@ type lookoutRegistry struct {
 
 var lookouts = lookoutRegistry{byKey: map[lookoutKey]*slotLookout{}}
 
-func (r *lookoutRegistry) join(key lookoutKey) (offers <-chan slotOffer, leave func()) {
+func (r *lookoutRegistry) join(key lookoutKey, offers chan slotOffer) (leave func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	l := r.byKey[key]
@@ -63,9 +85,8 @@ func (r *lookoutRegistry) join(key lookoutKey) (offers <-chan slotOffer, leave f
 	}
 	l.wakeUp()
 
-	channel := make(chan slotOffer, 1)
-	waiter := l.waiters.PushBack(channel)
-	return channel, func() {
+	waiter := l.waiters.PushBack(offers)
+	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		l.waiters.Remove(waiter)
@@ -104,11 +125,12 @@ func (l *slotLookout) wakeUp() {
 }
 
 func (l *slotLookout) run() {
+	minPause := l.stallTime / 4
 	activeAt := time.Now()
 	for {
 		pause := time.After(min(time.Since(activeAt)/10, maxLookoutPause))
 		// With a fixed pause, one process could always look just before the others.
-		time.Sleep(minLookoutPause/2 + rand.N(minLookoutPause))
+		time.Sleep(minPause/2 + rand.N(minPause))
 		if len(l.arrivals) > 0 {
 			pause = nil
 		}
@@ -135,7 +157,7 @@ func (l *slotLookout) look() (hasOffered bool) {
 	if len(free) == 0 {
 		return false
 	}
-	if time.Since(l.checkedAt) >= stallTime {
+	if time.Since(l.checkedAt) >= l.stallTime {
 		l.checkQueue()
 	}
 	if !l.isStalled {
@@ -145,7 +167,7 @@ func (l *slotLookout) look() (hasOffered bool) {
 	rand.Shuffle(len(free), func(i, j int) { free[i], free[j] = free[j], free[i] })
 	for i, waiter := range lookouts.oldestWaiters(l, len(free)) {
 		select {
-		case waiter <- slotOffer{slot: free[i], survey: survey}:
+		case waiter <- slotOffer{slot: free[i], survey: survey, isHurried: l.stallTime < fullStallTime}:
 		default: // it is still busy with the last one
 		}
 	}

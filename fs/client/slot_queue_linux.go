@@ -49,8 +49,11 @@ func waitInQueue(ctx context.Context, fd int, dir string, terms slotTerms) (*Hel
 		return nil, err
 	}
 	defer w.stop()
-	offers, leave := lookouts.join(lookoutKey{dir: dir, maxSlots: terms.maxSlots})
-	defer leave()
+	offers := make(chan slotOffer, 1)
+	for _, stallTime := range stallTimesFor(ctx) {
+		leave := lookouts.join(lookoutKey{dir: dir, maxSlots: terms.maxSlots, stallTime: stallTime}, offers)
+		defer leave()
+	}
 
 	err = w.arm(pollResult)
 	for err == nil {
@@ -64,7 +67,7 @@ func waitInQueue(ctx context.Context, fd int, dir string, terms slotTerms) (*Hel
 			err = w.arm(pollResult)
 		case offer := <-offers:
 			search := slotSearch{slotTerms: terms, dir: dir, survey: offer.survey}
-			if slot, err := search.takeOutOfTurn(ctx, offer.slot); err == nil {
+			if slot, err := search.takeOutOfTurn(ctx, offer); err == nil {
 				return slot, nil
 			}
 		}

@@ -39,7 +39,10 @@ func (o *options) acquireSlot(dir string) (acquiredLock, error) {
 			}
 		}).Stop()
 	} else if o.waitFlags.Limit > 0 {
-		defer time.AfterFunc(o.waitFlags.remaining(), cancel).Stop()
+		// With a deadline, the request can pass a stalled queue in time.
+		limited, stopTimer := context.WithTimeout(ctx, o.waitFlags.remaining())
+		defer stopTimer()
+		ctx = limited
 	}
 
 	stop := o.reportHolders(dir, func() string {
@@ -102,7 +105,7 @@ func (o *options) slotError(dir string, err error) error {
 		return exit.Usagef("run", "--slots needs a mount with the lock or posix view; %s is in a mount with the dlmfs view", dir)
 	case errors.Is(err, context.Canceled) && o.waitFlags.NoWait:
 		return o.waitFlags.Error("run", dir, errNoResponse)
-	case errors.Is(err, context.Canceled):
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
 		return o.waitFlags.Error("run", dir, unix.ETIMEDOUT)
 	case o.isAdoption() && isFileError(err) && !errors.Is(err, unix.ENOENT):
 		// fileError's exit code would wrongly suggest that this host has no slot.

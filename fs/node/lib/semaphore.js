@@ -10,7 +10,7 @@ const { clearTimeout, setTimeout } = require("node:timers");
 
 const { codeOf, LostError, systemError } = require("./errors.js");
 const { directoryLockOf, queueName } = require("./keys.js");
-const { SlotLookout } = require("./slot-lookout.js");
+const { SlotLookout, stallTimesFor } = require("./slot-lookout.js");
 const { SlotSearch } = require("./slot-search.js");
 const { readHighestSlot, RecentSlots, slotsAmong, surveySlots } = require("./slot-survey.js");
 const { SlotWorker } = require("./slot-worker.js");
@@ -18,6 +18,7 @@ const { publicStatus } = require("./status.js");
 const { Cancellation, outagePause } = require("./waiting.js");
 
 /** @import * as api from "../index.js" */
+/** @import { Offer } from "./slot-lookout.js" */
 /** @import { Survey } from "./slot-survey.js" */
 /** @import { Grant, Grantor, LockSource, TaskRequest } from "./types.js" */
 
@@ -164,15 +165,18 @@ class Semaphore {
 			};
 
 			let isTrying = false;
-			const leave = SlotLookout.join(this.#source, this.#count, (slot, survey) => {
+			/** @param {Offer} offer */
+			const onOffer = (offer) => {
 				if (isTrying) return;
 				isTrying = true;
-				void this.#takeOutOfTurn(slot, survey, options, wait)
+				void this.#takeOutOfTurn(offer, options, wait)
 					.then(keepFirst)
 					.catch(() => {}) // The request for the queue reports any lasting error.
 					.then(() => (isTrying = false));
-			});
-			wait.onCancel(leave);
+			};
+			for (const stallTime of stallTimesFor(options.timeout)) {
+				wait.onCancel(SlotLookout.join(this.#source, this.#count, stallTime, onOffer));
+			}
 			wait.onCancel(reject);
 			wait.onCancel(stop.onCancel((reason) => wait.cancel(reason)));
 			this.#lock(queueName, options, wait)
@@ -192,22 +196,34 @@ class Semaphore {
 	}
 
 	/**
-	 * Takes a slot if it is free. It converts a lock from NL, because a plain try-lock would not pass
-	 * the requests of a head whose host is dead.
-	 * @param {number} slot
-	 * @param {Survey} survey
+	 * Takes a slot if it is free.
+	 * @param {Offer} offer
 	 * @param {TaskRequest} options
 	 * @param {Cancellation} stop
 	 */
-	async #takeOutOfTurn(slot, survey, options, stop) {
-		const grant = Object.assign(await this.#lock(slot, { ...options, mode: "nl" }, stop), { slot });
+	async #takeOutOfTurn({ slot, survey, isHurried }, options, stop) {
+		const locked = isHurried
+			? await this.#lock(slot, { ...options, timeout: 0 }, stop)
+			: await this.#convertFromNull(slot, options, stop);
+		const grant = Object.assign(locked, { slot });
+		return (await this.#confirm(grant, survey, options, stop)) ? grant : undefined;
+	}
+
+	/**
+	 * Unlike a plain try-lock, this passes the requests of a head whose host is dead.
+	 * @param {number} slot
+	 * @param {TaskRequest} options
+	 * @param {Cancellation} stop
+	 */
+	async #convertFromNull(slot, options, stop) {
+		const grant = await this.#lock(slot, { ...options, mode: "nl" }, stop);
 		try {
 			await grant.convert({ mode: "ex", isTry: true });
 		} catch (error) {
 			await grant.close();
 			throw error;
 		}
-		return (await this.#confirm(grant, survey, options, stop)) ? grant : undefined;
+		return grant;
 	}
 
 	/**

@@ -1,6 +1,9 @@
 // Notices when a semaphore's queue stands still although slots are free, as behind a stopped process
 // or a dead host. Each free slot is then offered to one of this process's waiters, oldest first. A
 // process has one lookout for each semaphore that it waits for.
+//
+// A waiter whose timeout is too short for that also joins a hurried lookout, which needs less time to
+// call it a stall. Its offers are only for a try-lock, which cannot pass the head's requests.
 "use strict";
 
 const { randomInt } = require("node:crypto");
@@ -13,10 +16,12 @@ const { Cancellation, now } = require("./waiting.js");
 /** @import { Survey } from "./slot-survey.js" */
 /** @import { LockSource } from "./types.js" */
 
-/** @typedef {(slot: number, survey: Survey) => void} OnOffer */
+/** @typedef {{slot: number, survey: Survey, isHurried: boolean}} Offer */
+/** @typedef {(offer: Offer) => void} OnOffer */
 
-const stallTime = 1000; // ms for which the head of the queue may leave a slot unused
-const minPause = 250; // ms
+const fullStallTime = 1000; // ms for which the head of the queue may leave a slot unused
+const minStallTime = fullStallTime / 128;
+const stallShare = 0.3; // of a timeout; it leaves time to start over if the head's TTL expires meanwhile
 const maxPause = 5000; // ms
 
 /** @type {Map<string, SlotLookout>} */
@@ -25,6 +30,7 @@ const lookouts = new Map();
 class SlotLookout {
 	#source;
 	#count;
+	#stallTime;
 	/** @type {Set<OnOffer>} oldest first */
 	#waiters = new Set();
 	/** The time of the last arrival or offer. */
@@ -38,11 +44,12 @@ class SlotLookout {
 	 * Returns a function that ends the offers.
 	 * @param {LockSource} source
 	 * @param {number} count
+	 * @param {number} stallTime
 	 * @param {OnOffer} onOffer
 	 */
-	static join(source, count, onOffer) {
-		const id = `${source.path}@${count}`;
-		const lookout = lookouts.get(id) ?? new SlotLookout(source, count);
+	static join(source, count, stallTime, onOffer) {
+		const id = `${source.path}@${count}@${stallTime}`;
+		const lookout = lookouts.get(id) ?? new SlotLookout(source, count, stallTime);
 		if (!lookouts.has(id)) void lookout.#run(id);
 		lookout.#waiters.add(onOffer);
 		lookout.#activeAt = now();
@@ -52,10 +59,12 @@ class SlotLookout {
 	/**
 	 * @param {LockSource} source
 	 * @param {number} count
+	 * @param {number} stallTime
 	 */
-	constructor(source, count) {
+	constructor(source, count, stallTime) {
 		this.#source = source;
 		this.#count = count;
+		this.#stallTime = stallTime;
 	}
 
 	/**
@@ -64,6 +73,7 @@ class SlotLookout {
 	 */
 	async #run(id) {
 		lookouts.set(id, this);
+		const minPause = Math.ceil(this.#stallTime / 4);
 		let lookedAt = -Infinity;
 		for (;;) {
 			// With a fixed pause, one process could always look just before the others.
@@ -81,13 +91,13 @@ class SlotLookout {
 		const usable = Array.from({ length: survey.usable }, (_, index) => index + 1);
 		const free = usable.filter((slot) => !survey.held.has(slot));
 		if (free.length === 0) return;
-		if (now() - this.#checkedAt >= stallTime) await this.#checkQueue();
+		if (now() - this.#checkedAt >= this.#stallTime) await this.#checkQueue();
 		if (!this.#isStalled) return;
 
 		this.#activeAt = now();
 		for (const onOffer of [...this.#waiters].slice(0, free.length)) {
 			const [slot] = free.splice(randomInt(free.length), 1);
-			if (slot) onOffer(slot, survey);
+			if (slot) onOffer({ slot, survey, isHurried: this.#stallTime < fullStallTime });
 		}
 	}
 
@@ -101,4 +111,14 @@ class SlotLookout {
 	}
 }
 
-module.exports = { SlotLookout };
+/**
+ * Returns the stall times of a waiter's lookouts. Halving lets similar timeouts share one.
+ * @param {number} timeout
+ */
+function stallTimesFor(timeout) {
+	let stallTime = fullStallTime;
+	while (stallTime > Math.max(timeout * stallShare, minStallTime)) stallTime /= 2;
+	return new Set([fullStallTime, stallTime]);
+}
+
+module.exports = { SlotLookout, stallTimesFor };

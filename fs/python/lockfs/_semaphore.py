@@ -18,7 +18,7 @@ from ._claim import SHORTEST_WAIT
 from ._file import MountedFile
 from ._options import Options
 from ._slot_directory import QUEUE, SlotDirectory, Survey
-from ._slot_lookout import Lookout, lookouts
+from ._slot_lookout import Lookout, Offer, lookouts, stall_times_for
 from ._slot_workers import SlotWorker
 from ._status import Report, Status
 from ._threads import Doorbell, start_thread
@@ -78,8 +78,8 @@ class _Search:
         if directory.count == 1 and options.slot_member:
             self._worker = SlotWorker(directory.path, options.slot_member)
 
-        self._lookout: Lookout | None = None  # while we wait in the queue
-        self._offer: tuple[int, Survey] | None = None
+        self._lookouts: list[Lookout] = []  # while we wait in the queue
+        self._offer: Offer | None = None
 
         self._survey = _NO_SURVEY  # until we are first in the queue
         self._free_slots: deque[int] = deque()  # not requested yet
@@ -101,7 +101,7 @@ class _Search:
         if self._survey is _NO_SURVEY:
             if self._place and not self._place.peek_grant():
                 return self._wait_in_queue()
-            self._leave_lookout()
+            self._leave_lookouts()
             self._next_renewal_at = time.monotonic() + _RENEWAL_INTERVAL
             self._start_over()
             self._leave_queue_if_slots_abound()
@@ -122,13 +122,13 @@ class _Search:
     def is_stale(self) -> bool:
         return False
 
-    def offer(self, slot: int, survey: Survey) -> None:
+    def offer(self, offer: Offer) -> None:
         if self._offer is None:
-            self._offer = (slot, survey)
+            self._offer = offer
             self._listener.on_answer()
 
     def withdraw(self) -> None:
-        self._leave_lookout()
+        self._leave_lookouts()
         if self._ticker_stop:
             self._ticker_stop.ring()
         self._withdraw_slots()
@@ -151,29 +151,32 @@ class _Search:
             _, request = self._requests.popitem()
             request.withdraw()
 
-    def _leave_lookout(self) -> None:
-        if self._lookout:
-            self._lookout.leave(self)
-            self._lookout = None
+    def _leave_lookouts(self) -> None:
+        while self._lookouts:
+            self._lookouts.pop().leave(self)
 
     def _wait_in_queue(self) -> tuple[MountedFile, Grant] | None:
-        """Return a slot if the lookout has offered one, and it is really free."""
-        if self._lookout is None:
-            self._lookout = lookouts.get().join(self._directory, self)
+        """Return a slot if a lookout has offered one, and it is really free."""
+        if not self._lookouts:
+            for stall_time in stall_times_for(self._time_left()):
+                self._lookouts.append(lookouts.get().join(self._directory, stall_time, self))
         if self._offer is None:
             return None
 
-        slot, survey = self._offer
+        slot, survey, is_hurried = self._offer
         answer = None
         with suppress(OSError):  # The request for the queue reports any lasting error.
-            # A plain try-lock would not pass the requests of a head whose host is dead.
-            if not self._requests:
+            if not self._requests and is_hurried:
+                self._request(slot, 0)
+            elif not self._requests:
+                # A plain try-lock would not pass the requests of a head whose host is dead.
                 null = replace(self._provisional, mode="nl")
                 path = f"{self._directory.prefix}{slot}"
                 self._requests[slot] = self._directory.open(path, null, None, self._listener)
             if not self._requests[slot].peek_grant():
                 return None
-            self._requests[slot].try_exclusive()
+            if not is_hurried:
+                self._requests[slot].try_exclusive()
             answer = self._confirm(slot, survey)
 
         self._withdraw_slots()
