@@ -80,6 +80,7 @@ class _Search:
 
         self._lookouts: list[Lookout] = []  # while we wait in the queue
         self._offer: Offer | None = None
+        self._thread_error: Exception | None = None  # of a lookout or the ticker
 
         self._survey = _NO_SURVEY  # until we are first in the queue
         self._free_slots: deque[int] = deque()  # not requested yet
@@ -98,6 +99,8 @@ class _Search:
             self._place = directory.open(directory.prefix + QUEUE, in_queue, wait, listener)
 
     def read_grant(self) -> tuple[MountedFile, Grant] | None:
+        if self._thread_error:
+            raise self._thread_error
         if self._survey is _NO_SURVEY:
             if self._place and not self._place.peek_grant():
                 return self._wait_in_queue()
@@ -126,6 +129,10 @@ class _Search:
         if self._offer is None:
             self._offer = offer
             self._listener.on_answer()
+
+    def fail(self, error: Exception) -> None:
+        self._thread_error = error
+        self._listener.on_answer()
 
     def withdraw(self) -> None:
         self._leave_lookouts()
@@ -278,12 +285,14 @@ class _Search:
         """A request that still waits in the queue has no such thread."""
         stop = Doorbell()
         self._ticker_stop = stop
+        start_thread(lambda: self._tick(stop))
 
-        def tick() -> None:
+    def _tick(self, stop: Doorbell) -> None:
+        try:
             while True:
                 has_more_slots = self._free_slots or self._busy_slots
                 if stop.wait(_GROUP_INTERVAL if has_more_slots else _RENEWAL_INTERVAL / 4):
                     return
                 self._listener.on_answer()
-
-        start_thread(tick)
+        except Exception as error:
+            self.fail(error)

@@ -37,6 +37,9 @@ class Waiter(Protocol):
     def offer(self, offer: Offer) -> None:
         """Invite the waiter to try a slot, without leaving the queue. It must not block."""
 
+    def fail(self, error: Exception) -> None:
+        """End the wait with an error. It must not block."""
+
 
 class _Lookouts:
     def __init__(self) -> None:
@@ -85,6 +88,16 @@ class Lookout:
             del self.waiters[waiter]
 
     def run(self) -> None:
+        try:
+            self._keep_looking()
+        except Exception as error:  # Without offers, the waiters could stay behind a stall forever.
+            with self._owner.mutex:
+                self._retire()
+                waiters = list(self.waiters)
+            for waiter in waiters:
+                waiter.fail(error)
+
+    def _keep_looking(self) -> None:
         """Look less often as time passes, so that a crowd that waits for hours costs little."""
         looked_at = -math.inf
         while True:
