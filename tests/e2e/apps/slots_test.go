@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,6 +22,10 @@ import (
 //	call DIR SLOTS CALLS    waits for a slot that many times, side by side
 //	try DIR SLOTS -         does not wait
 //	cycle DIR SLOTS KEYS    locks KEYS/key, and waits for a slot once the key is wanted
+//	wait DIR SLOTS SECONDS  waits for at most that long
+//	status DIR SLOTS -      prints only the number of holders
+//	workers DIR SLOTS END   two workers of one task each keep a slot until the file END exists
+//	nested DIR SLOTS -      the holder of a slot waits for a worker that wants one too; not in Go
 func slotClients(t *testing.T) []language {
 	t.Helper()
 	needPrograms(t, "python3", "node")
@@ -51,7 +56,35 @@ func runGoSlots(args []string) int {
 		})
 	}
 
-	if command == "cycle" {
+	switch command {
+	case "wait":
+		options.Timeout, err = time.ParseDuration(argument + "s")
+		check(err)
+		check(call(context.Background()))
+		return 0
+	case "status":
+		status, err := slots.Status(context.Background())
+		check(err)
+		fmt.Println(len(status.Holders))
+		return 0
+	case "workers":
+		work := func(ctx context.Context, _ *client.KeyLock) error {
+			waitForFile(ctx, argument)
+			return nil
+		}
+		// In Go, only a lock on a directory above passes its task on to the requests for a slot.
+		parent, err := client.OpenLocks(filepath.Dir(dir), client.LocksOptions{KeepValues: true})
+		check(err)
+		check(parent.DoDirectory(context.Background(), client.LockOptions{}, func(ctx context.Context, _ *client.KeyLock) error {
+			var workers sync.WaitGroup
+			for range 2 {
+				workers.Go(func() { check(slots.Do(ctx, options, work)) })
+			}
+			workers.Wait()
+			return nil
+		}))
+		return 0
+	case "cycle":
 		locks, err := client.OpenLocks(argument, client.LocksOptions{})
 		check(err)
 		check(locks.Do(context.Background(), "key", options, func(ctx context.Context, key *client.KeyLock) error {

@@ -1,5 +1,7 @@
 // Uses a semaphore; see slotClients in slots_test.go.
 import { once } from "node:events";
+import { existsSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { Locks, Slots } from "../../../../fs/node/lockfs.js";
 
@@ -14,12 +16,25 @@ function call(timeout) {
 	});
 }
 
+function work() {
+	return slots.using({ detectDeadlocks: true }, async () => {
+		if (command === "nested") await call();
+		while (!existsSync(argument)) await sleep(20);
+	});
+}
+
 try {
 	if (command === "cycle") {
 		await new Locks(argument).using("key", { detectDeadlocks: true }, async ({ wanted }) => {
 			if (!wanted.aborted) await once(wanted, "abort");
 			await call();
 		});
+	} else if (command === "workers" || command === "nested") {
+		await new Locks(`${directory}-leaders`).lead("leader", () => Promise.all([work(), work()]));
+	} else if (command === "wait") {
+		await call(Number(argument) * 1000);
+	} else if (command === "status") {
+		console.log(String((await slots.status()).holders.length));
 	} else if (command === "try") {
 		await call(0);
 	} else {

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import os
 import sys
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import lockfs
@@ -17,11 +20,33 @@ def call(timeout: float | None) -> None:
         sys.stdout.write(f"{lock.slot}\n")
 
 
+def wait_for_file(path: str) -> None:
+    while not os.path.exists(path):
+        time.sleep(0.02)
+
+
+async def work() -> None:
+    async with slots.lock(detect_deadlocks=True):
+        if command == "nested":
+            await asyncio.to_thread(call, None)
+        await asyncio.to_thread(wait_for_file, argument)
+
+
+async def lead(_: lockfs.Lock) -> None:
+    await asyncio.gather(work(), work())
+
+
 try:
     if command == "cycle":
         with lockfs.Locks(argument).lock("key", detect_deadlocks=True) as key:
             key.wanted.wait()
             call(None)
+    elif command in ("workers", "nested"):
+        asyncio.run(lockfs.Locks(f"{directory}-leaders").alead("leader", lead))
+    elif command == "wait":
+        call(float(argument))
+    elif command == "status":
+        print(len(slots.status().holders))
     elif command == "try":
         call(0)
     else:

@@ -1,0 +1,89 @@
+package apps
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/lockfs/lockfs/tests/support/harness"
+	"github.com/lockfs/lockfs/tests/support/released"
+)
+
+// mustFindOnlySlot has each language and the command try the only slot of $M/pool, also in the
+// posix view.
+func mustFindOnlySlot(t *testing.T, s *harness.Shell, isFree bool) {
+	t.Helper()
+	tries := []string{"$BIN run -n --slots 1 $M/pool true", "$BIN run -n --slots 1 $P/pool true"}
+	for _, l := range slotClients(t) {
+		tries = append(tries, l.client+" try $M/pool 1 -")
+	}
+	for _, try := range tries {
+		if isFree {
+			s.MustRun(try)
+		} else {
+			s.MustExit(1, try)
+		}
+	}
+}
+
+func TestNumberedLocksAreNoSlots(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	holder, caller := d.Shell(t), d.Shell(t)
+	holder.MustRun("$BIN run --slots 1 $M/pool true; exec 9<>$M/pool/4711 8<>$M/pool/4")
+	mustFindOnlySlot(t, caller, true)
+
+	// The highest number of slots counts, and not the previous one.
+	holder.MustRun("for n in 3 2 1; do setfattr -n user.lockfs.slots -v $n $M/pool; done")
+	mustFindOnlySlot(t, caller, true)
+	holder.MustRun("exec 7<>$M/pool/3")
+	mustFindOnlySlot(t, caller, false)
+	for _, l := range slotClients(t) {
+		if got := strings.TrimSpace(caller.MustRun(l.client + " status $M/pool 1 -")); got != "1" {
+			t.Errorf("%s lists %s holders, want only that of slot 3", l.name, got)
+		}
+	}
+}
+
+// The command is named like the job of a hold, for which it must not be taken.
+func TestSlotHolderCountsAfterTheNumberIsSetAnew(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	s := d.Shell(t)
+	s.MustRun("$BIN run --slots 2 $M/pool true; ln -s $(command -v sleep) $T/hold")
+	s.MustRun("$BIN run $M/pool/2 $T/hold 600 &>/dev/null & holder=$!")
+	s.WaitUntil("grep -q job=hold $M/pool/2@nl,status")
+	s.MustRun("setfattr -x user.lockfs.slots $M/pool")
+	mustFindOnlySlot(t, s, false)
+	s.MustRun("kill $holder; wait $holder || true")
+}
+
+func TestRemovedSlotsWithTheDaemonOf010(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	d := harness.Prepare(t, harness.Options{Views: []string{"lock", "posix"}, Program: released.V010.BuildProgram(t)})
+	d.Start()
+	holder, caller := d.Shell(t), d.Shell(t)
+	holder.MustRun("$BIN run --slots 3 $M/pool true; $BIN hold $M/pool/2; setfattr -n user.lockfs.slots -v 1 $M/pool")
+	mustFindOnlySlot(t, caller, true)
+	holder.MustRun("exec 9<>$M/pool/3")
+	mustFindOnlySlot(t, caller, false)
+}
+
+// An older host leaves no record when it lowers the number.
+func TestRemovedSlotCountsIfAnOlderHostLowersTheNumber(t *testing.T) {
+	t.Parallel()
+	harness.NeedMounts(t)
+	c := harness.StartCluster(t, harness.ClusterOptions{Hosts: 2, Voters: 1})
+	c.Hosts[1].SetProgram(released.V010.BuildProgram(t))
+	c.Hosts[1].TakeOver()
+	holder, older := c.Hosts[0].Shell(t), c.Hosts[1].Shell(t)
+	holder.WaitUntil("grep -q version=0.10 $M/.lockfs/hosts/*")
+	holder.MustRun("$BIN run --slots 2 $M/pool true; exec 9<>$M/pool/2")
+	older.WaitUntil("test -e $M/pool/2")
+	older.MustRun("setfattr -n user.lockfs.slots -v 1 $M/pool")
+	holder.WaitUntil("[ $(getfattr --only-values -n user.lockfs.slots $M/pool) = 1 ]")
+	for _, l := range slotClients(t) {
+		c.Hosts[0].Shell(t).MustExit(1, fmt.Sprintf("%s try $M/pool 1 -", l.client))
+	}
+}
