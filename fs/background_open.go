@@ -221,8 +221,8 @@ func (h *handle) requestWithoutWaiting(c *lockd.Call, o openRequest, isTryLock b
 	if h.hasMissedFile() {
 		return state.NotFound
 	}
-	if o.grace > 0 {
-		return h.fs.host.SetGrace(&h.lock, o.grace)
+	if o.grace != 0 {
+		return h.setGrace(o.grace)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	if h.lock.Mode() != queue.None {
 		l.State = ioc.Held
 		l.Left = max(l.Left-h.fs.hostMounts.leaseReaders.add(h, host.Now(), l.SessionTTL), 0)
-		if l.Grace != 0 && host.SetGrace(&h.lock, max(l.Grace, 0)) != nil {
+		if l.Grace != 0 && h.setGrace(l.Grace) != nil {
 			l.State = ioc.LostLock
 		}
 	}
@@ -40,6 +40,14 @@ func (h *handle) ioctlLease(_ *lockd.Call, payload, reply []byte) syscall.Errno 
 	}
 	l.Encode(reply)
 	return 0
+}
+
+// setGrace passes a value of ioc.Lease.Grace on to the host.
+func (h *handle) setGrace(grace time.Duration) error {
+	if grace == ioc.LeaderGrace {
+		return h.fs.host.SetLeaderNotice(&h.lock)
+	}
+	return h.fs.host.SetGrace(&h.lock, max(grace, 0))
 }
 
 // leaseReaders tracks the holders on this host that check their deadline with CmdLease. When the

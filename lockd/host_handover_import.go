@@ -95,6 +95,7 @@ func (h *Host) importLockLocked(l *Lock, ino uint64, x LockHandover) {
 	l.lost.Store(x.Lost)
 	if x.Grace != 0 {
 		l.ensureRare().grace = x.Grace
+		l.rare.isLeader = x.IsLeader
 	}
 	if x.Held.Mode == 0 && x.Async == nil {
 		return

@@ -155,6 +155,10 @@ func (h *Host) revokeLocalLock(c *Call, r Revocation, listed *Lock) (held bool) 
 	wasPersistent, session := l.entry.IsPersistent(), h.session.id()
 	holder := holders.Process{PID: l.tgid, UID: l.entry.UID}
 	grantedAt := time.Duration(l.entry.Since)
+	var leaderTimeout <-chan time.Time // a leader's notice time does not fit into revokeTimeout
+	if l.isLeader() {
+		leaderTimeout = time.After(noticeTime)
+	}
 	marked := h.revokeAndInvalidate(l, r.Reason)
 	end := l.termination()
 	awaitsNotice := end != nil && end.IsOnlyNotice() && h.holders.ClaimNoticeWait(holder, grantedAt)
@@ -171,6 +175,7 @@ func (h *Host) revokeLocalLock(c *Call, r Revocation, listed *Lock) (held bool) 
 		c.ParkOnce()
 		select {
 		case <-end.Finished():
+		case <-leaderTimeout:
 		case <-h.stopped:
 		}
 	}

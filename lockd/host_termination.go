@@ -18,11 +18,24 @@ const NoticeGrace = holders.NoticeGrace
 // for that too, so it must fit into revokeTimeout.
 const noticeTime = revokeTimeout / 2
 
+// minLeaderNoticeTime lets a leader hear of its loss, and then use the 2 seconds that the packages
+// give it to stop.
+const minLeaderNoticeTime = noticeTime + 2*time.Second
+
 // SetGrace sets a grace period: the holder promises to stop working and close its descriptor within
 // that time after losing the lock. If the lock is revoked, it is not granted to anyone else until
 // the descriptor is closed or one session TTL has passed. SetGrace may be called while the request
 // is still waiting. Releasing the lock, or passing 0, clears the setting.
 func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
+	return h.setGrace(l, grace, false)
+}
+
+// SetLeaderNotice is like SetGrace with NoticeGrace, but the next holder waits long enough for a
+// leader to stop; see leaderNoticeTime. A promise to stop would not do for a leader with a TTL,
+// because a leader that hangs would then delay its successor after the TTL has expired.
+func (h *Host) SetLeaderNotice(l *Lock) error { return h.setGrace(l, NoticeGrace, true) }
+
+func (h *Host) setGrace(l *Lock, grace time.Duration, isLeader bool) error {
 	h.lockAndUpdateTime()
 	defer h.unlock()
 	if l.lost.Load() {
@@ -30,6 +43,7 @@ func (h *Host) SetGrace(l *Lock, grace time.Duration) error {
 	}
 	wasAsked := l.yieldsToDrain()
 	l.ensureRare().grace = grace
+	l.rare.isLeader = isLeader
 	if !wasAsked {
 		h.askToYield(l) // a drain may have begun since the grant
 	}
@@ -53,9 +67,22 @@ func (h *Host) startTermination(l *Lock) *holders.Termination {
 		h.releaseOrOrphan(substitute)
 		h.clearLock(substitute)
 	})
+	if l.isLeader() {
+		substitute.termination().SetNoticeTime(h.leaderNoticeTime(l))
+	}
 	h.table.Substitute(&l.entry, &substitute.entry)
 	h.reporter.addLock(substitute)
 	return substitute.termination()
+}
+
+// leaderNoticeTime returns how long the next holder waits for a leader to close its descriptor. The
+// wait ends with the TTL, so that revoking a leader that hangs hardly delays its replacement.
+func (h *Host) leaderNoticeTime(l *Lock) time.Duration {
+	t := l.ttl()
+	if t == nil {
+		return h.SessionTTL()
+	}
+	return max(t.expiresAt.Sub(h.wallTime()), minLeaderNoticeTime)
 }
 
 // revokeIfInGracePeriod treats the close of a fenced lock as a revocation if the lease is about to

@@ -35,6 +35,9 @@ func (l *Lock) hasPromisedToStop() bool {
 	return l.rare != nil && l.rare.grace > 0 && l.rare.grace != NoticeGrace
 }
 
+// isLeader reports whether l's holder has called Host.SetLeaderNotice.
+func (l *Lock) isLeader() bool { return l.rare != nil && l.rare.isLeader }
+
 // needsNoticeTime reports whether the next holder must wait for l's holder to hear of its loss.
 // A holder knows when its TTL expires, and watches the lease itself. A persistent lock that becomes
 // an orphan has no next holder.
@@ -81,7 +84,7 @@ func (l *Lock) canEndWithSession() bool {
 		return false
 	}
 	isRecorded := l.entry.IsPersistent() || l.entry.IsBecomingOrphan()
-	return !isRecorded && !l.isOrWillBeTerminated()
+	return !isRecorded && !l.isLeader() && !l.isOrWillBeTerminated()
 }
 
 // outlivesProcess reports whether l becomes an orphan when its descriptor is closed. That is true

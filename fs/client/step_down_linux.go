@@ -1,8 +1,11 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lease"
@@ -17,11 +20,7 @@ var errDraining = fmt.Errorf("%w: the daemon is shutting down", ErrLost)
 // shutdown, the next holder then waits for Unlock. The start of a shutdown is reported as a loss,
 // although the lock is still held. If the lock is already lost, startTerm unlocks it and fails.
 func (l *HeldLock) startTerm(ttl time.Duration) error {
-	grace := l.lease.DefaultGrace()
-	if ttl > 0 {
-		grace = ioc.NoticeGrace // otherwise the next holder would also wait after the TTL
-	}
-	reading, err := lease.Read(l.fd, grace)
+	reading, err := l.declareLeaderGrace(ttl)
 	if err != nil || reading.State != ioc.Held {
 		l.Unlock()
 		return ErrLost
@@ -40,6 +39,18 @@ func (l *HeldLock) startTerm(ttl time.Duration) error {
 		l.markLost(errDraining)
 	}()
 	return nil
+}
+
+// declareLeaderGrace makes the next holder wait for Unlock, except after an expired TTL.
+func (l *HeldLock) declareLeaderGrace(ttl time.Duration) (lease.Reading, error) {
+	if ttl <= 0 {
+		return lease.Read(l.fd, l.lease.DefaultGrace())
+	}
+	reading, err := lease.Read(l.fd, ioc.LeaderGrace)
+	if errors.Is(err, unix.EINVAL) { // a daemon before version 0.12
+		return lease.Read(l.fd, ioc.NoticeGrace)
+	}
+	return reading, err
 }
 
 func (l *HeldLock) isDaemonDraining() bool {

@@ -10,6 +10,12 @@ const NoGrace time.Duration = -1
 // loss first. Daemons before version 0.9 treat it like any other grace period.
 const NoticeGrace = time.Microsecond
 
+// LeaderGrace is the value of Lease.Grace for a leader with a TTL. It is like NoticeGrace, but the
+// next holder waits for the descriptor to be closed until the TTL would have expired, and for at
+// least 3 seconds. The wait is limited to one session TTL. Unlike with a promise to stop, nobody
+// waits after the TTL has expired. Daemons before version 0.12 return EINVAL.
+const LeaderGrace time.Duration = -2
+
 // Lease is the argument of CmdLease, which reports how much longer this host may use its locks. The
 // daemon replies immediately, even if it is partitioned from its cluster. Daemons before version
 // 0.4 return ENOTTY.
@@ -59,7 +65,7 @@ func DecodeLease(b []byte) (Lease, error) {
 		SessionTTL: time.Duration(order.Uint64(b[16:])), Session: order.Uint64(b[24:]), State: State(order.Uint32(b[32:])),
 	}
 	flags := order.Uint32(b[36:])
-	if l.Grace < NoGrace || flags&^(leaseAskDrain|leaseDraining) != 0 {
+	if l.Grace < LeaderGrace || flags&^(leaseAskDrain|leaseDraining) != 0 {
 		return Lease{}, malformed("lease with a grace of %d ns and flags %#x", l.Grace, flags)
 	}
 	l.AsksDrain = flags&leaseAskDrain != 0

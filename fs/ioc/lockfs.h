@@ -178,7 +178,8 @@ struct lockfs_alone {
    0.4. */
 struct lockfs_lease {
 	/* In: if positive, announces that the holder will stop its work and close the descriptor within
-	   this time after a loss. -1 withdraws the announcement. */
+	   this time after a loss. -1 withdraws the announcement. -2 acts like the alias option "leader"
+	   (EINVAL before version 0.12). */
 	__s64 grace_ns;
 	__u64 left_ns;        /* out */
 	__u64 session_ttl_ns; /* out */

@@ -219,7 +219,7 @@ export class Locks {
 	 * Calls `work` once this process is the leader, and returns its result. `work` must stop when
 	 * the lock's signal aborts, on a loss or when the daemon shuts down. The process then campaigns
 	 * again, also through a partition or a daemon restart, and calls `work` when it is elected.
-	 * With a `ttl`, a leader that stops calling `renew` is replaced, and nobody waits for it.
+	 * With a `ttl`, a leader that stops calling `renew` is replaced, and nobody waits for it then.
 	 */
 	lead<T>(key: Key, work: (lock: Lock) => T | Promise<T>): Promise<T>;
 	lead<T>(key: Key, options: LeadOptions, work: (lock: Lock) => T | Promise<T>): Promise<T>;

@@ -91,6 +91,8 @@ func TestParseAlias(t *testing.T) {
 		{"a@events,tag=8", "a", Alias{}, syscall.EINVAL},
 		{"a@events,feed=7,wait=1", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,notice", "a", Alias{Kind: Lock, Mode: queue.EX, Grace: ioc.NoticeGrace}, 0},
+		{"a@ex,leader", "a", Alias{Kind: Lock, Mode: queue.EX, Grace: ioc.LeaderGrace}, 0},
+		{"a@ex,leader,notice", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,notice,grace=1", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,create,background", "a", Alias{}, syscall.EINVAL},
 		{"a@ex,create,async,background,persistent", "a", Alias{}, syscall.EINVAL},
@@ -165,7 +167,7 @@ func TestManualListsAllSuffixesAndOptions(t *testing.T) {
 		}
 	}
 	want := slices.AppendSeq([]string{"wait=", "ttl=", "grace=", "feed=", "tag=", "task=", "create", "replace", "ephemeral="}, maps.Keys(suffixes))
-	want = append(want, "notice", "background", "checkclose", "blocking", "slots=", "convert=")
+	want = append(want, "notice", "leader", "background", "checkclose", "blocking", "slots=", "convert=")
 	want = slices.AppendSeq(want, maps.Keys(kindOptions))
 	want = slices.AppendSeq(want, maps.Keys(flagOptions))
 	slices.Sort(got)

@@ -11,6 +11,7 @@ const maxOpenTime = 5000; // ms; the daemon's own limit for an open without wait
 
 /**
  * Returns the call that tries the options of version 0.10, then those of 0.9, and then neither.
+ * A leader with a TTL tries those of 0.12, and then those of 0.10.
  * @param {string} path
  * @param {TaskRequest} options
  * @param {string} address the options that name a feed and a tag, or "" without a feed
@@ -31,16 +32,28 @@ function openCall(path, options, address, { isBackground, isWritable }) {
 	let current = `,replace,checkclose,task=${task.number}`;
 	let previous = ",replace";
 	if (address) current += isBackground ? ",background,blocking" : ",blocking";
-	if (address && !hasGrace && (ttl === Infinity || isForSlot || isLeader)) {
+	const flags = isWritable ? "r+" : "r";
+	if (address && isLeader && !hasGrace) {
+		return ["open", alias, [`${current},leader`, `${current},notice`], flags];
+	}
+
+	if (address && !hasGrace && (ttl === Infinity || isForSlot)) {
 		// This gives us a second to hear of a revocation or a shutdown before the next holder starts.
 		// Version 0.8 would take 0.9's spelling for a promise to stop, but it rejects `replace`.
 		current += ",notice";
 		previous += ",grace=1000ns";
 	}
 
-	const flags = isWritable ? "r+" : "r";
 	if (options.feature) return ["open", alias, [current], flags];
 	return ["open", alias, [current, previous, ""], flags, canWrite(mode) ? flags : "r"];
 }
 
-module.exports = { openCall };
+/**
+ * Reports whether an ending of openCall is for version 0.10 or later.
+ * @param {string} ending
+ */
+function isCurrentEnding(ending) {
+	return ending.includes(",task=");
+}
+
+module.exports = { isCurrentEnding, openCall };

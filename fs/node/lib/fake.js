@@ -227,9 +227,8 @@ class FakeFile {
 	noteLoss() {
 		this.isLost = true;
 		this.pending?.refuse(systemError("EIO", this.path));
-		// As on a mount, a leader's successor waits for it, unless it has a TTL.
-		const isAwaited = this.options.isLeader && this.options.ttl === Infinity;
-		if (!isAwaited) void this.close({ isFinished: false });
+		// As on a mount, a leader's successor waits for it, until its TTL expires.
+		if (!this.options.isLeader) void this.close({ isFinished: false });
 		this.#announce();
 	}
 
@@ -271,9 +270,14 @@ class FakeFile {
 		this.isValid = !this.#directory.invalidPaths.has(this.path);
 		if (ttl !== undefined) {
 			clearTimeout(this.#expiry);
-			if (ttl < Infinity) this.#expiry = setTimeout(() => this.noteLoss(), ttl);
+			if (ttl < Infinity) this.#expiry = setTimeout(() => this.#expire(), ttl);
 		}
 		this.#directory.noteChange(this.path);
+	}
+
+	#expire() {
+		this.noteLoss();
+		void this.close({ isFinished: false });
 	}
 
 	#update() {

@@ -61,6 +61,7 @@ _CLOCK_BOOTTIME = 7  # PyPy has no name for it.
 _ASK_DRAIN = 1
 _DRAINING = 2
 _LEADER_GRACE_NS = 2 * 10**9
+_LEADER_WITH_TTL = -2  # the grace period that means what the alias option `leader` does
 
 
 def now() -> float:
@@ -194,8 +195,14 @@ def is_draining(fd: int) -> bool:
 def read_lease_as_leader(fd: int, has_ttl: bool) -> Lease:
     """Also ask about a drain, and make the next holder wait until the descriptor is closed.
 
-    That wait would also follow the end of a TTL, so a leader with one asks only for notice.
+    A grace period would also make it wait after the end of a TTL, so a leader with one has none.
     """
+    if has_ttl:
+        try:
+            return read_lease(fd, _LEADER_WITH_TTL, _ASK_DRAIN)
+        except OSError as error:
+            if error.errno != errno.EINVAL:  # Before 0.12, there is only a second's notice.
+                raise
     grace_ns = _NOTICE_ONLY_NS if has_ttl else _LEADER_GRACE_NS
     try:
         return read_lease(fd, grace_ns, _ASK_DRAIN)

@@ -11,6 +11,7 @@ const NoticeGrace = time.Microsecond
 type Termination struct {
 	id         uint64        // the holder's ID in the guard; 0 if it is not fenced
 	grace      time.Duration // grace period that the holder declared, or 0
+	noticeTime time.Duration // how long to wait for a holder with NoticeGrace
 	path       string
 	closed     chan struct{} // closed when the holder has closed or unlocked its descriptor
 	killReason chan string   // buffered; receives the reason from LimitWait
@@ -22,7 +23,7 @@ type Termination struct {
 // Pass the result to Terminate or Release, which call freeLock when it is safe to do so.
 func (r *Registry) NewTermination(ino, id uint64, grace time.Duration, freeLock func()) *Termination {
 	return &Termination{
-		id: id, grace: grace, path: r.host.View().Path(ino), freeLock: freeLock,
+		id: id, grace: grace, noticeTime: r.cfg.NoticeTime, path: r.host.View().Path(ino), freeLock: freeLock,
 		closed: make(chan struct{}), killReason: make(chan string, 1), finished: make(chan struct{}),
 	}
 }
@@ -32,6 +33,9 @@ func (t *Termination) HolderID() uint64 { return t.id }
 
 // IsOnlyNotice reports whether the holder is neither killed nor expected to stop; see NoticeGrace.
 func (t *Termination) IsOnlyNotice() bool { return t.id == 0 && t.grace == NoticeGrace }
+
+// SetNoticeTime replaces Config.NoticeTime for this holder. Call it before Terminate.
+func (t *Termination) SetNoticeTime(d time.Duration) { t.noticeTime = d }
 
 // NoteClosed records that the holder has closed or unlocked its descriptor. Call it at most once.
 func (t *Termination) NoteClosed() { close(t.closed) }
@@ -96,7 +100,7 @@ func (r *Registry) killAndAwaitExit(t *Termination, why string) {
 	r.host.AssertNotHeld()
 	limit := r.host.SessionTTL()
 	if t.IsOnlyNotice() {
-		limit = min(limit, r.cfg.NoticeTime)
+		limit = min(limit, t.noticeTime)
 	}
 	deadline, timeout := r.host.Now()+limit, time.NewTimer(limit)
 	defer timeout.Stop()

@@ -120,7 +120,9 @@ func (h goHolder) work(ctx context.Context, renew func(context.Context, time.Dur
 			return err
 		}
 	}
+	timeToStop := 500 * time.Millisecond
 	if h.behavior == "renewing" {
+		timeToStop = 1500 * time.Millisecond
 		go func() {
 			for renew(ctx, 0) == nil {
 				time.Sleep(200 * time.Millisecond)
@@ -133,7 +135,7 @@ func (h goHolder) work(ctx context.Context, renew func(context.Context, time.Dur
 		return nil
 	}
 	h.note("told")
-	time.Sleep(500 * time.Millisecond)
+	time.Sleep(timeToStop)
 	h.note("stopped")
 	return context.Cause(ctx)
 }

@@ -26,7 +26,8 @@ import (
 //
 // BEHAVIOR is "plain", "impatient" (give up after 5 s), "forking" (start a child under the lock), or
 // "busy" (keep the GIL or the event loop for longer than guaranteeTTL; Go has neither). With
-// "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing.
+// "renewing", the lock has a TTL of renewedTTL, which the work keeps renewing. Such work takes
+// 1.5 s to stop, which is more than the notice of an ordinary lock.
 type entryPoint struct {
 	language, name     string
 	isLeader           bool
@@ -186,6 +187,37 @@ var situations = map[string]situation{
 		},
 		holder: "ended:ok", leader: "ended:ok",
 	},
+	"revocation with a TTL": {
+		play: func(s *stage) {
+			s.leadAndRenew()
+			s.forEach("$BIN revoke $file")
+		},
+		leader: "told stopped next",
+	},
+	"revocation with a TTL after a reload": {
+		play: func(s *stage) {
+			s.leadAndRenew()
+			s.daemon.TakeOver()
+			s.forEach("$BIN revoke $file")
+		},
+		leader: "told stopped next",
+	},
+	"clean stop with a TTL": {
+		cluster: harness.ClusterOptions{Hosts: 2, Voters: 1, Args: func(int, string) []string { return []string{"--drain", "0"} }},
+		play: func(s *stage) {
+			s.leadAndRenew()
+			s.daemon.Terminate()
+		},
+		leader: "told stopped next",
+	},
+	"revocation with a TTL on 0.10": { // which has only a second's notice for such a leader
+		release: &released.V010,
+		play: func(s *stage) {
+			s.leadAndRenew()
+			s.forEach("$BIN revoke $file")
+		},
+		leader: "told next",
+	},
 	"expired TTL": {
 		cluster: harness.ClusterOptions{TTL: time.Hour}, // a successor that waited would never start
 		play: func(s *stage) {
@@ -330,6 +362,12 @@ func (s *stage) hold(behavior string) {
 func (s *stage) holdAndRenew() {
 	s.entryPoints = slices.DeleteFunc(s.entryPoints, func(e entryPoint) bool { return e.isByPath })
 	s.hold("renewing")
+}
+
+// leadAndRenew is like holdAndRenew, for the leaders alone.
+func (s *stage) leadAndRenew() {
+	s.entryPoints = slices.DeleteFunc(s.entryPoints, func(e entryPoint) bool { return !e.isLeader })
+	s.holdAndRenew()
 }
 
 // wait makes each entry point wait for a lock that the returned shell holds.

@@ -9,7 +9,7 @@ const [directory, logs, behavior, ...names] = process.argv.slice(2);
 const locks = new Locks(directory, { keepValues: true });
 const timeout = behavior === "impatient" ? 5000 : undefined;
 const ttl = behavior === "renewing" ? 10_000 : undefined;
-const timeToStop = 500;
+const timeToStop = ttl ? 1500 : 500;
 let heldCount = 0;
 
 /** @type {(key: string, event: string) => void} */

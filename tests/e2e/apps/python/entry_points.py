@@ -19,7 +19,7 @@ logs = Path(sys.argv[2])
 behavior = sys.argv[3]
 timeout = 5 if behavior == "impatient" else None
 ttl = 10 if behavior == "renewing" else None
-TIME_TO_STOP = 0.5
+TIME_TO_STOP = 1.5 if ttl else 0.5
 
 
 def note(key: str, event: str) -> None:
