@@ -27,7 +27,7 @@ const {
  * @param {TaskMember[]} [parents] see TaskMember
  */
 async function takeLocks(source, paths, options, parents) {
-	const { signal } = options;
+	const { signal, ttl, isLeader } = options;
 	signal?.throwIfAborted();
 	/** @type {Lock[]} */
 	const locks = [];
@@ -41,7 +41,7 @@ async function takeLocks(source, paths, options, parents) {
 		cleanups.push(limitRequest(options.timeout, stop));
 		for (path of paths) {
 			const grant = await request(source, path, { task, ...options }, stop);
-			const lock = new Lock(grant, task, { source, signal, ttl: options.ttl });
+			const lock = new Lock(grant, task, { source, signal, ttl, isLeader });
 			locks.push(lock);
 			lock[interruption]().throwIfCanceled();
 			const hasMoreKeys = locks.length < paths.length;

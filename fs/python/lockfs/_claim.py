@@ -89,6 +89,7 @@ class Claim:
         self.lost = Event()
         self.closed = Event()
         self.is_released = False
+        self.has_refused_renewal = False  # see check_renewable
         self.is_work_unfinished = False  # The release then marks the values invalid.
         self.grants: dict[str, Grant] = {}
         self.source = source
@@ -151,6 +152,19 @@ class Claim:
         if self._should_end:
             raise LockError(f"{self.current_path}: the lock was released; use it inside its block")
 
+    def check_renewable(self) -> None:
+        """Like check_held, but also raise for a leader that was asked to stop.
+
+        Its loop may look at nothing but the result of renew. It still has the lock, and can use it
+        in every other way while it cleans up.
+        """
+        self.check_held()
+        if self.options.is_leader and self.options.stop and self.options.stop.is_set():
+            self._stop()  # The poller may not have seen it yet.
+        if self._is_stopped:
+            self.has_refused_renewal = True
+            raise LostError(f"{self.current_path}: cannot renew, because the leader must stop")
+
     def submit(self, operation: Operation) -> None:
         if self._pid != os.getpid() or sys.is_finalizing():
             raise self.loss_error()
@@ -198,8 +212,8 @@ class Claim:
     def _stop(self) -> None:
         """End the wait, or make a leader step down, even if the daemon is frozen."""
         self._error = self._stopped_error()  # It has no effect once the grant was accepted.
-        if self.options.is_leader:
-            self._is_stopped = not self.lost.is_set()
+        if self.options.is_leader and not self.lost.is_set():
+            self._is_stopped = True
             self.lost.set()
         self.answered.set()
 

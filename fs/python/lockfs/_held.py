@@ -91,7 +91,8 @@ class Lock:
         """Restart the TTL of a lock that was taken with one, or raise LostError if it is too late.
 
         The lock then lasts for `ttl` seconds from now, by default those of its request. Call this
-        from the loop that does the work, because a thread of its own would outlive a hang.
+        from the loop that does the work, because a thread of its own would outlive a hang. It also
+        raises LostError for a leader whose `stop` is set.
         """
         Renewal(self._claim, self._path, ttl).run()
 

@@ -171,10 +171,11 @@ class Locks(KeyCalls):
         restart, and calls work again when it is elected.
 
         With a `ttl`, a leader that hangs is replaced: it loses the lock unless work calls
-        lock.renew at least that often, and its successor does not wait for it.
+        lock.renew at least that often, and its successor then does not wait for it.
 
         Setting `stop` ends the campaign. A candidate then returns None, and a leader is told
-        through lock.lost. It returns work's result, or None if the lock was really lost.
+        through lock.lost. It keeps the lock while it cleans up, but lock.renew raises LostError.
+        lead returns work's result, or None after that error or if the lock was really lost.
         """
         check_stop(stop)
         while stop is None or not stop.is_set():
@@ -184,7 +185,7 @@ class Locks(KeyCalls):
                 with request as lock:
                     return work(lock)
             except (*_OUTAGE_ERRORS, StoppedError):
-                if lock and not lock._claim.is_lost():
+                if lock and not (lock._claim.is_lost() or lock._claim.has_refused_renewal):
                     raise  # The error is about another lock, which work took.
             time.sleep(OUTAGE_PAUSE)
         return None

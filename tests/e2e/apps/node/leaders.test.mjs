@@ -1,0 +1,71 @@
+// Tests of a leader that has a TTL.
+import assert from "node:assert/strict";
+
+import { BusyError, LostError } from "../../../../fs/node/lockfs.js";
+import { aborted, both } from "./fixtures.mjs";
+
+const ttl = 3_600_000;
+
+both("an abort ends a leader that only renews", async ({ locks }) => {
+	const campaign = new AbortController();
+	const leading = locks.lead("a", { ttl, signal: campaign.signal }, async ({ renew }) => {
+		await renew();
+		campaign.abort();
+		await renew();
+	});
+	await assert.rejects(leading, (error) => error === campaign.signal.reason);
+	assert.equal(await locks.locked("a"), false);
+});
+
+both("an aborted leader keeps its lock while it cleans up", async ({ locks }) => {
+	const campaign = new AbortController();
+	const result = await locks.lead("a", { ttl, signal: campaign.signal }, async (lock) => {
+		campaign.abort();
+		await assert.rejects(lock.renew(), LostError);
+		await lock.setValue("checkpoint");
+		return "done";
+	});
+	assert.equal(result, "done");
+	assert.equal(String(await locks.readValue("a")), "checkpoint");
+});
+
+both("an error of the cleanup is passed on", async ({ locks }) => {
+	const campaign = new AbortController();
+	const leading = locks.lead("a", { ttl, signal: campaign.signal }, ({ renew }) => {
+		campaign.abort();
+		return renew().catch(() => Promise.reject(new URIError()));
+	});
+	await assert.rejects(leading, URIError);
+});
+
+both("an abort does not keep an ordinary holder from renewing", async ({ locks }) => {
+	const request = new AbortController();
+	await locks.using("a", { ttl, signal: request.signal }, async ({ renew }) => {
+		request.abort();
+		await renew();
+	});
+});
+
+both("a revoked leader excludes others until it returns", async ({ locks, revoke }) => {
+	let termCount = 0;
+	let rival;
+	await locks.lead("a", { ttl }, async ({ signal }) => {
+		termCount++;
+		if (termCount > 1) return;
+		revoke("a");
+		await aborted(signal);
+		rival = await locks.using("a", { timeout: 0 }, () => "granted").catch((error) => error);
+	});
+	assert.ok(rival instanceof BusyError, rival);
+});
+
+both("a leader whose TTL has expired excludes nobody", async ({ locks }) => {
+	let termCount = 0;
+	await locks.lead("a", { ttl }, async ({ renew }) => {
+		termCount++;
+		if (termCount > 1) return;
+		await renew(1).catch(() => {}); // It can expire before the answer.
+		await locks.using("a", () => {});
+	});
+	assert.equal(termCount, 2);
+});
