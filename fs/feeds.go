@@ -123,7 +123,7 @@ func (h *handle) FeedStatus() feed.Status {
 
 	// Check for a loss last, so that the token and the size were read under the lock.
 	if h.fs.host.CheckLock(&h.lock) != nil {
-		return feed.Status{Outcome: feed.Lost}
+		return feed.Status{Outcome: feed.Lost, Reason: h.lossReason()}
 	}
 
 	h.noticesMu.Lock()

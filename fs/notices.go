@@ -192,6 +192,21 @@ func (h *handle) awaitLossNotice(c *lockd.Call) {
 	}
 }
 
+// lossReason returns the reason in the handle's unread Lost notice, or "" if there is none.
+func (h *handle) lossReason() string {
+	h.noticesMu.Lock()
+	defer h.noticesMu.Unlock()
+	if h.notices == nil {
+		return ""
+	}
+	for _, n := range slices.Backward(h.notices.queue) {
+		if n.Kind == notice.Lost {
+			return n.Reason
+		}
+	}
+	return ""
+}
+
 // takeNotice removes the oldest notice of the handle. ok is false if there is none.
 func (h *handle) takeNotice() (t takenNotice, ok bool) {
 	h.noticesMu.Lock()

@@ -23,7 +23,7 @@ import (
 const (
 	// MinReadSize is the smallest buffer that a read accepts. It fits the lease and one member.
 	MinReadSize   = 256
-	maxMemberSize = 160 // of one member's lines
+	maxMemberSize = 160 // of one member's lines, unless there is room for a longer reason
 
 	// A read returns after maxReadTime even if nothing has changed. With a short session TTL it
 	// returns sooner, so that its program's view of the lease stays current.
@@ -69,7 +69,7 @@ func (f *Feed) Read(c *lockd.Call, _ uint64, buf []byte) (int, syscall.Errno) {
 		if member == nil {
 			break
 		}
-		text = member.appendLines(text)
+		text = member.appendLines(text, len(buf)-len(text))
 	}
 	return len(text), 0
 }

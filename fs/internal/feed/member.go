@@ -5,7 +5,9 @@ import (
 	"container/list"
 	"fmt"
 	"syscall"
+	"unicode/utf8"
 
+	"github.com/lockfs/lockfs/lockd/notice"
 	"github.com/lockfs/lockfs/lockd/queue"
 )
 
@@ -26,6 +28,7 @@ type Status struct {
 	Outcome    Outcome
 	Errno      syscall.Errno // if Failed or Converted
 	Conversion uint32        // if Converted
+	Reason     string        // if Lost; empty if it is not known yet
 
 	// These describe a lock that is held.
 	Mode       queue.Mode
@@ -111,7 +114,8 @@ func (m *Member) Export() (feedID, tag uint64) {
 	return f.key.ID, m.tag
 }
 
-func (m *Member) appendLines(text []byte) []byte {
+// appendLines adds at most room bytes, which must be at least maxMemberSize.
+func (m *Member) appendLines(text []byte, room int) []byte {
 	s := m.request.FeedStatus()
 	valid := 0
 	if s.IsValid {
@@ -126,7 +130,7 @@ func (m *Member) appendLines(text []byte) []byte {
 	case Failed:
 		text = fmt.Appendf(text, "failed tag=%d errno=%d\n", m.tag, int(s.Errno))
 	case Lost:
-		text = fmt.Appendf(text, "lost tag=%d\n", m.tag)
+		text = append(text, lostLine(m.tag, s.Reason, room)...)
 	case Ready:
 		text = fmt.Appendf(text, "ready tag=%d\n", m.tag)
 	}
@@ -134,6 +138,24 @@ func (m *Member) appendLines(text []byte) []byte {
 		text = fmt.Appendf(text, "blocking tag=%d\n", m.tag)
 	}
 	return text
+}
+
+// lostLine returns a line of at most room bytes. It cuts the reason short if necessary.
+func lostLine(tag uint64, reason string, room int) []byte {
+	line := fmt.Appendf(nil, "lost tag=%d", tag)
+	if reason != "" {
+		line = append(line, " reason="...)
+	}
+	for reason != "" {
+		_, size := utf8.DecodeRuneInString(reason)
+		longer := notice.AppendEscaped(line, reason[:size])
+		if len(longer) >= room {
+			break
+		}
+		line = longer
+		reason = reason[size:]
+	}
+	return append(line, '\n')
 }
 
 // HasGrant reports whether the result of a read announces a grant or a conversion.

@@ -1,7 +1,7 @@
 // Takes locks under a timeout and a signal, and holds them around the application's work.
 "use strict";
 
-const { explain, LostError } = require("./errors.js");
+const { describeLoss, explain, LostError } = require("./errors.js");
 const { keyName, sortedNames } = require("./keys.js");
 const { interruption, Lock, LockSet, markUnfinished } = require("./lock.js");
 const { explainFailure } = require("./obstacles.js");
@@ -118,7 +118,7 @@ async function markUnlessFinished(grant) {
 	} catch (error) {
 		await grant.close();
 		throw grant.isLost
-			? new LostError(`${grant.path}: the lock was lost`)
+			? new LostError(`${grant.path}: ${describeLoss(grant)}`)
 			: explain(error, grant.path);
 	}
 }

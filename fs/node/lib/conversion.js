@@ -73,7 +73,9 @@ class Conversion {
 	#giveUp() {
 		this.#hasGivenUp = true;
 		// Between CW and PR, a late grant would admit holders that the old mode excludes.
-		if (this.#oldMode && !covers(this.#mode, this.#oldMode)) this.#grant.noteLoss();
+		if (this.#oldMode && !covers(this.#mode, this.#oldMode)) {
+			this.#grant.noteLoss("its conversion may have been granted");
+		}
 	}
 
 	/** @param {Mode} oldMode */
@@ -81,7 +83,7 @@ class Conversion {
 		if (covers(this.#grant.mode, oldMode)) {
 			await this.#grant.convert({ mode: oldMode }).catch(() => this.#grant.noteLoss());
 		} else {
-			this.#grant.noteLoss();
+			this.#grant.noteLoss("its conversion was canceled too late");
 		}
 	}
 }

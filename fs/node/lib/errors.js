@@ -71,6 +71,11 @@ function unsupported(feature) {
 	return new UnsupportedError(`${feature} ${needsUpgrade}`);
 }
 
+/** @param {{lossCause: string}} grant */
+function describeLoss({ lossCause }) {
+	return lossCause ? `the lock was lost: ${lossCause}` : "the lock was lost";
+}
+
 /**
  * Reports whether an error of this package can clear on its own.
  * @param {unknown} error
@@ -134,6 +139,7 @@ module.exports = {
 	DeadlockError,
 	UnsupportedError,
 	codeOf,
+	describeLoss,
 	directoryErrors,
 	explain,
 	isOutage,

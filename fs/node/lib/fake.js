@@ -121,7 +121,7 @@ class FakeDirectory {
 	revoke(path) {
 		const holders = this.queues.filesOf(path).filter((file) => file.isHeld);
 		for (const file of holders) file.markInvalid();
-		for (const file of holders) file.noteLoss();
+		for (const file of holders) file.noteLoss("it was revoked");
 	}
 
 	/** @param {string} path */
@@ -169,6 +169,7 @@ class FakeFile {
 	isValid = true;
 	isHeld = false;
 	isLost = false;
+	lossCause = "";
 	isWanted = false;
 	marksOnClose = false;
 	reasonToStepDown = "";
@@ -224,7 +225,8 @@ class FakeFile {
 		this.#announce();
 	}
 
-	noteLoss() {
+	noteLoss(cause = "") {
+		this.lossCause ||= cause;
 		this.isLost = true;
 		this.pending?.refuse(systemError("EIO", this.path));
 		// As on a mount, a leader's successor waits for it, until its TTL expires.
@@ -276,7 +278,7 @@ class FakeFile {
 	}
 
 	#expire() {
-		this.noteLoss();
+		this.noteLoss("its TTL expired");
 		void this.close({ isFinished: false });
 	}
 

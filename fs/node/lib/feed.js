@@ -6,7 +6,7 @@ const { randomInt } = require("node:crypto");
 const { setTimeout } = require("node:timers");
 
 const { codeOf, DisconnectedError, unsupported } = require("./errors.js");
-const { parseLines } = require("./lines.js");
+const { parseLines, unescapeField } = require("./lines.js");
 const { Lane, pools, sharedNumber, ThreadError } = require("./threads.js");
 const { Deadline, within } = require("./waiting.js");
 
@@ -281,7 +281,7 @@ class Feed {
 		} else if (kind === "failed") {
 			member.noteFailure?.(Number(fields.errno));
 		} else if (kind === "lost") {
-			member.noteLoss?.();
+			member.noteLoss?.(unescapeField(fields.reason));
 		} else if (kind === "ready") {
 			member.noteReady?.();
 		}

@@ -58,6 +58,9 @@ class File(Protocol):
 
     def is_held(self) -> bool: ...
 
+    def describe_loss(self) -> str:
+        """Return LOST, with the cause if that is known. Call it only for a lock that is lost."""
+
     def is_wanted(self) -> bool:
         """Report whether the lock has blocked a request in its mode, or call on_answer later."""
 

@@ -221,7 +221,7 @@ class Claim:
         """Return what to raise for an error of an operation, which may have met with a loss."""
         if file.is_held():
             return translate(error, file.path)
-        self.on_loss(file.path, LOST)
+        self.on_loss(file.path, file.describe_loss())
         return self.loss_error()
 
     def _run(self) -> None:
@@ -321,7 +321,7 @@ class Claim:
     def _check_earlier_locks(self) -> None:
         for path in self._paths[:-1]:
             if not self._files[path].is_held():
-                raise LostError(f"{path}: {LOST}")
+                raise LostError(f"{path}: {self._files[path].describe_loss()}")
 
     def _withdraw_request(self) -> None:
         if self._request:
@@ -339,7 +339,7 @@ class Claim:
                     if self.options.invalidate_on_error and file.is_held():
                         continue  # A close without a release leaves the mark to the daemon.
             if not file.release():
-                self.on_loss(file.path, LOST)
+                self.on_loss(file.path, file.describe_loss())
         self.is_released = True
         while self._files:
             _, file = self._files.popitem()

@@ -69,7 +69,7 @@ class FakeDirectory:
             for file in self._holders(path):
                 if file.mode in WRITE_MODES:
                     self.invalid_paths.add(path)
-                file.lose()
+                file.lose("it was revoked")
 
     # The remaining methods need the mutex.
 

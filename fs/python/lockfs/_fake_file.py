@@ -43,6 +43,7 @@ class FakeFile:
         self._listener = listener
         self._since = datetime.now(timezone.utc)
         self._errno = 0
+        self._loss = LOST
         self._is_wanted = False
         self._wait_timers: list[_Timer] = []
         self._ttl_timer: _Timer | None = None
@@ -75,6 +76,9 @@ class FakeFile:
     def is_held(self) -> bool:
         return self in self._directory.queues.get(self.path, [])
 
+    def describe_loss(self) -> str:
+        return self._loss
+
     def is_wanted(self) -> bool:
         return self._is_wanted
 
@@ -83,7 +87,7 @@ class FakeFile:
             self._check_held()
             if self._ttl_timer:
                 self._ttl_timer.cancel()
-            self._ttl_timer = _Timer(self._directory, ttl, self.lose)
+            self._ttl_timer = _Timer(self._directory, ttl, self._expire)
 
     def is_converting(self) -> bool:
         return bool(self.wanted_mode)
@@ -127,7 +131,7 @@ class FakeFile:
 
     def grant(self) -> None:
         if not self.mode and self.options.ttl is not None:
-            self._ttl_timer = _Timer(self._directory, self.options.ttl, self.lose)
+            self._ttl_timer = _Timer(self._directory, self.options.ttl, self._expire)
         if self.mode != self.wanted_mode:
             if self.mode not in WRITE_MODES:
                 self.token = next(self._directory.tokens)
@@ -148,13 +152,14 @@ class FakeFile:
             self._is_wanted = True
             self._listener.on_answer()
 
-    def lose(self) -> None:
+    def lose(self, cause: str) -> None:
         if not self.is_held():
             return
         if self.options.invalidate_on_error and self.mode in WRITE_MODES:
             self._directory.invalid_paths.add(self.path)
+        self._loss = f"{LOST}: {cause}"
         self._directory.remove(self)
-        self._listener.on_loss(self.path, LOST)
+        self._listener.on_loss(self.path, self._loss)
 
     def detects_deadlocks(self) -> bool:
         is_conversion = bool(self.mode)
@@ -164,6 +169,9 @@ class FakeFile:
         command = os.path.basename(sys.executable)
         token = self._fencing_token()
         return Holder(self.mode, socket.gethostname(), os.getpid(), command, token, self._since)
+
+    def _expire(self) -> None:
+        self.lose("its TTL expired")
 
     def _fencing_token(self) -> int:
         return self.token if self.mode in WRITE_MODES else 0

@@ -51,7 +51,8 @@ class MountedFile:
         self._is_releasing = False
         self._mode = options.mode
         self._requested_mode = options.mode  # of the last conversion
-        self._notices: Notices | None = None  # until somebody is interested
+        self._notices = Notices()
+        self._is_polled_for_notices = False  # until somebody is interested
         self._has_waited = False
         self._is_polled_for_grant = False
         self._earliest_expiry = None if options.ttl is None else _ioctl.now() + float(options.ttl)
@@ -215,8 +216,7 @@ class MountedFile:
         self._mode = _ioctl.mode_name(info.mode)
         if directory := own_directories.get(self):
             directory.mode = self._mode
-        if self._notices:
-            self._notices.blocking_modes &= {self._mode}
+        self._notices.blocking_modes &= {self._mode}
         return info.state == _ioctl.STATE_CONVERTING
 
     def _flags(self) -> int:
@@ -225,8 +225,7 @@ class MountedFile:
 
     def _read_notices(self) -> Notices:
         """Catch up with the notices, and call on_answer when there is another."""
-        if self._notices is None:
-            self._notices = Notices()
+        self._is_polled_for_notices = True
         if self._notices.read(self._fd):
             self._listener.on_answer()  # Another operation may be waiting for one of them.
         with self._mutex:
@@ -248,6 +247,10 @@ class MountedFile:
         except OSError:
             return False
         return True
+
+    def describe_loss(self) -> str:
+        cause = self._notices.read_loss_cause(self._fd)
+        return f"{LOST}: {cause}" if cause else LOST
 
     def release(self) -> bool:
         self._is_releasing = True
@@ -275,8 +278,8 @@ class MountedFile:
             if self._is_closed:
                 return
             if _has_error(self._fd):
-                self._report_loss(LOST)
-            elif self._notices:
+                self._report_loss(self.describe_loss())
+            elif self._is_polled_for_notices:
                 # The notice may have to wait for a commit, but a loss must not.
                 self._watcher.poll_once(self, self._fd, 0)
                 self._listener.on_answer()
@@ -325,7 +328,7 @@ class MountedFile:
         if self._options.is_leader:
             lease = _ioctl.read_lease_as_leader(self._fd, has_ttl=self._options.ttl is not None)
             self._directory.note_lease(lease)
-            return _reason_to_step_down(lease)
+            return self.describe_loss() if lease.is_lock_lost else _reason_to_step_down(lease)
 
         last = self._directory.lease
         if last is None or last.is_stale(has_new_grant=not self._is_granted):
@@ -341,8 +344,6 @@ class MountedFile:
 
 
 def _reason_to_step_down(lease: _ioctl.Lease) -> str | None:
-    if lease.is_lock_lost:
-        return LOST
     if lease.is_draining:
         return "the daemon is shutting down"
     if lease.is_ending:

@@ -35,7 +35,7 @@ _RELEASE = 0xC0104C11
 _MAX_PIECE = 16288
 _REQUEST_STRUCT = struct.Struct("=IIQQ24x")  # mode, flags, wait, TTL
 _GRANT_STRUCT = struct.Struct("=24xQQI4x")  # the reply: token, generation, valid
-_NOTICE_STRUCT = struct.Struct("=II24xI8xI8144x")  # see Notice
+_NOTICE_STRUCT = struct.Struct("=II24xI8xI8144s")  # see Notice
 _TOKEN_STRUCT = struct.Struct("=Q8x")
 _VALUE_STRUCT = struct.Struct(f"=Q8xII8x{_MAX_PIECE}s")  # offset, size, length, data
 _INFO_STRUCT = struct.Struct("=Q8xQ8xB2xB16xI8136x")  # see Info
@@ -46,6 +46,7 @@ STATE_CONVERTING = 3
 STATE_LOST = 4
 
 NOTICE_BLOCKING = 2
+NOTICE_LOST = 6
 NOTICE_FAILED = 18
 
 NOQUEUE = 1 << 0
@@ -107,6 +108,7 @@ class Notice(NamedTuple):
     mode: int
     dropped: int  # how many were dropped before this one
     errno: int
+    line: bytes  # padded with zeros
 
 
 def mode_name(number: int) -> str:

@@ -36,3 +36,13 @@ func TestNodeLeaderStopsWhenAsked(t *testing.T) {
 	t.Parallel()
 	runNodeTests(t, "leaders.test.mjs")
 }
+
+func TestPythonNamesTheCauseOfALoss(t *testing.T) {
+	t.Parallel()
+	runPythonTests(t, "test_losses.py")
+}
+
+func TestNodeNamesTheCauseOfALoss(t *testing.T) {
+	t.Parallel()
+	runNodeTests(t, "losses.test.mjs")
+}

@@ -39,7 +39,7 @@ const commands = {
 		locks.lead(key, async ({ signal }) => {
 			console.log("leader");
 			await once(signal, "abort");
-			console.log(`deposed: ${signal.reason.message.split(": ").at(-1)}`);
+			console.log(`deposed: ${signal.reason.message.split(": ")[1]}`);
 		}),
 
 	contend: (locks, vectors, logs, rounds) =>
