@@ -203,7 +203,7 @@ class Feed {
 					this.#receive(report);
 				},
 				resolve: () => this.#end(),
-				reject: (error) => (this.isOpen ? this.#end() : reject(error)),
+				reject: (error) => (this.isOpen ? this.#end(error) : reject(error)),
 			});
 		});
 	}
@@ -233,9 +233,13 @@ class Feed {
 		}
 	}
 
-	#end() {
+	/** @param {unknown} [error] */
+	#end(error) {
 		this.isOpen = false;
 		this.retire();
+		if (error instanceof ThreadError) {
+			this.#members.forEach((member) => member.noteThreadError?.(error));
+		}
 		this.#noteDraining(true); // To a request that was refused, the daemon has finished its drain.
 		this.#deadline.stop();
 		this.#leaderDeadline.stop();

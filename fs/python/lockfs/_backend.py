@@ -32,6 +32,9 @@ class Listener(Protocol):
     def on_loss(self, path: str, reason: str) -> None:
         """The holder must stop working."""
 
+    def on_thread_error(self, error: BaseException) -> None:
+        """A thread has failed at the request's or the lock's work, so neither can be relied on."""
+
 
 class Request(Protocol):
     """The request for one key, or for any slot."""

@@ -11,6 +11,7 @@ import errno
 import os
 import sys
 import time
+import traceback
 from typing import NoReturn, Protocol
 
 from ._arrivals import Arrivals, Place
@@ -89,8 +90,8 @@ class Claim:
         self.lost = Event()
         self.closed = Event()
         self.is_released = False
-        self.has_refused_renewal = False  # see check_renewable
         self.is_work_unfinished = False  # The release then marks the values invalid.
+        self.thread_error: BaseException | None = None  # if that is why the locks count as lost
         self.grants: dict[str, Grant] = {}
         self.source = source
         self.options = options
@@ -101,11 +102,12 @@ class Claim:
         self._paths = paths
         self._pid = 0
         self._started_at = 0.0
-        self._error: Exception | None = None
+        self._error: BaseException | None = None
         self._loss_message = f"{paths[0]}: {LOST}"
         self._operations: list[Operation] = []
         self._should_end = False
         self._is_stopped = False  # lost is set only because the application has asked to stop
+        self._has_refused_renewal = False
 
         self._turns = Turns()
         self._place: Place | None = None  # until the first path is granted
@@ -134,7 +136,7 @@ class Claim:
         else:
             self._pools.requests.submit(self._run)
         if self.options.stop:
-            stop_poller.get().add(self._stop, self.options.stop)
+            stop_poller.get().add(self._stop, self.options.stop, self._note_broken_stop)
 
     def raise_unless_granted(self) -> None:
         if not self.answered.is_set():
@@ -162,7 +164,7 @@ class Claim:
         if self.options.is_leader and self.options.stop and self.options.stop.is_set():
             self._stop()  # The poller may not have seen it yet.
         if self._is_stopped:
-            self.has_refused_renewal = True
+            self._has_refused_renewal = True
             raise LostError(f"{self.current_path}: cannot renew, because the leader must stop")
 
     def submit(self, operation: Operation) -> None:
@@ -188,8 +190,19 @@ class Claim:
     def is_lost(self) -> bool:
         return self.lost.is_set() and not self._is_stopped
 
+    def is_term_over(self) -> bool:
+        """Report whether a leader's LostError is the ordinary end of its term.
+
+        Otherwise it is about another lock that its work took, or about a thread's error, which
+        another campaign would hide.
+        """
+        return (self.is_lost() or self._has_refused_renewal) and not self.thread_error
+
     def loss_error(self) -> LostError:
-        return LostError(self._loss_message)
+        error = LostError(self._loss_message)
+        if self.thread_error:
+            error.__cause__ = self.thread_error
+        return error
 
     def _stopped_error(self) -> StoppedError:
         return StoppedError(f"{self.current_path}: the wait for the lock was stopped")
@@ -207,7 +220,24 @@ class Claim:
         self.lost.set()
         self.on_answer()  # It may be waiting for a later key.
 
+    def on_thread_error(self, error: BaseException) -> None:
+        """Fail a request that waits. A holder is told as for a loss, and releases as usual."""
+        if self.is_lost() or self.is_released:
+            return
+        self.thread_error = error
+        self._error = error  # It has no effect once the grant was accepted.
+        self.on_loss(self.current_path, f"{LOST}: a thread of lockfs has failed with {error!r}")
+        self.answered.set()
+
     # The remaining methods run on the package's threads.
+
+    def _note_broken_stop(self, error: BaseException) -> None:
+        """Only a leader still depends on its `stop` after the grant."""
+        if self.options.is_leader:
+            self.on_thread_error(error)
+        else:
+            self._error = error
+            self.answered.set()
 
     def _stop(self) -> None:
         """End the wait, or make a leader step down, even if the daemon is frozen."""
@@ -225,7 +255,23 @@ class Claim:
         return self.loss_error()
 
     def _run(self) -> None:
-        self._turns.run(self._do_what_is_due)
+        self._turns.run(self._take_turn)
+
+    def _take_turn(self) -> None:
+        try:
+            self._do_what_is_due()
+        except BaseException as error:
+            self._abort(error)
+
+    def _abort(self, error: BaseException) -> None:
+        """Leave nobody waiting for work that an unexpected error has cut short."""
+        self.on_thread_error(error)
+        self._error = self._error or error
+        self.answered.set()
+        while self._operations:
+            self._operations.pop().advance(None)
+        if self._should_end:
+            self._release_all()
 
     def _do_what_is_due(self) -> None:
         if self._operations:
@@ -252,7 +298,7 @@ class Claim:
             if len(self._paths) > 1:
                 self._check_earlier_locks()
         except Exception as error:
-            self._error = translate(error, self.current_path)
+            self._error = self.thread_error or translate(error, self.current_path)
             self._release_all()
         self.answered.set()
 
@@ -324,11 +370,26 @@ class Claim:
                 raise LostError(f"{path}: {self._files[path].describe_loss()}")
 
     def _withdraw_request(self) -> None:
-        if self._request:
-            self._request.withdraw()
+        if request := self._request:
             self._request = None
+            request.withdraw()
 
     def _release_all(self) -> None:
+        """Whatever fails, it closes each descriptor, which frees its lock too."""
+        try:
+            self._release_files()
+        except BaseException as error:
+            self.on_thread_error(error)
+        self.is_released = True
+        while self._files:
+            _, file = self._files.popitem()
+            try:
+                file.close()
+            except BaseException:  # The caller may have left, with its lock released.
+                traceback.print_exc()
+        self.closed.set()
+
+    def _release_files(self) -> None:
         self._leave_line()
         self._withdraw_request()
         for path, file in reversed(self._files.items()):
@@ -340,8 +401,3 @@ class Claim:
                         continue  # A close without a release leaves the mark to the daemon.
             if not file.release():
                 self.on_loss(file.path, file.describe_loss())
-        self.is_released = True
-        while self._files:
-            _, file = self._files.popitem()
-            file.close()
-        self.closed.set()

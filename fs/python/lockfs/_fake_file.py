@@ -161,6 +161,9 @@ class FakeFile:
         self._directory.remove(self)
         self._listener.on_loss(self.path, self._loss)
 
+    def note_thread_error(self, error: BaseException) -> None:
+        self._listener.on_thread_error(error)
+
     def detects_deadlocks(self) -> bool:
         is_conversion = bool(self.mode)
         return is_conversion or self.options.detect_deadlocks
@@ -239,8 +242,14 @@ class _Timer:
         def run() -> None:
             self._doorbell.wait(seconds)
             with directory.mutex:
-                if not self._is_canceled:
+                if self._is_canceled:
+                    return
+                try:
                     action()
+                except BaseException as error:  # Any file may have been due for a grant or a loss.
+                    for queue in directory.queues.values():
+                        for file in queue:
+                            file.note_thread_error(error)
 
         start_thread(run)
 

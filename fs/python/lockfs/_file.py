@@ -149,8 +149,10 @@ class MountedFile:
         return False
 
     def withdraw(self) -> None:
-        self.release()
-        self.close()
+        try:
+            self.release()
+        finally:
+            self.close()
 
     def renew(self, options: Options) -> None:
         """Make a lock that has a TTL act as if it had just been granted with these options."""
@@ -265,11 +267,19 @@ class MountedFile:
         own_directories.pop(self, None)
         with self._mutex:
             self._is_closed = True
-        self._watcher.forget(self, self._fd)
-        open_files.close(self, self._fd)
+        try:
+            self._watcher.forget(self, self._fd)
+        finally:
+            open_files.close(self, self._fd)
         self._watcher.settle_before_fork()
 
     def check_events(self) -> None:
+        try:
+            self._handle_events()
+        except BaseException as error:
+            self.note_thread_error(error)
+
+    def _handle_events(self) -> None:
         if not self._is_granted:
             self._is_polled_for_grant = False
             self._listener.on_answer()
@@ -309,6 +319,10 @@ class MountedFile:
         """The result of a release is final. A draining daemon exits right after the last one."""
         if not self._is_releasing:
             self._listener.on_loss(self.path, reason)
+
+    def note_thread_error(self, error: BaseException) -> None:
+        if not self._is_releasing:
+            self._listener.on_thread_error(error)
 
     def check_deadline(self, silence: float) -> None:
         lease = self._directory.lease

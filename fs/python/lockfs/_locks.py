@@ -185,8 +185,8 @@ class Locks(KeyCalls):
                 with request as lock:
                     return work(lock)
             except (*_OUTAGE_ERRORS, StoppedError):
-                if lock and not (lock._claim.is_lost() or lock._claim.has_refused_renewal):
-                    raise  # The error is about another lock, which work took.
+                if lock and not lock._claim.is_term_over():
+                    raise
             time.sleep(OUTAGE_PAUSE)
         return None
 
@@ -207,8 +207,8 @@ class Locks(KeyCalls):
                 async with request as lock:
                     return await work(lock)
             except _OUTAGE_ERRORS:
-                if lock and not lock.lost.is_set():
-                    raise  # The error is about another lock, which work took.
+                if lock and not lock._claim.is_term_over():
+                    raise
             await asyncio.sleep(OUTAGE_PAUSE)
 
     def _campaign(

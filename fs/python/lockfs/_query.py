@@ -19,7 +19,7 @@ class Query(Generic[_T]):
         self._ask = ask
         self._path = path
         self.done = Event()
-        self._error: Exception | None = None
+        self._error: BaseException | None = None
         pools.get().requests.submit(self._run)
 
     def wait(self) -> _T:
@@ -35,6 +35,8 @@ class Query(Generic[_T]):
             self._answer = self._ask(self._path)
         except Exception as error:
             self._error = translate(error, self._path)
+        except BaseException as error:  # such as that of pytest.fail
+            self._error = error
         self.done.set()
 
     def result(self) -> _T:

@@ -201,7 +201,8 @@ class BaseRequest(ABC, Generic[_Held]):
     def _raise_if_lost(self, error: BaseException | None) -> None:
         is_exiting = error is not None and not isinstance(error, Exception)  # Ctrl-C, for example
         if self._claim.is_lost() and not is_exiting:
-            raise self._claim.loss_error() from error
+            cause = self._claim.thread_error if error is None else error
+            raise self._claim.loss_error() from cause
 
 
 class LockRequest(BaseRequest[Lock]):

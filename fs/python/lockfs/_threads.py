@@ -38,6 +38,7 @@ def unpatched(module: str, name: str) -> Any:
 
 new_mutex: Callable[[], threading.Lock] = unpatched("_thread", "allocate_lock")
 sleep: Callable[[float], None] = unpatched("time", "sleep")
+monotonic: Callable[[], float] = unpatched("time", "monotonic")  # Tests often mock time.monotonic.
 close_descriptor: Callable[[int], None] = unpatched("os", "close")
 read_descriptor: Callable[[int, int], bytes] = unpatched("os", "read")
 _start_new_thread = unpatched("_thread", "start_new_thread")
@@ -126,7 +127,7 @@ class Pool:
             self._wake_thread()
         try:
             job()
-        except Exception:
+        except BaseException:  # Each job reports its own errors. This only keeps the thread alive.
             traceback.print_exc()
 
     def _add_spare_thread(self) -> None:
@@ -137,7 +138,7 @@ class Pool:
             try:
                 start_thread(self.serve)
                 self._threads += 1
-            except RuntimeError:  # If the system allows no more, jobs wait longer.
+            except (RuntimeError, MemoryError):  # If the system allows no more, jobs wait longer.
                 self._is_growing = False
 
 

@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 import select
 import sys
-import time
+import traceback
+from functools import partial
 from typing import Protocol
 
-from ._threads import Doorbell, Job, PerProcess, sleep, unpatched
+from ._threads import Doorbell, Job, PerProcess, monotonic, sleep, unpatched
 
 _WATCH_DELAY = 0.02  # Most locks are released within this many seconds, and are never watched.
 TICK = 0.2
@@ -29,6 +30,9 @@ class Watched(Polled, Protocol):
 
     def check_deadline(self, silence: float) -> None:
         """Report a loss if the last known lease is about to end. This never blocks."""
+
+    def note_thread_error(self, error: BaseException) -> None:
+        """Tell the holder that one of these calls has failed, so that it may miss a loss."""
 
 
 class Watcher:
@@ -82,7 +86,10 @@ class Watcher:
         while True:
             for fd, _ in self._epoll.poll():
                 if file := self._polled.get(fd):
-                    file.check_events()
+                    try:
+                        file.check_events()
+                    except BaseException:  # Each file reports its own errors.
+                        traceback.print_exc()
 
     def _check_leases(self) -> None:
         while True:
@@ -92,18 +99,18 @@ class Watcher:
                 sleep(_WATCH_DELAY)
             for file in self._held.copy():
                 self._new_round.ring()
-                file.check_lease()
+                _run_check(file, file.check_lease)
                 self._progress += 1
             self._poll_new_locks(held_before_delay)
             self._progress += 1
 
     def _poll_new_locks(self, files: set[Watched]) -> None:
         """In a busy process, many new locks take several rounds, so that the lease stays fresh."""
-        end = time.monotonic() + TICK
+        end = monotonic() + TICK
         for file in files:
-            file.poll_for_loss()
+            _run_check(file, file.poll_for_loss)
             self._progress += 1
-            if time.monotonic() > end:
+            if monotonic() > end:
                 self._new_lock.ring()
                 return
 
@@ -121,7 +128,15 @@ class Watcher:
             silent_ticks = silent_ticks + 1 if self._progress == progress_before else 0
             silence = silent_ticks * TICK if silent_ticks >= _MIN_SILENT_TICKS else 0
             for file in self._held.copy():
-                file.check_deadline(silence)
+                _run_check(file, partial(file.check_deadline, silence))
+
+
+def _run_check(file: Watched, check: Job) -> None:
+    """An error must not end the thread, on which all other locks of the process depend."""
+    try:
+        check()
+    except BaseException as error:
+        file.note_thread_error(error)
 
 
 watcher = PerProcess(Watcher)

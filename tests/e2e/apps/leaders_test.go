@@ -46,3 +46,17 @@ func TestNodeNamesTheCauseOfALoss(t *testing.T) {
 	t.Parallel()
 	runNodeTests(t, "losses.test.mjs")
 }
+
+func TestPythonReportsTheErrorsOfItsThreads(t *testing.T) {
+	t.Parallel()
+	runPythonTests(t, "test_thread_errors.py")
+}
+
+func TestNodeReportsTheEndOfItsThreads(t *testing.T) {
+	t.Parallel()
+	needPrograms(t, "node")
+	d := harness.Start(t, "lock")
+	for _, place := range []string{"main", "worker"} {
+		d.MustRunScript(t, "node "+top+"/tests/e2e/apps/node/thread-errors.mjs "+place)
+	}
+}
