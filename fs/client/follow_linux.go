@@ -97,6 +97,7 @@ func (f *keyFollower) run(ctx context.Context) {
 			f.reportMissingDirectory(ctx)
 		case isOutage(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
 			f.report(keyReport{})
+			deadMounts.noteFailure(f.dir.path, err)
 			select {
 			case <-time.After(outageRetryInterval):
 			case <-ctx.Done():

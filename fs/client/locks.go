@@ -228,6 +228,7 @@ func (s *Locks) LeadWithTTL(ctx context.Context, key string, ttl time.Duration, 
 		} else if !isOutage(err) && !errors.Is(err, ErrLost) {
 			return err
 		}
+		deadMounts.noteFailure(s.dir, err)
 		select {
 		case <-time.After(campaignPause):
 		case <-ctx.Done():

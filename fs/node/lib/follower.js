@@ -2,6 +2,7 @@
 // and reads it after each one.
 "use strict";
 
+const { deadMounts } = require("./dead-mount.js");
 const { explain, isOutage } = require("./errors.js");
 const { Cancellation, Flag, limitRequest, outagePause } = require("./waiting.js");
 
@@ -134,6 +135,7 @@ class Follower {
 		} catch (error) {
 			const explained = explain(error, this.#path);
 			if (!isOutage(explained)) throw explained;
+			deadMounts.noteFailure(explained);
 		} finally {
 			stopListening();
 			stop.cancel(new Error("the subscription has ended"));

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from ._backend import Directory
+from ._dead_mount import dead_mounts
 from ._errors import DisconnectedError, NotMountedError, translate
 from ._event import Event
 from ._stops import POLL_INTERVAL, stop_poller
@@ -273,5 +274,6 @@ class _Follower:
         except Exception as error:
             self._subscription.close()  # On a dead mount, it would hold up the next daemon.
             explained = translate(error, self._path)
+            dead_mounts.note_failure(explained)
             is_outage = isinstance(explained, (DisconnectedError, NotMountedError))
             return None if is_outage else explained

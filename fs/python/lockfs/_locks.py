@@ -11,6 +11,7 @@ from typing import TypeVar, overload
 
 from ._backend import DIRECTORY_LOCK, Directory
 from ._claim import OUTAGE_PAUSE, Claim
+from ._dead_mount import dead_mounts
 from ._errors import DisconnectedError, LostError, NotMountedError, StoppedError, translate
 from ._fake import FakeDirectory
 from ._following import follow, follow_async, read_value
@@ -184,9 +185,10 @@ class Locks(KeyCalls):
             try:
                 with request as lock:
                     return work(lock)
-            except (*_OUTAGE_ERRORS, StoppedError):
+            except (*_OUTAGE_ERRORS, StoppedError) as error:
                 if lock and not lock._claim.is_term_over():
                     raise
+                dead_mounts.note_failure(error)
             time.sleep(OUTAGE_PAUSE)
         return None
 
@@ -206,9 +208,10 @@ class Locks(KeyCalls):
             try:
                 async with request as lock:
                     return await work(lock)
-            except _OUTAGE_ERRORS:
+            except _OUTAGE_ERRORS as error:
                 if lock and not lock._claim.is_term_over():
                     raise
+                dead_mounts.note_failure(error)
             await asyncio.sleep(OUTAGE_PAUSE)
 
     def _campaign(

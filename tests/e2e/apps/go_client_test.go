@@ -20,6 +20,7 @@ func runGoClient(args []string) int {
 	commands := map[string]func(*client.Locks, []string) error{
 		"lock": lockInGo, "lead": leadInGo, "yield": yieldInGo, "contend": contendInGo, "nest": nestInGo,
 		"follow": followInGo, "exit": exitInGo, "convert": convertInGo, "new-calls": makeNewCallsInGo,
+		"campaign": campaignInGo,
 	}
 	locks, err := client.OpenLocks(args[1], client.LocksOptions{
 		KeepValues: strings.HasSuffix(args[1], "/kept"),
