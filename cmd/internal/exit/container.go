@@ -2,9 +2,8 @@ package exit
 
 import (
 	"errors"
-	"io/fs"
-	"os"
-	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // containerAdvice is for a dead mount in a container. The daemon belongs to the host, and may well
@@ -14,7 +13,7 @@ const containerAdvice = "if the host's daemon is running again, this container's
 
 // advice returns what the user can do about an errno, given where the command runs.
 func (m meaning) advice() string {
-	isDeadMount := m.errno == syscall.ENOTCONN || m.errno == syscall.ECONNABORTED
+	isDeadMount := m.errno == unix.ENOTCONN || m.errno == unix.ECONNABORTED
 	if isDeadMount && isInContainer() {
 		return containerAdvice
 	}
@@ -22,13 +21,13 @@ func (m meaning) advice() string {
 }
 
 // isInContainer reports whether this process runs apart from the daemon: where no daemon could
-// mount, or under another root directory than PID 1. Files such as /.dockerenv would not tell,
+// mount, or from a binary that is itself a volume. Files such as /.dockerenv would not tell,
 // because they also exist in a container that runs its own daemon. Tests replace it.
 var isInContainer = func() bool {
-	if _, err := os.Stat("/dev/fuse"); errors.Is(err, fs.ErrNotExist) {
+	if err := unix.Access("/dev/fuse", unix.F_OK); errors.Is(err, unix.ENOENT) {
 		return true
 	}
-	ownRoot, ownErr := os.Stat("/")
-	initRoot, initErr := os.Stat("/proc/1/root")
-	return ownErr == nil && initErr == nil && !os.SameFile(ownRoot, initRoot)
+	var binary unix.Statx_t
+	err := unix.Statx(unix.AT_FDCWD, "/proc/self/exe", 0, 0, &binary)
+	return err == nil && binary.Attributes&unix.STATX_ATTR_MOUNT_ROOT != 0
 }

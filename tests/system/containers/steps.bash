@@ -130,15 +130,18 @@ test_boot() {
 	share_locks {podman,compose}-early
 }
 
-# The volume that the page warns about stays dead, and the commands say why.
+# The volume that the page warns about stays dead, and the commands say why. They recognize one of
+# these containers by its binary, which is a volume, and the other by its lack of /dev/fuse.
 test_mount_point_volume() {
-	local cause="this container's volume still has the old mount"
-	podman run --detach --name stale -v /locks:/locks:rslave -v /usr/bin/lockfs:/usr/bin/lockfs:ro $image sleep infinity
-	podman exec stale lockfs run /locks/nightly true
+	local cause="this container's volume still has the old mount" container
+	podman run --detach --name with-fuse --device /dev/fuse -v /locks:/locks:rslave -v /usr/bin/lockfs:/usr/bin/lockfs:ro $image sleep infinity
+	podman run --detach --name own-binary -v /locks:/locks:rslave -v /usr/bin:/usr/bin:ro $image sleep infinity
 	systemctl restart lockfs
-	exits 69 podman exec stale lockfs run /locks/nightly true
-	prints "$cause" podman exec stale lockfs run /locks/nightly true
-	prints "$cause" podman exec stale lockfs ls /locks
-	podman restart --time 0 stale
-	podman exec stale lockfs run -w 60 /locks/nightly true
+	for container in with-fuse own-binary; do
+		exits 69 podman exec $container lockfs run /locks/nightly true
+		prints "$cause" podman exec $container lockfs run /locks/nightly true
+		prints "$cause" podman exec $container lockfs ls /locks
+		podman restart --time 0 $container
+		podman exec $container lockfs run -w 60 /locks/nightly true
+	done
 }
