@@ -22,6 +22,8 @@ import (
 // joinMarkPrefix is followed by the path of the configuration file.
 const joinMarkPrefix = "join with "
 
+func joinMarkText(config string) []byte { return []byte(joinMarkPrefix + config + "\n") }
+
 // WriteJoinMark records in an uninitialized data directory that its host is to join a cluster, with
 // the settings of the given configuration file. It returns a function that reverts the change.
 func WriteJoinMark(dir, config string) (undo func() error, err error) {
@@ -37,7 +39,7 @@ func WriteJoinMark(dir, config string) (undo func() error, err error) {
 
 	former, err := os.ReadFile(d.lock.h.Name())
 	if err == nil {
-		err = d.storeLockText([]byte(joinMarkPrefix + config + "\n"))
+		err = d.storeLockText(joinMarkText(config))
 	}
 	if err != nil {
 		d.Release()
@@ -58,15 +60,17 @@ func WriteJoinMark(dir, config string) (undo func() error, err error) {
 	return undo, d.lock.Close()
 }
 
-// ReadJoinMark returns the configuration file that was passed to [WriteJoinMark]. It returns "" if
-// the data directory has no mark, or has been initialized since.
-func ReadJoinMark(dir string) (config string) {
-	text, _ := os.ReadFile(filepath.Join(dir, lockName)) // Lock reports an unreadable file
-	config, isMarked := strings.CutPrefix(string(text), joinMarkPrefix)
-	if !isMarked || HasIdentity(dir) {
-		return ""
+// ReadJoinMark reports whether a data directory has a mark, and has not been initialized since. It
+// also returns the configuration file that was passed to [WriteJoinMark], or "" if that is unknown.
+func ReadJoinMark(dir string) (config string, isMarked bool) {
+	if HasIdentity(dir) {
+		return "", false
 	}
-	return strings.TrimSuffix(config, "\n")
+	text, err := os.ReadFile(filepath.Join(dir, lockName))
+	if err != nil { // a daemon writes its PID only after the identity, so any text is a mark
+		return "", hasForeignLockFile(dir)
+	}
+	return strings.CutPrefix(strings.TrimSuffix(string(text), "\n"), joinMarkPrefix)
 }
 
 // storeLockText durably replaces the text of the lock file. It truncates last, so that a crash
