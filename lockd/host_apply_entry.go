@@ -117,6 +117,8 @@ func (h *Host) handleChange(c *state.Change, at applyContext) {
 			h.proposer.hurryLazyReleases()
 			h.ticker.tickFast()
 		}
+	case state.OrphanLockExpired:
+		h.nodeChanger.handleExpiredLock(c.Ino, at)
 	case state.CycleSuspected:
 		h.deadlocks.startConfirming(c.ID)
 	case state.DeadlockFound:

@@ -4,6 +4,7 @@ package lockd
 
 import (
 	"bytes"
+	"cmp"
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/state"
@@ -17,6 +18,12 @@ import (
 // cmd.Op must be set. cmd.Session and cmd.Seq are ignored, and a zero timestamp means the current
 // time. The caller may reuse cmd as soon as Execute returns.
 func (h *Host) Execute(c *Call, cmd *statepb.Command) (Result, error) {
+	if ino := cmp.Or(cmd.GetSetAttr().GetIno(), cmd.GetSetXattr().GetIno()); ino != 0 {
+		if err := h.nodeChanger.keepHoldDirectory(c, ino); err != nil {
+			return Result{}, err
+		}
+	}
+
 	limits := waitLimits{timeout: h.cfg.OpTimeout}
 	switch cmd.Op.(type) {
 	case *statepb.Command_Make, *statepb.Command_SetXattr, *statepb.Command_Barrier:

@@ -143,6 +143,10 @@ type removalTargets struct {
 	// field must then be blocked until the rename's outcome is known, even if the caller has given
 	// up.
 	mayGainFence bool
+
+	// isStillWanted, if not nil, is called before each attempt. If it returns false, the operation
+	// fails with ErrBusy.
+	isStillWanted func() bool
 }
 
 func (r *removalTargets) add(ino uint64, pin bool) {
@@ -188,6 +192,10 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 	// only while it lasts.
 	var only uint64
 	for {
+		if r.isStillWanted != nil && !r.isStillWanted() {
+			return Result{}, ErrBusy
+		}
+
 		// Start watching before proposing, so that a fast response is not missed.
 		answered := nc.watchRecalls(r.inos)
 		res, err := nc.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: nc.cfg.OpTimeout})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/lockfs/lockfs/lockd/notice"
+	"github.com/lockfs/lockfs/lockd/queue"
 	"github.com/lockfs/lockfs/lockd/state"
 	"github.com/lockfs/lockfs/lockd/state/statepb"
 )
@@ -106,13 +107,26 @@ func (ps *persistentLocks) revokeOrphanLock(c *Call, l *LockInfo, reason string)
 		n.Hold = newHoldEvent("revoked", l.UID, state.ParseHoldLabel(l.record.Options.Note))
 	}
 
+	mayRemoveDirectory := l.record.IsHold() && !hasWaitingHost(ps.View(), l.Ino)
 	if err := ps.removeOrphanLock(c, l.record); err == state.NotFound {
 		return ErrNotHeld
 	} else if err != nil {
 		return err
 	}
 	ps.host.announceRevokedOrphan(n, l.UID)
+	if mayRemoveDirectory {
+		ps.host.RemoveHoldDirectory(c, l.Ino)
+	}
 	return nil
+}
+
+func hasWaitingHost(v *state.View, ino uint64) bool {
+	for l := range v.HostLocks(ino) {
+		if l.Wanted != queue.None {
+			return true
+		}
+	}
+	return false
 }
 
 // removeOrphanLock removes an orphan lock, or returns state.NotFound.

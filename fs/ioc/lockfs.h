@@ -207,7 +207,9 @@ struct lockfs_entries {
 /* Manages holds, and keyed locks, which survive an outage. "Terms" means their hold options; see
    terms.go for details. ENOTTY before version 0.6, EOPNOTSUPP below format level 5, and ENOKEY if
    the calling user has no such lock. */
-enum lockfs_terms_op { LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD };
+enum lockfs_terms_op {
+	LOCKFS_SET_TERMS = 1, LOCKFS_CHECK_KEY, LOCKFS_RECLAIM, LOCKFS_RECLAIM_LOCAL_HOLD, LOCKFS_REMOVE_HOLD_DIRECTORY
+};
 enum lockfs_key_status { LOCKFS_KEY_ORPHANED = 1, LOCKFS_KEY_REVOKED = 2 };
 #define LOCKFS_HAS_OWNER 0x80000000u /* in flags: the note names an owner; EINVAL before version 0.7 */
 

@@ -26,6 +26,10 @@ const (
 	// ReclaimLocalHold attaches a hold to a descriptor that has no lock. Unlike Reclaim, it accepts
 	// only a hold that was created on this host.
 	ReclaimLocalHold
+	// RemoveHoldDirectory removes the descriptor's directory if `lockfs hold` has created it, it has
+	// not changed since, and nobody holds or awaits its lock. Otherwise it does nothing. It needs
+	// write permission on the directory. Daemons before version 0.12 return EINVAL.
+	RemoveHoldDirectory
 )
 
 // HasOwner must be set in Terms.Flags if the Note names an owner. Daemons before version 0.7 know
@@ -53,8 +57,8 @@ const (
 // read CLOCK_BOOTTIME and then call CheckKey, which sets Left to the time left on the lease. The
 // deadline is the clock reading plus Left plus Time. If Left is 0, the call yields no new deadline.
 //
-// All operations except SetTerms work on any descriptor of the file, and apply only to the calling
-// user's locks. They fail with ENOKEY if none of those locks matches.
+// CheckKey, Reclaim and ReclaimLocalHold work on any descriptor of the file, and apply only to the
+// calling user's locks. They fail with ENOKEY if none of those locks matches.
 //
 // A hold's Note may start with an owner, quoted as a Go string literal: [lockfs owner="job-17"]. To
 // take over such a hold, use Reclaim or ReclaimLocalHold with the same owner in Note. CmdRequest
@@ -82,7 +86,7 @@ func DecodeTerms(b []byte) (Terms, error) {
 	}
 	isKeyWithoutTime := t.Op == SetTerms && t.Key != 0 && t.Time == 0
 	switch {
-	case t.Op < SetTerms || t.Op > ReclaimLocalHold || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
+	case t.Op < SetTerms || t.Op > RemoveHoldDirectory || t.Flags&^(NoBAST|NoDlckBlk|HasOwner) != 0:
 		return Terms{}, malformed("terms with operation %d and flags %#x", t.Op, uint32(t.Flags))
 	case t.Time < 0 || t.Time > MaxTime || isKeyWithoutTime:
 		return Terms{}, malformed("terms with a time of %d ns", t.Time)

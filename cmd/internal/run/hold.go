@@ -25,7 +25,8 @@ const holdHelp = `hold takes the lock on PATH and exits. The lock stays held wit
 until it expires or you release it. Anyone who waits for the lock or lists it sees your user name,
 the note and the time left. Like lockfs run, hold waits for the lock, creates PATH if it is missing,
 and locks a directory with everything below it. A PATH that ends with a slash is created as a
-directory. hold requires read and write permission.
+directory, which is removed with the hold unless something else has used it. hold requires read and
+write permission.
 
 Pass --owner or set LOCKFS_OWNER wherever jobs or people share an account, as on a CI runner or
 under sudo. A hold with an owner can be extended, released or adopted only by the same user with the
@@ -168,12 +169,41 @@ func holdFileOf(path string) (string, error) {
 
 // takeHold takes a new hold, or replaces the duration and note of the caller's existing one.
 func (o *holdOptions) takeHold(stdout io.Writer, path string) error {
-	if err := o.ensureDirectory(path); err != nil {
+	if !isSpelledAsDirectory(path) {
+		return o.holdPath(stdout, path)
+	}
+	for attempt := 1; ; attempt++ {
+		wasMissing, err := o.ensureDirectory(path)
+		if err != nil {
+			return err
+		}
+		err = o.holdPath(stdout, path)
+		// The end of another hold can remove the directory before this one has requested its lock.
+		wasRemoved := errors.Is(err, unix.ENOENT) || errors.Is(err, unix.ESTALE)
+		if wasRemoved && attempt < maxDirectoryAttempts {
+			continue
+		}
+		if err != nil && wasMissing && !isOutage(path, err) {
+			removeHoldDirectory(findRemovableDirectory(path))
+		}
 		return err
 	}
+}
+
+// maxDirectoryAttempts is how often takeHold creates a directory that keeps disappearing.
+const maxDirectoryAttempts = 100
+
+// holdPath does the work of takeHold. If path ends with a slash, it must exist.
+func (o *holdOptions) holdPath(stdout io.Writer, path string) error {
 	file, err := holdFileOf(path)
 	if err != nil {
 		return err
+	}
+	if isSpelledAsDirectory(path) {
+		// If the directory was missing at the lookup, file is the directory's own path.
+		if info, err := os.Stat(file); errors.Is(err, unix.ENOENT) || (err == nil && info.IsDir()) {
+			return fileError(file, unix.ENOENT)
+		}
 	}
 	// Fail early if the lease has expired, because a reclaim would then wait for the daemon's
 	// timeout regardless of -n or -w.
@@ -213,6 +243,16 @@ func (o *holdOptions) releaseHold(path string) error {
 	if err != nil {
 		return err
 	}
+	// Look for waiters first, because they may be done soon after the release.
+	dir := findRemovableDirectory(path)
+	if err := o.endHolds(path, file); err != nil {
+		return err
+	}
+	removeHoldDirectory(dir)
+	return nil
+}
+
+func (o *holdOptions) endHolds(path, file string) error {
 	for isFirst := true; ; isFirst = false {
 		fd, mode, err := o.reclaimInTurn(file)
 		if !isFirst && isNoHold(err) {
@@ -309,6 +349,10 @@ func (o *holdOptions) isAdoptedByCommand(file string) bool {
 // there is one, and otherwise requests the lock and waits. The loss result is a warning about how
 // the options would change the existing hold, or "" (see describeReplacedHold).
 func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, err error) {
+	target := path
+	if isSpelledAsDirectory(path) {
+		target = file // path would become a file if the directory disappeared
+	}
 	for {
 		if fd, _, err = o.reclaimInTurn(file); err == nil {
 			return fd, o.describeReplacedHold(file), nil
@@ -317,7 +361,7 @@ func (o *holdOptions) reclaimOrAwait(path, file string) (fd int, loss string, er
 		}
 		o.explainOwnHold(path, file)
 		stop := o.watchForOwnHold(file)
-		h, err := o.acquireLock(path)
+		h, err := o.acquireLock(target)
 		stop()
 		if err == nil || !o.hasTimedOut {
 			return h.fd, "", err

@@ -13,14 +13,14 @@ import (
 
 	"github.com/lockfs/lockfs/cmd/internal/exit"
 	"github.com/lockfs/lockfs/cmd/internal/output"
+	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // This file creates the directory for a hold whose PATH ends with a slash. Such a PATH can also name
-// a job that has not run yet, so a job can replace the directory with its file.
-
-// madeByHoldAttribute marks a directory that a hold has created.
-const madeByHoldAttribute = "user.lockfs-made-by-hold"
+// a job that has not run yet, or a lock file that is yet to be created. The directory is therefore
+// removed with the hold unless something else has used it, and a job can replace it with its file.
 
 // errHeldDirectory means that a job cannot create its file until the hold on its path has ended.
 var errHeldDirectory = fmt.Errorf("a hold has locked the job's path: %w", unix.EAGAIN)
@@ -37,33 +37,31 @@ func (o *options) warnOfFileWithSlash(path, file string) {
 	}
 }
 
-// ensureDirectory creates path as a directory if it is missing and ends with a slash.
-func (o *options) ensureDirectory(path string) error {
-	if !isSpelledAsDirectory(path) {
-		return nil
-	}
+// ensureDirectory creates path as a directory if it is missing.
+func (o *options) ensureDirectory(path string) (wasMissing bool, err error) {
 	dir, err := pathInMount(path)
 	if err != nil {
-		return err
+		return false, err
 	}
 	if target, isLink := missingTarget(dir); isLink {
 		return o.ensureDirectory(target + "/")
 	}
 
 	err = unix.Stat(dir, new(unix.Stat_t))
-	if errors.Is(err, unix.ENOENT) {
+	wasMissing = errors.Is(err, unix.ENOENT)
+	if wasMissing {
 		_, err = o.openWithTimeout(func() (int, error) {
 			return WithSignalsBlocked(func() (int, error) { return 0, o.makeDirectory(dir) })
 		})
 	}
 	if errors.Is(err, errNoResponse) {
-		return o.requestError(dir, err)
+		return false, o.requestError(dir, err)
 	} else if err != nil {
-		return fileError(dir, err)
+		return false, fileError(dir, err)
 	}
 	o.warnOfFileWithSlash(path, dir)
 	o.warnOfUnescapedTenant(filepath.Clean(dir))
-	return nil
+	return wasMissing, nil
 }
 
 // makeDirectory creates dir as the application that uses its parent would. Otherwise, an operator's
@@ -102,7 +100,7 @@ func (o *options) makeDirectory(dir string) error {
 	} else if err != nil {
 		return &fs.PathError{Op: "create", Path: dir, Err: err}
 	}
-	_ = unix.Lsetxattr(dir, madeByHoldAttribute, []byte("1"), 0) // the hold itself works without the mark
+	markDirectory(dir)
 	if hasOtherWriters := parent.Mode&0o022 != 0; hasOtherWriters && !belongsToTeam {
 		output.Linef(os.Stderr, "lockfs: %s %s: created the directory; if another user's application will use it, chown it to that user",
 			o.commandName, dir)
@@ -110,11 +108,71 @@ func (o *options) makeDirectory(dir string) error {
 	return nil
 }
 
+// markDirectory records that a hold has created dir. It ignores errors, because the hold itself works
+// without the marks.
+func markDirectory(dir string) {
+	var st unix.Stat_t
+	isUntouched := unix.Lstat(dir, &st) == nil && st.Ctim == st.Atim // else an application was quicker
+	_ = unix.Lsetxattr(dir, state.XattrMadeByHold, []byte("1"), 0)
+	if isUntouched {
+		stamp := state.DirectoryStamp{Perm: st.Mode & 0o7777, UID: st.Uid, GID: st.Gid, Mtime: st.Mtim.Nano()}
+		_ = unix.Lsetxattr(dir, state.XattrHoldStamp, []byte(stamp.String()), 0)
+	}
+}
+
+// findRemovableDirectory returns the real path of the directory at path, if a hold has created it
+// and nobody waits for its lock. Otherwise it returns "".
+func findRemovableDirectory(path string) string {
+	dir, err := pathInMount(path)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err != nil {
+		return ""
+	}
+	if _, err := unix.Getxattr(dir, state.XattrHoldStamp, nil); err != nil {
+		return ""
+	}
+	var waiters [1]byte
+	if _, err := unix.Getxattr(dir, state.XattrPrefix+"waiters", waiters[:]); err != nil || waiters[0] != '0' {
+		return ""
+	}
+	return dir
+}
+
+// removeHoldDirectory asks the daemon to remove a directory that findRemovableDirectory has returned,
+// unless it is locked or has been used. Unlike a check followed by rmdir(2), that cannot discard
+// what an application is just setting up. If anything fails, the directory stays.
+func removeHoldDirectory(dir string) {
+	if dir == "" {
+		return
+	}
+	file, err := lockfile.Of(dir)
+	if err != nil {
+		return
+	}
+	fd, err := openWithoutLock(file)
+	if err != nil {
+		return
+	}
+	defer unix.Close(fd)
+	_, err = WithSignalsBlocked(func() (ioc.Terms, error) { return ioc.CallTerms(fd, ioc.Terms{Op: ioc.RemoveHoldDirectory}) })
+	if err != nil {
+		return
+	}
+
+	// Wait until the kernel has forgotten the name.
+	if parent, err := os.Open(filepath.Dir(dir)); err == nil {
+		_ = parent.Sync()
+		parent.Close()
+	}
+}
+
 // removeUnusedDirectory removes path if it is a directory that a hold has created, and that nothing
 // else has used. It leaves any other path alone.
 func removeUnusedDirectory(path string) error {
 	dir, err := filepath.EvalSymlinks(path)
-	if err != nil || !isFlagSet(dir, madeByHoldAttribute) || lockfile.IsKeyDirectory(dir) {
+	if err != nil || !isFlagSet(dir, state.XattrMadeByHold) || lockfile.IsKeyDirectory(dir) {
 		return nil
 	}
 	_, err = WithSignalsBlocked(func() (any, error) { return nil, unix.Rmdir(dir) })

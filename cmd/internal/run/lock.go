@@ -18,6 +18,7 @@ import (
 	"github.com/lockfs/lockfs/fs/ioc"
 	"github.com/lockfs/lockfs/fs/lockfile"
 	"github.com/lockfs/lockfs/lockd/queue"
+	"github.com/lockfs/lockfs/lockd/state"
 )
 
 // An acquiredLock is a lock that this process holds through a descriptor.
@@ -45,11 +46,21 @@ func (h acquiredLock) LossReason() string {
 
 // acquireLock opens the lock file for path, creating it if necessary, and waits for the lock.
 func (o *options) acquireLock(path string) (acquiredLock, error) {
-	path, err := lockFileOf(path)
+	file, err := lockFileOf(path)
 	if err != nil {
 		return acquiredLock{}, err
 	}
+	h, err := o.acquireLockFile(file)
+	if errors.Is(err, unix.ENOENT) && filepath.Base(file) == state.LockName {
+		// The end of a hold may have removed the directory since we looked.
+		if current, lookupErr := lockFileOf(path); lookupErr == nil && current != file {
+			return o.acquireLockFile(current)
+		}
+	}
+	return h, err
+}
 
+func (o *options) acquireLockFile(path string) (acquiredLock, error) {
 	o.warnOfUnescapedKey(path)
 	stop := o.reportHolders(path, func() string {
 		if blockers := describeBlockers(path); blockers != "" {
