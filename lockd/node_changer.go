@@ -4,6 +4,7 @@
 package lockd
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -15,6 +16,9 @@ import (
 
 // maxRecallWait is how long a removal or rename waits for other hosts to release cached locks.
 const maxRecallWait = time.Second
+
+// errRecallUnanswered means that a host has not responded to a recall within maxRecallWait.
+var errRecallUnanswered = errors.New("a host has not responded to a recall")
 
 // nodeChangerHost is what nodeChanger needs from the Host.
 type nodeChangerHost interface {
@@ -162,6 +166,9 @@ func (r *removalTargets) add(ino uint64, pin bool) {
 func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *statepb.Command) (Result, error) {
 	for {
 		res, err := nc.proposeInSession(c, r, command)
+		if err == errRecallUnanswered {
+			return res, ErrBusy
+		}
 		if err != errSessionLost {
 			return res, err
 		}
@@ -170,7 +177,8 @@ func (nc *nodeChanger) proposeWithRecalls(c *Call, r removalTargets, command *st
 
 // proposeInSession proposes a removal or rename, and meanwhile keeps local processes from locking
 // the affected nodes. If other hosts have locks on those nodes, it retries for up to maxRecallWait
-// while the locks are recalled. It returns errSessionLost if the session is lost during that time.
+// while the locks are recalled, and then returns errRecallUnanswered. It returns errSessionLost if
+// the session is lost during that time.
 func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *statepb.Command) (_ Result, err error) {
 	session := nc.session.loadID()
 	unpin, err := nc.pin(r.pins)
@@ -217,7 +225,7 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 		retry := time.NewTimer(pause)
 		select {
 		case <-time.After(time.Until(deadline)):
-			err = ErrBusy
+			err = errRecallUnanswered
 		case <-nc.stopped:
 			err = ErrClosed
 		case <-answered.done:

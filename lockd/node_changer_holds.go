@@ -21,8 +21,12 @@ import (
 // next one tries.
 const holdRemovalTurn = 500 * time.Millisecond
 
+// holdRemovalPause is the time between two attempts to remove a directory during a failure.
+const holdRemovalPause = 2 * time.Second
+
 // removeHoldDirectory removes ino if it is a directory that only holds have used, and nobody holds
-// or awaits its lock.
+// or awaits its lock. If a failure is in the way, it keeps trying in the background. For example, a
+// host that dies just after taking the hold has a cached lock until its session expires.
 func (nc *nodeChanger) removeHoldDirectory(ino uint64) {
 	v := nc.View()
 	if !v.IsUnusedHoldDirectory(ino) {
@@ -32,8 +36,12 @@ func (nc *nodeChanger) removeHoldDirectory(ino uint64) {
 	targets.add(ino, true)
 	n := v.Node(ino)
 	op := &statepb.Remove{Parent: n.Parent, Name: []byte(n.Name), Dir: true, Ino: ino}
-	// The hold has ended either way, and the usual error is that the directory is in use.
-	_, _ = nc.proposeWithRecalls(nil, targets, &statepb.Command{Op: &statepb.Command_Remove{Remove: op}})
+	_, err := nc.proposeInSession(nil, targets, &statepb.Command{Op: &statepb.Command_Remove{Remove: op}})
+	if err == errRecallUnanswered || err == errSessionLost || err == ErrNoQuorum {
+		nc.mu.Lock()
+		defer nc.host.unlock()
+		nc.runAfter(holdRemovalPause, func() { nc.removeHoldDirectory(ino) })
+	}
 }
 
 // handleExpiredLock schedules the removal of an expired hold's directory. The host that took the

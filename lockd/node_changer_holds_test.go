@@ -58,6 +58,24 @@ func TestAnyHostRemovesTheDirectoryOfAnExpiredHold(t *testing.T) {
 	})
 }
 
+func TestDirectoryOfAHoldIsRemovedOnceADeadHostsSessionEnds(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, members := r.hosts(2)
+		ino := r.holdDirectory()
+		r.must(hosts[1].Lock(call(2), new(lockd.Lock), lockd.Request{Ino: ino, Mode: queue.NL}))
+		deadSession := hosts[1].Session()
+		members[1].SetPartitioned(true)
+		r.expireHolds()
+		time.Sleep(5 * time.Second)
+		r.log.EndSession(deadSession)
+		time.Sleep(5 * time.Second)
+		if r.log.View().Node(ino) != nil {
+			t.Error("the directory has outlasted its hold")
+		}
+		members[1].SetPartitioned(false)
+	})
+}
+
 func TestBriefWaiterKeepsTheDirectoryOfAnExpiredHold(t *testing.T) {
 	bubble(t, func(r *rig) {
 		r.hosts(2)

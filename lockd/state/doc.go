@@ -29,7 +29,7 @@
 //	attributes               attr.go, xattr*.go, fence.go, lock_delay.go, job_index.go
 //	hosts and sessions       host_list.go, transient_hosts.go, session*.go, remote_notices.go
 //	host locks               host_lock_*.go, recall.go, grant_sequence.go
-//	persistent locks         persistent.go, orphan_*.go, hold_options.go, hold_label.go, clock.go
+//	persistent locks         persistent.go, orphan_*.go, hold_*.go, clock.go
 //	byte-range locks         ranges.go, range_*.go
 //	deadlocks of processes   report*.go, deadlock_*.go, blockers_below.go, digraph.go,
 //	                         process_name.go
