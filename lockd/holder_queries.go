@@ -36,6 +36,7 @@ type holderQueries struct {
 	*core
 	session *session
 	turns   chan struct{} // semaphore of size maxHolderQueries
+	shown   *shownWriters
 
 	answersMu   sync.Mutex
 	answers     map[uint64]holderAnswer // by resource
@@ -56,6 +57,7 @@ func newHolderQueries(c *core, s *session) *holderQueries {
 		core:        c,
 		session:     s,
 		turns:       make(chan struct{}, maxHolderQueries),
+		shown:       newShownWriters(),
 		answers:     make(map[uint64]holderAnswer),
 		authorships: make(map[uint64]Authorship),
 		failedAt:    make(map[uint64]int64),

@@ -148,15 +148,17 @@ func (q *holderQueries) keepAuthorship(ino uint64, a Authorship) {
 	q.authorships[ino] = a
 }
 
-// exportTo hands over the authorships, because the next daemon serves its mounts before it can
-// call other hosts.
+// exportTo hands over the shown writers and the authorships. The next daemon needs the latter because
+// it serves its mounts before it can call other hosts.
 func (q *holderQueries) exportTo(x *Handover) {
+	q.shown.exportTo(x)
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	x.Authorships = maps.Clone(q.authorships)
 }
 
 func (q *holderQueries) importFrom(x *Handover) {
+	q.shown.importFrom(x)
 	q.answersMu.Lock()
 	defer q.answersMu.Unlock()
 	maps.Copy(q.authorships, x.Authorships)

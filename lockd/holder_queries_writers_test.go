@@ -21,12 +21,13 @@ func (r *rig) publishWithSkew(h *lockd.Host, l *lockd.Lock, skew time.Duration) 
 }
 
 func findAuthor(h *lockd.Host, ino uint64, isSync bool) (token uint64, holders []*lockd.LockInfo) {
+	shown := h.ShownWriter(ino)
 	h.AskForHolders(nil, ino)
 	v := h.View()
 	for _, l := range h.Locks(ino) {
 		holders = append(holders, &l)
 	}
-	return h.FindAuthor(nil, v, v.Node(ino), holders, isSync)
+	return h.FindAuthor(nil, v, v.Node(ino), holders, shown, isSync)
 }
 
 // mustFindAuthor checks that each host lists only the given writer, and whether as the author.

@@ -64,6 +64,9 @@ func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
 	return answer
 }
 
+// ShownWriter returns the argument for [Host.FindAuthor]. Call it before AskForHolders.
+func (h *Host) ShownWriter(ino uint64) ShownWriter { return h.holderQueries.shownWriter(ino) }
+
 // FindAuthor returns the token of the PW or EX lock during which n's value in v was committed. It
 // returns 0 if that lock is not among the holders, or if its host does not answer. The holders must
 // have been listed after v was taken.
@@ -71,8 +74,17 @@ func (h *Host) describeForOtherHost(infos []LockInfo) []LockInfo {
 // Reports lag, so the writer's host may answer that the lock has been released or passed on.
 // FindAuthor returns the holders with that correction. Unless isSync is set, it does not ask again
 // about a lock that is known to have committed an earlier value.
-func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, isSync bool) (token uint64, corrected []*LockInfo) {
-	i := slices.IndexFunc(holders, func(l *LockInfo) bool { return l.Mode.Writes() })
+//
+// The corrected holders never go back to a writer that precedes shown; see [Host.ShownWriter].
+func (h *Host) FindAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, shown ShownWriter, isSync bool) (token uint64, corrected []*LockInfo) {
+	current := h.holderQueries.replaceFormerWriters(c, v, n, holders, shown, h.CheckLease() == nil)
+	token, corrected = h.checkAuthor(c, v, n, current, isSync)
+	h.holderQueries.noteShownWriter(v, n.Ino, corrected, shown)
+	return token, corrected
+}
+
+func (h *Host) checkAuthor(c *Call, v *state.View, n *state.Node, holders []*LockInfo, isSync bool) (token uint64, corrected []*LockInfo) {
+	i := slices.IndexFunc(holders, isWriter)
 	if i < 0 || n.Generation == 0 {
 		return 0, holders
 	}

@@ -19,6 +19,7 @@ const (
 // For isSync, see lockd.Host.FindAuthor.
 func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Visibility, isSync bool) []byte {
 	c.ParkOnce()
+	shown := f.host.ShownWriter(ino)
 	f.host.AskForHolders(c, ino)
 	if f.host.IsCrowded(ino) {
 		f.options.Shared.crowdMu.Lock()
@@ -31,7 +32,7 @@ func (f *FS) ResourceStatus(c *lockd.Call, ino uint64, visibility permission.Vis
 		return nil
 	}
 	holders, waiterCount := s.locksOf(n)
-	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders, isSync)
+	authorToken, holders := f.host.FindAuthor(c, s.view, n, holders, shown, isSync)
 	s.addResource(n, holders, waiterCount, authorToken, f.HighestSlot(n))
 
 	s.room = maxListedRelatives
