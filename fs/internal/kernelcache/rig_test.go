@@ -55,6 +55,7 @@ func (r *rig) AwaitObservers(func())          {}
 func (r *rig) IsLockName(name string) bool    { return name == state.LockName }
 func (r *rig) AliasesOf(node uint64) []uint64 { return []uint64{node | aliasBit} }
 func (r *rig) IsOpen(uint64) bool             { return false }
+func (r *rig) IsAliasOpen(uint64) bool        { return false }
 func (r *rig) NoteDeletion(ino uint64)        { r.deleted = append(r.deleted, ino) }
 
 func (r *rig) newTracker() {

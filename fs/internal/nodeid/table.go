@@ -105,6 +105,14 @@ func (t *Table[T]) CountOpen(id uint64, by int) {
 	}
 }
 
+// IsOpen reports whether a node has open handles.
+func (t *Table[T]) IsOpen(id uint64) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	n := t.nodes[id]
+	return n != nil && n.opens > 0
+}
+
 const (
 	// maxKeptNames limits how many of a Table's names the kernel keeps cached, not counting those
 	// of open files. DropOldNames lowers the limit if the names would take more than an eighth of

@@ -8,7 +8,7 @@
 // does so under the inode lock, after all earlier requests.
 //
 // A grant refreshes only files that are open on this mount. Other files are refreshed when they are
-// opened.
+// opened. Each alias counts as a file, because it has its own inode in the kernel.
 package sizes
 
 import (
@@ -145,6 +145,20 @@ func (s *StaleSet) Close() {
 	if s.thread != nil {
 		s.thread.Close()
 	}
+}
+
+// Refresh refreshes the open files that were stale before the call. It calls await for each round
+// that it must wait for, and gives up if that returns false. Call it only after IsDue has returned
+// true.
+func (s *StaleSet) Refresh(await func(done <-chan struct{}) bool) {
+	done, isLast := s.StartRound()
+	if !await(done) || isLast {
+		return
+	}
+	// The next round starts after the call, so it is enough, whoever starts it. Waiting for what has
+	// changed since could take forever if a value changes all the time.
+	done, _ = s.StartRound()
+	await(done)
 }
 
 // StartRound starts refreshing the sizes of all stale open files, in one batch called a round. It

@@ -67,12 +67,15 @@ func (r *rig) OpenRoot() (int, bool) {
 
 // awaitSizes does what a handler does before it grants a lock.
 func (r *rig) awaitSizes() {
-	for isLast := !r.set.IsDue(); !isLast; {
-		var done <-chan struct{}
-		if done, isLast = r.set.StartRound(); done != nil {
+	if !r.set.IsDue() {
+		return
+	}
+	r.set.Refresh(func(done <-chan struct{}) bool {
+		if done != nil {
 			<-done
 		}
-	}
+		return true
+	})
 }
 
 // wantRefreshed checks which nodes have been refreshed since the last call.
@@ -137,6 +140,32 @@ func TestGrantWaitsForEveryEarlierChange(t *testing.T) {
 		r.wantRefreshed(0)
 		r.awaitSizes()
 		r.wantRefreshed(0)
+	})
+}
+
+// Other grants keep starting rounds, and the file changes again during each of them.
+func TestGrantDoesNotWaitForLaterChanges(t *testing.T) {
+	runWithRig(t, func(r *rig) {
+		r.proceed = make(chan struct{})
+		defer close(r.proceed)
+		startOutdatedRound := func() {
+			r.set.Add(0, isOpen)
+			r.set.StartRound()
+			r.set.Add(0, isOpen)
+		}
+
+		startOutdatedRound()
+		rounds := 0
+		r.set.Refresh(func(done <-chan struct{}) bool {
+			r.proceed <- struct{}{}
+			<-done
+			rounds++
+			startOutdatedRound()
+			return rounds < 10
+		})
+		if rounds != 2 {
+			r.Errorf("the grant waited for %d rounds, want the running one and the next", rounds)
+		}
 	})
 }
 
