@@ -136,14 +136,23 @@ var errReplaced = errors.New("the file was created, removed or replaced")
 
 // A streamTarget is a key's file or, while that is missing, its directory.
 type streamTarget struct {
-	path  string
-	inode uint64
+	path   string
+	device uint64
+	inode  uint64
+}
+
+// keyEvents tells a keyFollower of the events about its key.
+type keyEvents interface {
+	ready() <-chan struct{}
+	// take consumes some events, and reports whether they outdate the key's state.
+	take() (isChanged bool, err error)
+	close()
 }
 
 // A keyStream is the stream of events of one target, with what has been read since its open.
 type keyStream struct {
 	target    streamTarget
-	events    *eventStream
+	events    keyEvents
 	lease     lease.Reading
 	state     keyState
 	isCurrent bool // no event has outdated the state
@@ -171,7 +180,7 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 		}
 		f.report(keyReport{state: s.state, expiry: s.lease.Deadline})
 		select {
-		case <-s.events.ready:
+		case <-s.events.ready():
 			pause = firstRecheckDelay
 		case <-f.wake:
 			f.currentRead = f.requestedRead.Load()
@@ -205,11 +214,22 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	} else if err != nil {
 		return nil, err
 	}
-	events, err := openEventsFile(target.path+"@events", nil)
+	events, err := f.subscribe(target)
 	if isMissing(err) {
 		return nil, errReplaced
 	}
 	return &keyStream{target: target, events: events}, err
+}
+
+func (f *keyFollower) subscribe(target streamTarget) (keyEvents, error) {
+	if target.path != f.file {
+		return joinDirectoryStream(target, filepath.Base(f.file))
+	}
+	stream, err := openEventsFile(f.file+"@events", nil)
+	if err != nil {
+		return nil, err
+	}
+	return fileEvents{stream: stream, subject: f.subject}, nil
 }
 
 func (f *keyFollower) findTarget() (streamTarget, error) {
@@ -223,7 +243,7 @@ func (f *keyFollower) findTarget() (streamTarget, error) {
 func statTarget(path string) (streamTarget, error) {
 	var st unix.Stat_t
 	_, err := retryInterrupted(func() (any, error) { return nil, unix.Stat(path, &st) })
-	return streamTarget{path: path, inode: st.Ino}, err
+	return streamTarget{path: path, device: uint64(st.Dev), inode: st.Ino}, err
 }
 
 // refresh takes the stream's events, and brings its lease and its state up to date.
@@ -239,8 +259,10 @@ func (f *keyFollower) refresh(ctx context.Context, s *keyStream) error {
 			return err
 		}
 	}
-	if err := f.takeEvents(s); err != nil {
+	if isChanged, err := s.events.take(); err != nil {
 		return err
+	} else if isChanged {
+		s.isCurrent = false
 	}
 	// The stream has no event for the renaming of a directory above.
 	if target, err := f.findTarget(); err != nil {
@@ -266,24 +288,34 @@ func (f *keyFollower) refresh(ctx context.Context, s *keyStream) error {
 	}
 }
 
-// takeEvents reads from the stream once, and notes whether its state is outdated.
-func (f *keyFollower) takeEvents(s *keyStream) error {
-	if err := s.events.read(); errors.Is(err, unix.EAGAIN) {
-		return nil
+// fileEvents is the stream of a key's own file. It implements keyEvents.
+type fileEvents struct {
+	stream  *eventStream
+	subject subject
+}
+
+func (e fileEvents) ready() <-chan struct{} { return e.stream.ready }
+
+func (e fileEvents) close() { e.stream.close() }
+
+// take reads from the stream once.
+func (e fileEvents) take() (isChanged bool, err error) {
+	if err := e.stream.read(); errors.Is(err, unix.EAGAIN) {
+		return false, nil
 	} else if err != nil {
-		return err
+		return false, err
 	}
-	signal(s.events.ready) // there may be more
+	signal(e.stream.ready) // there may be more
 
 	for {
-		line, rest, isComplete := bytes.Cut(s.events.buffered, []byte("\n"))
+		line, rest, isComplete := bytes.Cut(e.stream.buffered, []byte("\n"))
 		if !isComplete {
-			return nil
+			return isChanged, nil
 		}
-		s.events.buffered = rest
+		e.stream.buffered = rest
 		kind, _, _ := bytes.Cut(line, []byte(" "))
-		if s.target.path == f.file && f.subject.isChangedBy(string(kind)) {
-			s.isCurrent = false
+		if e.subject.isChangedBy(string(kind)) {
+			isChanged = true
 		}
 	}
 }
