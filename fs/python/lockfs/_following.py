@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import copy
 import threading
-import time
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Generator
 from functools import partial
@@ -20,7 +19,7 @@ from ._dead_mount import dead_mounts
 from ._errors import DisconnectedError, NotMountedError, translate
 from ._event import Event
 from ._stops import POLL_INTERVAL, stop_poller
-from ._threads import Doorbell, Job, PerProcess, Pool, sleep
+from ._threads import Doorbell, Job, PerProcess, Pool, sleep, unpatched
 
 _T = TypeVar("_T")
 _Read = Callable[[Directory, str], _T]
@@ -29,9 +28,13 @@ _Read = Callable[[Directory, str], _T]
 _TICK = 1
 _LOOK_INTERVAL = 1  # No event reports an expired lease, or that the daemon or a directory is back.
 _MAX_SILENCE = 5  # after which the daemon counts as frozen
-_EVENT_PAUSE = 0.02  # limits the cost of events that change nothing, as in a busy directory
+_EVENT_PAUSE = 0.02  # limits the cost of events that change nothing, as with a busy lock
 
 _NOTHING_YET = object()
+
+# An application's tests may mock time.monotonic. The partial also hides this reference from
+# freezegun, which replaces the function in every module that has it.
+_monotonic: Callable[[], float] = partial(unpatched("time", "monotonic"))
 
 
 def read_value(directory: Directory, path: str) -> bytes:
@@ -100,11 +103,18 @@ class _Wait(Generic[_T]):
         self._dispatcher = _dispatcher.get()
 
     def start(self) -> None:
+        self._dispatcher.waits.add(self)
         self._dispatcher.submit(partial(self._dispatcher.add, self))
 
     def close(self) -> None:
-        if self.outcome is _NOTHING_YET:
+        self._dispatcher.waits.discard(self)
+        if self.outcome is _NOTHING_YET or isinstance(self.outcome, Exception):
             self._dispatcher.submit(partial(self._dispatcher.remove, self))
+
+    def end(self, outcome: object) -> None:
+        if self.outcome is _NOTHING_YET:
+            self.outcome = outcome
+        self.ended.set()
 
     def result(self) -> _T | None:
         if isinstance(self.outcome, Exception):
@@ -119,6 +129,7 @@ class _Dispatcher:
     def __init__(self) -> None:
         self.pool = Pool(32)  # of its own, so that followers cannot delay a lock
         self.followers: dict[object, _Follower] = {}
+        self.waits: set[_Wait[Any]] = set()  # also those that have no follower yet
         self.has_progress = False  # Some look has ended since the last tick.
         self._jobs: deque[Job] = deque()
         self._doorbell = Doorbell()
@@ -127,7 +138,7 @@ class _Dispatcher:
         return [self._serve, self.pool.serve]
 
     def submit(self, job: Job) -> None:
-        """Only this method is for other threads."""
+        """Only this method and the set of waits are for other threads."""
         self._jobs.append(job)
         self._doorbell.ring()
 
@@ -141,12 +152,21 @@ class _Dispatcher:
             follower.remove(wait)
 
     def _serve(self) -> None:
+        while True:
+            try:
+                self._run_jobs_and_ticks()
+            except Exception as error:  # Any wait may have depended on the job that has failed.
+                for wait in self.waits.copy():
+                    wait.end(error)
+                self._doorbell.wait(_TICK)  # The error may repeat at once.
+
+    def _run_jobs_and_ticks(self) -> None:
         next_tick_at = 0.0
         while True:
-            time_left = next_tick_at - time.monotonic()
+            time_left = next_tick_at - _monotonic()
             if time_left <= 0:
                 self._tick()
-                next_tick_at = time.monotonic() + _TICK
+                next_tick_at = _monotonic() + _TICK
             elif self._jobs:
                 job = self._jobs.popleft()
                 job()
@@ -245,8 +265,7 @@ class _Follower:
                 if self._watched is not None:
                     # Otherwise its next wait could count as a first use, and create the directory.
                     wait.directory = self._watched
-                wait.outcome = outcome
-                wait.ended.set()
+                wait.end(outcome)
         self._served_waits.clear()
 
     def _close_if_unused(self) -> None:
@@ -257,13 +276,20 @@ class _Follower:
     # The remaining methods run on the pool's threads.
 
     def _read_and_report(self) -> None:
-        if 0 < (pause := self._next_read_at - time.monotonic()) <= _EVENT_PAUSE:
+        try:
+            outcome = self._read_after_pause()
+        except Exception as error:
+            outcome = error
+        self._is_reading = False
+        self._dispatcher.submit(partial(self._finish_look, outcome))
+
+    def _read_after_pause(self) -> object:
+        if 0 < (pause := self._next_read_at - _monotonic()) <= _EVENT_PAUSE:
             sleep(pause)
         self._is_reading = True
         outcome = self._read_outcome()
-        self._is_reading = False
-        self._next_read_at = time.monotonic() + _EVENT_PAUSE
-        self._dispatcher.submit(partial(self._finish_look, outcome))
+        self._next_read_at = _monotonic() + _EVENT_PAUSE
+        return outcome
 
     def _read_outcome(self) -> object:
         try:

@@ -6,7 +6,7 @@ import errno
 import os
 import select
 
-from ._backend import DIRECTORY_LOCK
+from ._directory_stream import MissingKey
 from ._forks import open_files
 from ._threads import Job, read_descriptor
 from ._watcher import watcher
@@ -21,17 +21,19 @@ class EventStream:
         self._path = path
         self._on_change = on_change
         self._fd: int | None = None
-        self._inode = 0  # of the key's file; 0 for the directory's stream
+        self._inode = 0  # of the key's file; 0 while it has none
+        self._missing_key = MissingKey(path, on_change)
 
     def renew(self) -> None:
         try:
             inode = self._find_inode()
-            if self._fd is None or inode != self._inode:
+            if inode != self._inode:
                 self.close()
                 self._inode = inode
-                self._fd = self._open()
-            _discard_events(self._fd)
-            watcher.get().poll_once(self, self._fd, select.EPOLLIN)
+            if inode:
+                self._renew_file()
+            else:
+                self._missing_key.renew()
         except OSError as error:
             self.close()
             if error.errno not in (errno.ENOENT, errno.ESTALE):
@@ -40,6 +42,7 @@ class EventStream:
                 self._on_change()
 
     def close(self) -> None:
+        self._missing_key.close()
         if self._fd is not None:
             watcher.get().forget(self, self._fd)
             open_files.close(self, self._fd)
@@ -54,9 +57,11 @@ class EventStream:
         except FileNotFoundError:
             return 0
 
-    def _open(self) -> int:
-        path = self._path if self._inode else f"{os.path.dirname(self._path)}/{DIRECTORY_LOCK}"
-        return open_files.open(self, f"{path}@events", os.O_RDONLY | os.O_NONBLOCK)
+    def _renew_file(self) -> None:
+        if self._fd is None:
+            self._fd = open_files.open(self, f"{self._path}@events", os.O_RDONLY | os.O_NONBLOCK)
+        _discard_events(self._fd)
+        watcher.get().poll_once(self, self._fd, select.EPOLLIN)
 
 
 def _discard_events(fd: int) -> None:
