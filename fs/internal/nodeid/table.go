@@ -43,11 +43,12 @@ type nodeName struct {
 // countedNode is a node that the kernel references, with its reference counts.
 type countedNode[T comparable] struct {
 	node           T
-	name           nodeName      // from the first LOOKUP; may be empty after a reload
-	lookups        uint64        // LOOKUPs that the kernel has not forgotten yet
-	opens          int32         // open handles
-	isDropDeferred bool          // taken off Table.names until the last handle is closed
-	charge         memory.Charge // charged to the user who first looked it up
+	name           nodeName           // from the first LOOKUP; may be empty after a reload
+	secondName     *invalidation.Name // see NoteSecondName; usually nil
+	lookups        uint64             // LOOKUPs that the kernel has not forgotten yet
+	opens          int32              // open handles
+	isDropDeferred bool               // taken off Table.names until the last handle is closed
+	charge         memory.Charge      // charged to the user who first looked it up
 }
 
 // Add increments a node's lookup count and returns its ID. If the node is new, Add assigns an ID
@@ -139,7 +140,7 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 	defer t.mu.Unlock()
 	for _, old := range t.surplusNames {
 		// If the queue is full, the name is evicted later, when it is among the oldest.
-		q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name})
+		t.drop(q, old)
 	}
 	t.surplusNames = nil
 
@@ -152,10 +153,33 @@ func (t *Table[T]) DropOldNames(q *invalidation.Queue) {
 		case n == nil:
 		case n.opens > 0:
 			n.isDropDeferred = true
-		case !q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name}):
+		case !t.drop(q, old):
 			return
 		}
 		t.names = t.names[1:]
+	}
+}
+
+// drop asks the kernel to evict a node's names, and returns false if the queue is full. The caller
+// holds mu.
+func (t *Table[T]) drop(q *invalidation.Queue, old nodeName) bool {
+	if !q.DropUnused(invalidation.Name{Parent: old.parent, Name: old.name}) {
+		return false
+	}
+	n := t.nodes[old.id]
+	if n == nil || n.secondName == nil {
+		return true
+	}
+	return q.DropUnused(*n.secondName)
+}
+
+// NoteSecondName records that the kernel has looked up a node under another name too. The kernel
+// forgets the node only after both names have been evicted.
+func (t *Table[T]) NoteSecondName(id uint64, name invalidation.Name) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n := t.nodes[id]; n != nil {
+		n.secondName = &name
 	}
 }
 
