@@ -8,6 +8,7 @@ set -u
 cd "$(dirname "$0")/../../.." || exit 1
 . tests/system/packages/common.bash
 . tests/system/systemd/steps.bash
+. tests/system/systemd/warning_steps.bash
 dir=$PWD/build/systemd
 root=$dir/root
 arch=$(go env GOHOSTARCH) || exit 1
