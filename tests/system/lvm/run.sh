@@ -59,6 +59,7 @@ inside() {
 	step reboot reboot_host
 	step revoke revoke_lock
 	step remove remove_group
+	step overlook overlook_dead_hosts
 }
 
 start_hosts() {
@@ -230,5 +231,22 @@ remove_group() {
 	await on 1 test ! -e /run/lvmlockd-lockfs/cluster/spaces/lvm_vg
 	create_group
 }
+
+# overlook_dead_hosts removes the volume group although two hosts have not stopped it. Host 2 has
+# lost its lvmlockd, and host 3 its lockfs daemon.
+overlook_dead_hosts() {
+	lvm 1 lvremove -y vg
+	await has_members 3
+	crash 2 lvmlockd
+	await has_members 2
+	prints 'not stopped on other hosts' lvm 1 vgremove vg
+	crash 3 daemon
+	await has_members 1
+	lvm 1 vgremove vg
+	prints 'not found' lvm 1 vgs vg
+}
+
+# has_members COUNT succeeds if the lvmlockd of host 1 sees COUNT hosts in the group's lockspace.
+has_members() { [ "$(on 1 ls /run/lvmlockd-lockfs/cluster/spaces/lvm_vg/nodes/ | wc -l)" = "$1" ]; }
 
 if [ "${1:-}" = inside ]; then inside "$2"; else main; fi
