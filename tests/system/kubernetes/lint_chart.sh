@@ -16,6 +16,13 @@ renders() {
 	[[ $output == *"$1"* ]] || fail "with the flags '${*:2}', the output lacks $1"
 }
 
+# declares TEMPLATE LINE FLAG… checks that one template renders LINE, including its indentation.
+declares() {
+	local output
+	output=$(helm template chart --show-only "templates/$1" "${@:3}")
+	grep -qxF -e "$2" <<<"$output" || fail "with the flags '${*:3}', $1 lacks the line '$2'"
+}
+
 # refuses TEXT FLAG… checks that rendering fails with a message that contains TEXT.
 refuses() {
 	local output
@@ -44,6 +51,16 @@ renders 'priorityClassName: "lockfs.7430"' --set port=7430
 renders ']:7420' --set port=null
 renders 'kind: ValidatingAdmissionPolicy' --set admissionPolicy=null
 renders 'kind: ValidatingAdmissionPolicy' --kube-version 1.30.1-gke.1
+
+# The README describes these. The annotation has an effect only on the pods, not on the DaemonSet.
+declares agents.yaml '      annotations: {"cluster-autoscaler.kubernetes.io/enable-ds-eviction":"false"}'
+declares agents.yaml '      priorityClassName: "system-node-critical"'
+declares agents.yaml '      priorityClassName: "lockfs"' --set agents.priorityClassName=lockfs
+declares agents.yaml '            - --drain=30s' --set agents.priorityClassName=lockfs
+declares voters.yaml '      priorityClassName: "lockfs"'
+declares priority.yaml 'value: 1000000000' --set agents.priorityClassName=lockfs,voters.priorityClassName=other
+declares priority.yaml 'preemptionPolicy: Never' --set agents.priorityClassName=lockfs,voters.priorityClassName=other
+declares priority.yaml '        values: [system-node-critical, system-cluster-critical]'
 
 [[ $(helm template chart --set admissionPolicy=false) != *AdmissionPolicy* ]] ||
 	fail "admissionPolicy=false renders a policy"
