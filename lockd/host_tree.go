@@ -23,6 +23,12 @@ func (h *Host) RemoveHoldDirectory(c *Call, ino uint64) {
 	h.nodeChanger.removeHoldDirectory(ino)
 }
 
+// KeepHoldDirectory makes sure that RemoveHoldDirectory will leave ino alone. It fails if a removal
+// was first.
+func (h *Host) KeepHoldDirectory(c *Call, ino uint64) error {
+	return h.nodeChanger.keepHoldDirectory(c, ino)
+}
+
 // Rename moves a name, replacing the target if it exists. Like Remove, it returns ErrBusy if a lock
 // is in use on the target, the source, or anything below the source.
 //

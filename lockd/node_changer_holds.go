@@ -67,8 +67,8 @@ func (nc *nodeChanger) handleExpiredLock(ino uint64, at applyContext) {
 	nc.runAfter(delay, func() { nc.removeHoldDirectory(ino) })
 }
 
-// keepHoldDirectory makes sure that the end of a hold does not remove ino, whose attributes the
-// caller is about to change. It fails if a removal was first.
+// keepHoldDirectory makes sure that the end of a hold does not remove ino, which the caller is
+// about to change or rely on. It fails if a removal was first.
 func (nc *nodeChanger) keepHoldDirectory(c *Call, ino uint64) error {
 	if !nc.View().IsUnusedHoldDirectory(ino) {
 		return nil

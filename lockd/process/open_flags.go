@@ -86,6 +86,22 @@ func IsInRename(tid uint32) bool {
 	return bytes.Contains(stack, []byte("renameat"))
 }
 
+// mkdirCalls lists the system call numbers of mkdir(2) and mkdirat(2), like renameCalls.
+var mkdirCalls = map[string][]uint64{
+	"amd64": {83, 258 /* 32-bit: */, 39, 296},
+	"arm64": {34 /* 32-bit: */, 323},
+}
+
+// IsInMkdir reports whether a thread is known to be in mkdir(2). The goroutine that reads the FUSE
+// device must not call it.
+func IsInMkdir(tid uint32) bool {
+	if tid == 0 {
+		return false
+	}
+	nr, _, _ := parseSystemCall(readCallerSyscall(tid))
+	return slices.Contains(mkdirCalls[runtime.GOARCH], uint64(nr))
+}
+
 // lookupCalls lists, by architecture, the system calls that look up a path without modifying
 // anything: the stat(2), access(2) and readlink(2) families, chdir(2), execve(2) and
 // inotify_add_watch(2).

@@ -113,6 +113,8 @@ func (o *holdOptions) reclaimError(path, file string, err error) error {
 	case errors.Is(err, unix.ENOKEY):
 		return &exit.Error{Path: path, What: o.owner.describeNoHold(), Code: exit.NoInput,
 			Do: cmp.Or(o.owner.adviseOnOtherHold(file), "it may have expired; see lockfs why")}
+	case errors.Is(err, unix.ENOENT) && isSpelledAsDirectory(path):
+		return &exit.Error{Path: path, Err: err, Do: "the hold may have expired; otherwise, check the path; lockfs ls lists all holds"}
 	case errors.Is(err, unix.ENOENT):
 		return &exit.Error{Path: path, Err: err, Do: "check the path; lockfs ls lists all holds"}
 	case errors.Is(err, errOtherMode):
