@@ -20,7 +20,21 @@ func (f *FS) HighestSlot(dir *state.Node) string {
 	if count == 0 || f.hasHostWithoutFormerSlots() {
 		return ""
 	}
-	return strconv.Itoa(max(count, SlotCountIn(dir, FormerSlotsXattr)))
+	return strconv.Itoa(max(f.lastConsecutiveFile(dir, count), SlotCountIn(dir, FormerSlotsXattr)))
+}
+
+// maxUnrecordedSlots limits the work of lastConsecutiveFile.
+const maxUnrecordedSlots = 1024
+
+// lastConsecutiveFile returns the last number up to which the files after slot count exist without a
+// gap. They may be slots that a daemon before 0.12 has removed, without setting FormerSlotsXattr.
+func (f *FS) lastConsecutiveFile(dir *state.Node, count int) int {
+	view := f.host.View()
+	last := count
+	for last < count+maxUnrecordedSlots && view.Lookup(dir.Ino, strconv.Itoa(last+1)) != nil {
+		last++
+	}
+	return last
 }
 
 // SlotCountIn returns the number in one of dir's attributes, or 0 if there is none.

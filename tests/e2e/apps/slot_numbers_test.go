@@ -45,6 +45,15 @@ func TestNumberedLocksAreNoSlots(t *testing.T) {
 	}
 }
 
+// An older daemon leaves no record when it lowers the number, only the slots' files.
+func TestRemovedSlotCountsWithoutARecord(t *testing.T) {
+	t.Parallel()
+	d := harness.Start(t, "lock", "posix")
+	holder, caller := d.Shell(t), d.Shell(t)
+	holder.MustRun("$BIN run --slots 1 $M/pool true; touch $M/pool/2; exec 9<>$M/pool/3")
+	mustFindOnlySlot(t, caller, false)
+}
+
 // The command is named like the job of a hold, for which it must not be taken.
 func TestSlotHolderCountsAfterTheNumberIsSetAnew(t *testing.T) {
 	t.Parallel()
