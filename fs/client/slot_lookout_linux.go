@@ -15,12 +15,14 @@ import (
 const (
 	// fullStallTime is how long the head of the queue may leave a slot unused before others take it.
 	fullStallTime = time.Second
-	minStallTime  = fullStallTime / 128
+	// With less than minStallTime, a lookout would take a busy head for stalled, and slow it down.
+	minStallTime = fullStallTime / 16
 	// stallShare is the part of a timeout that a stall may last. It leaves time to start over if the
 	// head's TTL expires meanwhile.
 	stallShare = 0.3
-	// A lookout pauses for a tenth of the time since the last arrival or offer, up to this limit, so
-	// that a crowd of commands that wait for hours costs little.
+	// A lookout pauses for a tenth of the time since the last arrival or offer, within these bounds,
+	// so that a crowd of commands that wait for hours costs little. A hurried one may pause less.
+	minLookoutPause = 250 * time.Millisecond
 	maxLookoutPause = 5 * time.Second
 )
 
@@ -125,7 +127,7 @@ func (l *slotLookout) wakeUp() {
 }
 
 func (l *slotLookout) run() {
-	minPause := l.stallTime / 4
+	minPause := min(l.stallTime/2, minLookoutPause)
 	activeAt := time.Now()
 	for {
 		pause := time.After(min(time.Since(activeAt)/10, maxLookoutPause))

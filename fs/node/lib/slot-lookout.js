@@ -20,8 +20,10 @@ const { Cancellation, now } = require("./waiting.js");
 /** @typedef {(offer: Offer) => void} OnOffer */
 
 const fullStallTime = 1000; // ms for which the head of the queue may leave a slot unused
-const minStallTime = fullStallTime / 128;
+// Any less would take a busy head for stalled, and slow it down further.
+const minStallTime = fullStallTime / 16;
 const stallShare = 0.3; // of a timeout; it leaves time to start over if the head's TTL expires meanwhile
+const usualPause = 250; // ms
 const maxPause = 5000; // ms
 
 /** @type {Map<string, SlotLookout>} */
@@ -73,7 +75,7 @@ class SlotLookout {
 	 */
 	async #run(id) {
 		lookouts.set(id, this);
-		const minPause = Math.ceil(this.#stallTime / 4);
+		const minPause = Math.min(Math.ceil(this.#stallTime / 2), usualPause);
 		let lookedAt = -Infinity;
 		for (;;) {
 			// With a fixed pause, one process could always look just before the others.

@@ -22,8 +22,9 @@ from ._threads import Job, PerProcess, new_mutex, sleep, start_thread
 
 # Times are in seconds.
 _STALL_TIME = 1  # how long the head of the queue may leave a slot unused
-_MIN_STALL_TIME = 1 / 128
+_MIN_STALL_TIME = 1 / 16  # Any less would take a busy head for stalled, and slow it down further.
 _STALL_SHARE = 0.3  # of a timeout; it leaves time to start over if the head's TTL expires meanwhile
+_USUAL_PAUSE = 0.25
 _MAX_PAUSE = 5
 
 
@@ -102,7 +103,7 @@ class Lookout:
         looked_at = -math.inf
         while True:
             # With a fixed pause, one process could always look just before the others.
-            sleep(self._stall_time / 4 * (0.5 + _random_fraction()))
+            sleep(min(self._stall_time / 2, _USUAL_PAUSE) * (0.5 + _random_fraction()))
             with self._owner.mutex:
                 if not self.waiters:
                     self._retire()
