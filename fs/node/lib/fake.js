@@ -229,8 +229,10 @@ class FakeFile {
 		this.lossCause ||= cause;
 		this.isLost = true;
 		this.pending?.refuse(systemError("EIO", this.path));
-		// As on a mount, a leader's successor waits for it, until its TTL expires.
-		if (!this.options.isLeader) void this.close({ isFinished: false });
+		// As on a mount, a leader's successor waits for it. That is left out for a leader with a TTL,
+		// because a test may keep it running until its successor has been elected.
+		const isAwaited = this.options.isLeader && this.options.ttl === Infinity;
+		if (!isAwaited) void this.close({ isFinished: false });
 		this.#announce();
 	}
 
@@ -272,14 +274,9 @@ class FakeFile {
 		this.isValid = !this.#directory.invalidPaths.has(this.path);
 		if (ttl !== undefined) {
 			clearTimeout(this.#expiry);
-			if (ttl < Infinity) this.#expiry = setTimeout(() => this.#expire(), ttl);
+			if (ttl < Infinity) this.#expiry = setTimeout(() => this.noteLoss("its TTL expired"), ttl);
 		}
 		this.#directory.noteChange(this.path);
-	}
-
-	#expire() {
-		this.noteLoss("its TTL expired");
-		void this.close({ isFinished: false });
 	}
 
 	#update() {

@@ -1,7 +1,7 @@
 // Tests of a leader that has a TTL.
 import assert from "node:assert/strict";
 
-import { BusyError, LostError } from "../../../../fs/node/lockfs.js";
+import { BusyError, FakeLocks, LostError } from "../../../../fs/node/lockfs.js";
 import { aborted, both } from "./fixtures.mjs";
 
 const ttl = 3_600_000;
@@ -46,7 +46,7 @@ both("an abort does not keep an ordinary holder from renewing", async ({ locks }
 	});
 });
 
-both("a revoked leader excludes others until it returns", async ({ locks, revoke }) => {
+both("only on a mount does a revoked leader exclude others", async ({ locks, revoke }) => {
 	let termCount = 0;
 	let rival;
 	await locks.lead("a", { ttl }, async ({ signal }) => {
@@ -56,7 +56,8 @@ both("a revoked leader excludes others until it returns", async ({ locks, revoke
 		await aborted(signal);
 		rival = await locks.using("a", { timeout: 0 }, () => "granted").catch((error) => error);
 	});
-	assert.ok(rival instanceof BusyError, rival);
+	if (locks instanceof FakeLocks) assert.equal(rival, "granted");
+	else assert.ok(rival instanceof BusyError, rival);
 });
 
 both("a leader whose TTL has expired excludes nobody", async ({ locks }) => {
