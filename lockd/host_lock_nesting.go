@@ -75,6 +75,19 @@ func (h *Host) pauseKey(l *Lock, r *Request, own table.OwnLocks) bool {
 	return false
 }
 
+// noteSharedKey tells the pauses above a reader's key about its request. The key may be granted despite
+// them, because it is compatible with a shared request for the directory.
+func (h *Host) noteSharedKey(l *Lock, r *Request) {
+	if len(h.keyPauses) == 0 || !r.HasAliasTask || r.Mode.Intent() != queue.CR {
+		return
+	}
+	for _, dir := range h.View().Ancestors(nil, r.Ino) {
+		if p := h.keyPauses[dir]; p != nil && dir != r.Ino {
+			p.noteSharedKey(l, isPatientKey(r))
+		}
+	}
+}
+
 func (h *Host) startKeyPause(dir uint64) *keyPause {
 	p := newKeyPause(h.cfg.Now())
 	if h.keyPauses == nil {

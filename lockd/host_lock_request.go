@@ -76,6 +76,7 @@ func (h *Host) Lock(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	h.noteSharedKey(l, &r)
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
 		h.counts.CachedGrants++
 		l.entry.Since = now
@@ -101,6 +102,7 @@ func (h *Host) LockAsync(c *Call, l *Lock, r Request) error {
 	now := h.updateTime()
 	h.initRequest(l, c, r.process, r.Ino)
 	l.entry.Task = r.Task
+	h.noteSharedKey(l, &r)
 	if !h.needsGuard(l, r.Mode) && h.table.TryRequest(&l.entry, r.Mode, r.Flags) {
 		h.counts.CachedGrants++
 		l.entry.Since = now

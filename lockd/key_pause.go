@@ -74,15 +74,28 @@ func (p *keyPause) holdBack(l *Lock, taskLockCount int, isPatient bool) bool {
 	}
 	id := taskID{l.tgid, l.entry.Task}
 	if id.task != 0 && p.hasOuterLock(id, taskLockCount) {
-		if p.nested[id] == nil {
-			p.nested[id] = make(map[*Lock]bool)
-		}
-		p.nested[id][l] = true
+		p.notePassed(l)
 		return false
 	}
 	p.requests = append(p.requests, key)
 	l.wait.isKeyPaused = true
 	return true
+}
+
+// noteSharedKey keeps a reader that arrives during the pause from entitling its task to further keys.
+// Otherwise tasks that nest an exclusive key in a shared one would starve a backup.
+func (p *keyPause) noteSharedKey(l *Lock, isPatient bool) {
+	if p.appliesTo(pausedKey{isPatient: isPatient}) {
+		p.notePassed(l)
+	}
+}
+
+func (p *keyPause) notePassed(l *Lock) {
+	id := taskID{l.tgid, l.entry.Task}
+	if p.nested[id] == nil {
+		p.nested[id] = make(map[*Lock]bool)
+	}
+	p.nested[id][l] = true
 }
 
 func (p *keyPause) appliesTo(key pausedKey) bool {
@@ -95,7 +108,7 @@ func (p *keyPause) hasOuterLock(id taskID, lockCount int) bool {
 	if lockCount > len(nested) {
 		return true
 	}
-	maps.DeleteFunc(nested, func(l *Lock, _ bool) bool { return !l.entry.IsHeld() && l.wait == nil })
+	dropEndedKeys(nested)
 	outerCount := lockCount
 	for l := range nested {
 		if l.entry.IsHeld() {
@@ -145,4 +158,14 @@ func (p *keyPause) resumeUnless(staysPaused func(pausedKey) bool) (resumed []*wa
 
 func (p *keyPause) dropFinished() {
 	p.requests = slices.DeleteFunc(p.requests, func(key pausedKey) bool { return key.wait.finished })
+	for id, keys := range p.nested {
+		dropEndedKeys(keys)
+		if len(keys) == 0 {
+			delete(p.nested, id)
+		}
+	}
+}
+
+func dropEndedKeys(keys map[*Lock]bool) {
+	maps.DeleteFunc(keys, func(l *Lock, _ bool) bool { return !l.entry.IsHeld() && l.wait == nil })
 }

@@ -72,6 +72,36 @@ func TestTasksDoNotStarveTheirDirectory(t *testing.T) {
 	}
 }
 
+func TestWritersInsideSharedKeysDoNotStarveABackup(t *testing.T) {
+	for _, backupProcess := range []uint32{1, 2} {
+		for host := range 2 {
+			hosts(t, 2, func(m *many) {
+				var server sync.WaitGroup
+				defer server.Wait()
+				for i := range uint32(200) {
+					outer := m.keyOfTask(i+1, fmt.Sprint("/d/customer", i%10), 0)
+					outer.Mode = queue.PR
+					inner := m.keyOfTask(i+1, fmt.Sprint("/d/order", i%10), 0)
+					server.Go(func() {
+						time.Sleep(time.Duration(i) * 20 * time.Millisecond)
+						for _, key := range []lockd.Request{outer, inner} {
+							l := new(lockd.Lock)
+							if err := m.h.Lock(call(1), l, key); err != nil {
+								m.Errorf("task %d: %v", key.Task, err)
+							}
+							defer m.h.Release(l)
+						}
+						time.Sleep(100 * time.Millisecond)
+					})
+				}
+				time.Sleep(time.Second)
+				backup := lockd.Request{Ino: m.make("/d/"), Mode: queue.PR, HasAliasTask: true, Task: 1000, Wait: time.Second}
+				m.hosts[host].Release(m.requestFrom(host, backupProcess, backup).mustEnd(nil).l)
+			})
+		}
+	}
+}
+
 // serveKeys has a new task of process 1 take a key every 100 ms, and hold it for 1.5 s. It returns
 // when the first keys have been released. The returned function waits for the server to finish.
 func (m *many) serveKeys(flags queue.Flags, wait time.Duration) (awaitEnd func()) {

@@ -194,7 +194,17 @@ func (f *ownLockFinder) mayBeOwn(l *Lock, mode queue.Mode, rival *Lock) bool {
 	if waitsForSameResource(&l.entry, &rival.entry) || rival.hasOutlivedDescriptor() {
 		return false
 	}
-	return !f.table.AreConflictingTasks(&l.entry, mode, &rival.entry)
+	return !f.table.AreConflictingTasks(&l.entry, mode, &rival.entry) && !f.wouldEndPause(l, mode, rival)
+}
+
+// wouldEndPause reports whether l is a reader's key, and rival is a paused key of another task. The
+// table records an owner for both requests, so l's grant would let rival pass its pause.
+func (f *ownLockFinder) wouldEndPause(l *Lock, mode queue.Mode, rival *Lock) bool {
+	if rival.wait == nil || !rival.wait.isKeyPaused || mode.Intent() != queue.CR {
+		return false
+	}
+	isOtherTask := l.entry.Task != 0 && l.entry.Task != rival.entry.Task
+	return isOtherTask && !f.View().HasChildren(l.entry.Ino)
 }
 
 // waitsForSameResource reports whether rival is a new request that is queued on the resource that l
