@@ -148,9 +148,9 @@ type removalTargets struct {
 	// up.
 	mayGainFence bool
 
-	// isStillWanted, if not nil, is called before each attempt. If it returns false, the operation
-	// fails with ErrBusy.
-	isStillWanted func() bool
+	// checkAttempt, if not nil, is called before each attempt. An error takes the place of the
+	// attempt's result, so state.Recalling postpones it.
+	checkAttempt func(isRetry bool) error
 }
 
 func (r *removalTargets) add(ino uint64, pin bool) {
@@ -200,13 +200,9 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 	// only while it lasts.
 	var only uint64
 	for {
-		if r.isStillWanted != nil && !r.isStillWanted() {
-			return Result{}, ErrBusy
-		}
-
 		// Start watching before proposing, so that a fast response is not missed.
 		answered := nc.watchRecalls(r.inos)
-		res, err := nc.proposer.execute(c, command, &pendingCommand{Session: only}, waitLimits{timeout: nc.cfg.OpTimeout})
+		res, err := nc.attemptRemoval(c, r, command, only)
 		hasSessionChanged := session != 0 && res.Session != session
 		lost := err == ErrLost || (err == state.Recalling && hasSessionChanged)
 		if lost || err != state.Recalling {
@@ -240,6 +236,16 @@ func (nc *nodeChanger) proposeInSession(c *Call, r removalTargets, command *stat
 		}
 		pause = min(2*pause, 100*time.Millisecond)
 	}
+}
+
+// attemptRemoval executes the command once, in the given session. That is 0 for the first attempt.
+func (nc *nodeChanger) attemptRemoval(c *Call, r removalTargets, command *statepb.Command, session uint64) (Result, error) {
+	if r.checkAttempt != nil {
+		if err := r.checkAttempt(session != 0); err != nil {
+			return Result{Session: session}, err
+		}
+	}
+	return nc.proposer.execute(c, command, &pendingCommand{Session: session}, waitLimits{timeout: nc.cfg.OpTimeout})
 }
 
 // recallWatch waits for another host's response to the recalls that a remove or rename triggered.

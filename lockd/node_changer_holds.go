@@ -32,7 +32,7 @@ func (nc *nodeChanger) removeHoldDirectory(ino uint64) {
 	if !v.IsUnusedHoldDirectory(ino) {
 		return
 	}
-	targets := removalTargets{isStillWanted: func() bool { return nc.View().IsUnusedHoldDirectory(ino) }}
+	targets := removalTargets{checkAttempt: func(isRetry bool) error { return nc.checkHoldRemoval(ino, isRetry) }}
 	targets.add(ino, true)
 	n := v.Node(ino)
 	op := &statepb.Remove{Parent: n.Parent, Name: []byte(n.Name), Dir: true, Ino: ino}
@@ -42,6 +42,23 @@ func (nc *nodeChanger) removeHoldDirectory(ino uint64) {
 		defer nc.host.unlock()
 		nc.runAfter(holdRemovalPause, func() { nc.removeHoldDirectory(ino) })
 	}
+}
+
+// checkHoldRemoval decides whether to attempt the removal of ino now.
+//
+// An earlier attempt has recalled the locks of other hosts, so those may go at any moment, and leave a
+// change that this host has yet to apply. A retry therefore waits until it has seen them go.
+func (nc *nodeChanger) checkHoldRemoval(ino uint64, isRetry bool) error {
+	v := nc.View()
+	if !v.IsUnusedHoldDirectory(ino) {
+		return ErrBusy
+	}
+	for l := range v.HostLocks(ino) {
+		if isRetry && l.Session != nc.session.loadID() {
+			return state.Recalling
+		}
+	}
+	return nil
 }
 
 // handleExpiredLock schedules the removal of an expired hold's directory. The host that took the

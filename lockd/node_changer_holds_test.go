@@ -116,3 +116,25 @@ func TestRemovalOfAHoldDirectoryLosesNoSetup(t *testing.T) {
 		}
 	}
 }
+
+// The first attempt recalls the lock under which another host is setting the directory up. The remover
+// learns of that change only much later.
+func TestRetriedRemovalOfAHoldDirectoryLosesNoSetup(t *testing.T) {
+	bubble(t, func(r *rig) {
+		hosts, members := r.hosts(2)
+		ino := r.makeHoldDirectory()
+		l := new(lockd.Lock)
+		r.must(hosts[1].Lock(call(2), l, lockd.Request{Ino: ino, Mode: queue.NL}))
+		members[0].SetDelay(100 * time.Millisecond)
+		go hosts[0].RemoveHoldDirectory(nil, ino)
+		time.Sleep(2 * time.Millisecond)
+
+		_, err := hosts[1].Execute(nil, newSetXattrCommand(ino, state.XattrEphemeral, "1"))
+		r.must(err)
+		hosts[1].Release(l)
+		time.Sleep(5 * time.Second)
+		if r.log.View().Node(ino) == nil {
+			t.Error("the directory was removed after it had been set up")
+		}
+	})
+}
