@@ -179,11 +179,26 @@ func resolvePath(path string) (string, error) {
 		if err == nil {
 			return filepath.Join(real, rest), nil
 		}
-		if errors.Is(err, syscall.ENOTCONN) || dir == "/" {
-			return abs, nil // a dead mount can still be matched by name
+		if dir == "/" {
+			return abs, nil
+		}
+		if errors.Is(err, syscall.ENOTCONN) { // a dead mount can still be matched by name
+			if target, isLink := linkTarget(dir); isLink {
+				return resolvePath(filepath.Join(target, rest))
+			}
 		}
 		rest = filepath.Join(filepath.Base(dir), rest)
 	}
+}
+
+// linkTarget returns the absolute path that a symbolic link contains, without looking it up.
+func linkTarget(link string) (target string, isLink bool) {
+	target, err := os.Readlink(link)
+	if err != nil || filepath.IsAbs(target) {
+		return target, err == nil
+	}
+	parent, err := filepath.EvalSymlinks(filepath.Dir(link))
+	return filepath.Join(parent, target), err == nil
 }
 
 // innermostMount returns the innermost mount that contains an absolute path. It also returns the
