@@ -15,4 +15,10 @@ type difference struct {
 }
 
 // differences applies to release 0.11. Empty it when you record the next one.
-var differences = []difference{}
+var differences = []difference{
+	{
+		test: "TestNodeLeaderHasAFeedRightAfterAnUpgrade", reason: "the message of a loss ends with its cause",
+		file:         "tests/e2e/apps/node/client.mjs",
+		replacements: map[string]string{`deposed: ${signal.reason.message.split(": ").at(-1)}`: `deposed: ${signal.reason.message.split(": ")[1]}`},
+	},
+}
