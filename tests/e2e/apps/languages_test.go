@@ -1,6 +1,6 @@
-// Package apps tests the Python and Node.js packages on real mounts: their own test suites, their
-// installation, and their page in the manual. It also checks that they and Go's Locks behave alike
-// when a daemon or the network fails.
+// Package apps tests the Python, Node.js and Java packages on real mounts: their own test suites,
+// their installation, and their page in the manual. It also checks that they and Go's Locks behave
+// alike when a daemon or the network fails.
 package apps
 
 import (
@@ -53,6 +53,12 @@ func python() string { return "env PYTHONPATH=" + top + "/fs/python python3 -B" 
 
 func languages(t *testing.T) []language {
 	t.Helper()
+	return languagesForOldDaemons(t)
+}
+
+// languagesForOldDaemons leaves out Java, whose package needs version 0.11.
+func languagesForOldDaemons(t *testing.T) []language {
+	t.Helper()
 	needPrograms(t, "python3", "node")
 	return []language{
 		{"python", python() + " " + top + "/tests/e2e/apps/python/client.py sync"},
@@ -79,13 +85,19 @@ type clients struct {
 	pids string            // separated by spaces
 }
 
-// startClients starts the test client of every language API (Python, asyncio, Node.js and Go) in
-// the background. It passes each client the same command, in which $L expands to the language's
+// startClients starts the test client of every language API (Python, asyncio, Node.js, Go and Java)
+// in the background. It passes each client the same command, in which $L expands to the language's
 // name.
 func startClients(t *testing.T, d *harness.Daemon, command string) clients {
 	t.Helper()
+	return startClientsOf(t, d, languages(t), command)
+}
+
+// startClientsOf is like startClients, for some of the languages.
+func startClientsOf(t *testing.T, d *harness.Daemon, chosen []language, command string) clients {
+	t.Helper()
 	c, dir, shell := clients{t: t, logs: map[string]string{}}, t.TempDir(), d.Shell(t)
-	for _, l := range languages(t) {
+	for _, l := range chosen {
 		c.logs[l.name] = filepath.Join(dir, l.name)
 		c.pids += shell.MustRun(fmt.Sprintf("L=%s; : >%s; %s %s >>%[2]s 2>&1 & printf '%%s ' $!", l.name, c.logs[l.name], l.client, command))
 	}
