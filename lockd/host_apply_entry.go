@@ -71,6 +71,7 @@ func (h *Host) RenewLease(session uint64, stamp int64) {
 // handleChange dispatches one change to the component that it concerns, and then passes it to the
 // table and the notifier.
 func (h *Host) handleChange(c *state.Change, at applyContext) {
+	h.members.NoteChange(c)
 	switch c.Kind {
 	case state.CommandDone:
 		h.proposer.deliverResult(c)

@@ -33,6 +33,7 @@ func (h *Host) HandleSnapshot(view *state.View) {
 	h.updateTime()
 
 	// Relayed notices are not stored in the state, so subscribers may have missed some.
+	h.members.NoteGap(view.Index())
 	h.notifier.publishLocally(notice.Notice{Kind: notice.Overflow, Time: h.wallTime(), Index: view.Index()})
 
 	// This precedes the snapshot's grants, whose locks have not seen these commits.

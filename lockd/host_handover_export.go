@@ -161,6 +161,7 @@ func (h *Host) Export() Handover {
 		LastOrder:    h.lastOrder,
 		Leaving:      make(map[uint64][]LockHandover),
 		FencedRanges: h.holders.ExportRanges(),
+		Members:      h.members.Export(),
 	}
 	h.session.exportTo(&x)
 	h.proposer.exportTo(&x)

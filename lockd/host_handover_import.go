@@ -67,6 +67,7 @@ func (h *Host) ImportSession(v *state.View, x Handover) error {
 	h.threads.importFrom(&x)
 	h.deadlocks.importFrom(&x)
 	h.holderQueries.importFrom(&x)
+	h.members.Import(x.Members)
 	h.ranges.importFrom(&x)
 	h.holders.ImportRanges(x.FencedRanges)
 	h.lastOrder = x.LastOrder

@@ -17,6 +17,8 @@
 //	deadlocks, history, snapshot         deadlocks.go, history.go, snapshot.go
 //	jobs                                 jobs.go
 //	hosts/, tree/                        hosts.go, tree.go
+//	name@nl,status                       resource_status.go
+//	dir/.lock@nl,values                  directory_values.go
 //	the key=value file format            key_value.go
 //	state handed over in a reload        handover.go
 //
