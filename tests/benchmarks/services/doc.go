@@ -14,8 +14,8 @@
 //
 //	trips    counts the round trips of the operations in package trips, with 3 and 5 voters
 //	         ─► round-trips.md
-//	network  runs W3, W6 and W8 with 1 ms added to each round trip and each fsync; it also
-//	         covers Redis with fsync, whose clients connect through a proxy
+//	network  runs W3, W6 and W8 with -network-delay added to each round trip and -sync-delay to
+//	         each fsync; it also covers Redis with fsync, whose clients connect through a proxy
 //	         ─► network/table.md
 //
 // The "network-packages" part repeats the new keys of "packages" with the delays of "network". One of

@@ -31,6 +31,9 @@ type options struct {
 	locks           int
 	duration, limit time.Duration
 	warmUpTime      time.Duration
+	// The network parts add these delays to each round trip and each fsync.
+	networkDelay, syncDelay time.Duration
+	baselines               baselines
 }
 
 const allParts = "loopback,packages,trips,network,network-packages"
@@ -77,6 +80,9 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "measure these `SERVICES`, separated by commas")
 	flag.StringVar(&o.parts, "parts", allParts, "measure these `PARTS`, separated by commas")
 	flag.DurationVar(&o.roundTrip, "round-trip", 40*time.Millisecond, "count round trips of `DURATION`, at most 200ms")
+	flag.DurationVar(&o.networkDelay, "network-delay", time.Millisecond, "in the network parts, add `DURATION` to each round trip")
+	flag.DurationVar(&o.syncDelay, "sync-delay", time.Millisecond, "in the network parts, add `DURATION` to each fsync of every service")
+	flag.Var(&o.baselines, "baseline", "also run the workloads on another lockfs binary, given as `NAME=PATH`; may be repeated")
 	flag.DurationVar(&o.idle, "idle", 15*time.Second, "before a round, wait at most `DURATION` for an idle machine")
 	flag.StringVar(&o.workloads, "workloads", allWorkloads, "measure these `WORKLOADS`; the part network has only "+networkWorkloads)
 	flag.IntVar(&o.rounds, "rounds", 3, "run `N` rounds, and show their median and spread")
@@ -118,12 +124,8 @@ func findProgram(program, of string) (string, error) {
 	return path, nil
 }
 
-// The "network" part of the benchmark runs these workloads. Like "network-packages", it adds this
-// delay to each round trip and each fsync.
-const (
-	networkWorkloads = "W3,W6,W8"
-	networkDelay     = time.Millisecond
-)
+// networkWorkloads are the workloads of the "network" part of the benchmark.
+const networkWorkloads = "W3,W6,W8"
 
 // measureParts runs the parts of the benchmark that -parts selects.
 func (o options) measureParts(ctx context.Context) (err error) {
@@ -133,9 +135,12 @@ func (o options) measureParts(ctx context.Context) (err error) {
 			return fmt.Errorf("%q is no part: there are %s", part, allParts)
 		}
 	}
+	if o.networkDelay < 0 || o.syncDelay < 0 {
+		return fmt.Errorf("-network-delay is %v and -sync-delay is %v, but neither may be negative", o.networkDelay, o.syncDelay)
+	}
 
 	if slices.Contains(parts, "loopback") {
-		err = o.measureWorkloads(ctx, services(o.bin))
+		err = o.measureWorkloads(ctx, append(services(o.bin), o.baselines.services(topology{voters: nodeCount})...))
 	}
 	if err == nil && slices.Contains(parts, "packages") {
 		err = o.measurePackages(ctx, topology{voters: nodeCount}, packageWorkloads)
@@ -152,22 +157,24 @@ func (o options) measureParts(ctx context.Context) (err error) {
 // measureNetworkParts must run last, because it delays the fsync calls of all servers started
 // afterward, and that cannot be undone.
 func (o options) measureNetworkParts(ctx context.Context, parts []string) (err error) {
-	if err := delaySyncs(networkDelay); err != nil {
-		return err
+	if o.syncDelay > 0 {
+		if err := delaySyncs(o.syncDelay); err != nil {
+			return err
+		}
 	}
 	o.out = filepath.Join(o.out, "network")
 	if err := os.MkdirAll(o.out, 0o755); err != nil {
 		return err
 	}
-	fmt.Printf("\nWith %v more for each round trip and each fsync:\n\n", networkDelay)
-	slow := topology{voters: nodeCount, roundTrip: networkDelay}
+	fmt.Printf("\nWith %v more for each round trip and %v more for each fsync:\n\n", o.networkDelay, o.syncDelay)
+	slow := topology{voters: nodeCount, roundTrip: o.networkDelay}
 
 	wanted := slices.DeleteFunc(strings.Split(o.workloads, ","), func(name string) bool {
 		return !slices.Contains(strings.Split(networkWorkloads, ","), strings.ToUpper(name))
 	})
 	if slices.Contains(parts, "network") && len(wanted) > 0 {
 		o.workloads = strings.Join(wanted, ",")
-		err = o.measureWorkloads(ctx, append(replicatedServices(o.bin, slow), redisDurable(slow)))
+		err = o.measureWorkloads(ctx, slices.Concat(replicatedServices(o.bin, slow), []*service{redisDurable(slow)}, o.baselines.services(slow)))
 	}
 	if err == nil && slices.Contains(parts, "network-packages") {
 		err = o.measurePackages(ctx, slow, newKeyWorkloads)
@@ -192,8 +199,9 @@ func (o options) measureWorkloads(ctx context.Context, list []*service) error {
 	})
 }
 
-// withServices starts each listed service that is installed and selected by the -only flag. It
-// passes the running services to the callback, and stops them when the callback returns.
+// withServices starts each listed service that is installed and selected by the -only flag. A
+// baseline is always selected. It passes the running services to the callback, and stops them when
+// the callback returns.
 func (o options) withServices(ctx context.Context, list []*service, use func([]*service) error) (err error) {
 	dir, err := os.MkdirTemp(o.dir, "peers.")
 	if err != nil {
@@ -212,7 +220,7 @@ func (o options) withServices(ctx context.Context, list []*service, use func([]*
 	}()
 
 	for _, s := range list {
-		if o.only != "" && !slices.Contains(strings.Split(o.only, ","), s.Name) {
+		if o.only != "" && s.Kind != baselineKind && !slices.Contains(strings.Split(o.only, ","), s.Name) {
 			continue
 		}
 		if ctx.Err() != nil {
@@ -298,7 +306,8 @@ func (s *service) unsupportedReason(w load.Workload, clients int) (reason string
 	if reason, not = s.unsupported[w.Name]; not {
 		return reason, true
 	}
-	if isLinearizable := w.Name == "sure" || w.LinearizableReaders > 0; isLinearizable && s.Kind != ownService && s.Name != "etcd txn" {
+	isLockfs := s.Kind == ownService || s.Kind == baselineKind
+	if isLinearizable := w.Name == "sure" || w.LinearizableReaders > 0; isLinearizable && !isLockfs && s.Name != "etcd txn" {
 		return "linearizable reads are compared with etcd", true
 	}
 	if w.Files && s.dial != nil {

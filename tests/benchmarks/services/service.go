@@ -44,6 +44,8 @@ const (
 	volatile   kind = "volatile"   // one node, memory
 	local      kind = "local"      // no network; a single kernel
 	floorKind  kind = "limit"      // a baseline, not a lock service; see floor.go
+
+	baselineKind kind = "another lockfs" // see baselines.go
 )
 
 func (s *service) stop() {

@@ -125,7 +125,7 @@ func (r *results) cellOf(w row, s *service) *cell {
 	if workload == "floor" && isFloor(s) {
 		workload = "W6"
 	}
-	if other, ok := comparedWith[workload]; ok && s.Kind != ownService {
+	if other, ok := comparedWith[workload]; ok && s.Kind != ownService && s.Kind != baselineKind {
 		workload = other
 	}
 	return r.findCell(workload, w.clients, s.Name)
