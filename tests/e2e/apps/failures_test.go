@@ -14,7 +14,11 @@ import (
 // each client language.
 func awaitWaiters(t *testing.T, shell *harness.Shell, dir string, n int) {
 	t.Helper()
-	for _, l := range languages(t) {
+	awaitWaitersOf(shell, languages(t), dir, n)
+}
+
+func awaitWaitersOf(shell *harness.Shell, chosen []language, dir string, n int) {
+	for _, l := range chosen {
 		shell.WaitUntil(fmt.Sprintf(`[ "$(getfattr --only-values -n user.lockfs.waiters %s/%s 2>/dev/null)" = %d ]`, dir, l.name, n))
 	}
 }
@@ -150,7 +154,7 @@ func TestRelease06IsTooOld(t *testing.T) {
 	harness.NeedMounts(t)
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V06.BuildProgram(t)})
 	d.Start()
-	for _, l := range languages(t) {
+	for _, l := range languagesForOldDaemons(t) {
 		d.MustRunScript(t, l.client+" lock $M/orders a 5 / / | grep '^LockError: .*/orders: the lockfs daemon is too old'")
 	}
 	d.MustRunScript(t, "test ! -e $M/orders")

@@ -79,7 +79,7 @@ func TestNoticeFollowsTheDaemonsVersion(t *testing.T) {
 		givesNotice   bool
 	}{{"0.8", v08, false}, {"current", "", true}, {"0.9", v09, true}} {
 		start := "$T/reloaded-" + next.name
-		holders := startClients(t, d, "lock $M/orders $L 600 "+start+" /never")
+		holders := startClientsOf(t, d, languagesForOldDaemons(t), "lock $M/orders $L 600 "+start+" /never")
 		files := []string{"$M/path", "$P/posix-path", "$M/slots/1"}
 		for name := range holders.logs {
 			files = append(files, "$M/orders/"+name)

@@ -167,11 +167,12 @@ func TestPackagesWorkWithRelease07(t *testing.T) {
 	d := harness.Prepare(t, harness.Options{Views: []string{"lock"}, Program: released.V07.BuildProgram(t)})
 	d.Start()
 	shell := d.Shell(t)
-	leaders := startClients(t, d, "lead $M/orders $L")
+	chosen := languagesForOldDaemons(t)
+	leaders := startClientsOf(t, d, chosen, "lead $M/orders $L")
 	leaders.expect("ready", "leader")
-	waiters := startClients(t, d, "lock $M/orders $L 600 / /")
-	awaitWaiters(t, shell, "$M/orders", 1)
-	for _, l := range languages(t) {
+	waiters := startClientsOf(t, d, chosen, "lock $M/orders $L 600 / /")
+	awaitWaitersOf(shell, chosen, "$M/orders", 1)
+	for _, l := range chosen {
 		shell.MustRun("$BIN revoke $M/orders/" + l.name)
 	}
 	waiters.expect("ready", "held", "released")
