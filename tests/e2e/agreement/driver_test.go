@@ -13,22 +13,6 @@ import (
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
-const (
-	python    = "python"
-	node      = "node"
-	golang    = "go"
-	inspector = "inspector"
-)
-
-var languages = []string{python, node, golang}
-
-var driverCommands = map[string][]string{
-	python:    {"python3", "-B", "python/driver.py"},
-	node:      {"node", "node/driver.mjs"},
-	golang:    {os.Args[0], "client", golang},
-	inspector: {os.Args[0], "client", inspector},
-}
-
 // A setup says where the actors run: all in one process, or each in its own.
 type setup struct {
 	mounts    []string // by host; none for a stand-in
@@ -77,7 +61,7 @@ func (s setup) String() string {
 // A driver is a program that reads steps, and answers each with a line of JSON. It starts a call
 // without waiting for its end. Besides the steps of a scenario, it knows these commands:
 //
-//	open     starts a scenario with the given actors, in DIRECTORY/keys and DIRECTORY/slots
+//	open     starts a scenario with the given actors, in DIRECTORY/keys and DIRECTORY-slots
 //	report   answers with its reportedFacts, including those of the given keys
 //	close    cancels all calls, and waits until the actors have left their blocks
 type driver struct {

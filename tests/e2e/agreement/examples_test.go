@@ -1,6 +1,6 @@
 package agreement
 
-import "testing"
+import "slices"
 
 // examples are the first scenarios of each test. A short run would seldom make them up, and most
 // have shown a bug.
@@ -65,7 +65,7 @@ var examples = [][]step{
 	},
 	{ // A renewal keeps the lock wanted, and still marks unfinished work.
 		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: longTTL, Invalidate: true}, lockStep(2, "a", "ex"),
-		{Actor: 1, Op: "renew", Name: "a"}, {Actor: 1, Op: "expire", Name: "a"}, {Actor: 1, Op: "renew", Name: "a"},
+		{Actor: 1, Op: "renew", Name: "a"}, {Actor: 1, Op: "renew", Name: "a", TTL: 1}, {Actor: 1, Op: "renew", Name: "a"},
 	},
 	{ // A watch outlasts the one whose stream it shares.
 		lockStep(1, "a", "ex"), {Actor: 2, Op: "watch", Name: "a"}, {Actor: 1, Op: "set", Name: "a", Value: "1"},
@@ -79,7 +79,57 @@ var examples = [][]step{
 		lockStep(1, "a", "ex"), lockStep(3, "b", "pr"), lockStep(2, directoryName, "pr"),
 		lockStep(1, directoryName, "ex"), {Actor: 3, Op: "leave"},
 	},
+	{ // An observer does not show a new leader with its predecessor's value.
+		{Actor: 3, Op: "observe", Name: "a"}, lockStep(1, "a", "ex"), {Actor: 1, Op: "set", Name: "a", Value: "1"},
+		lockStep(2, "a", "ex"), {Actor: 1, Op: "leave"},
+	},
+	{ // A timeout does not let a request pass a semaphore's queue.
+		{Actor: 1, Op: "lockSlot"}, {Actor: 2, Op: "lockSlot"}, {Actor: 3, Op: "lockSlot"}, {Actor: 4, Op: "lockSlot"},
+		{Actor: 1, Op: "lockSlot", Timeout: longTimeout}, {Actor: 3, Op: "cancel"}, {Actor: 2, Op: "leave"},
+	},
+	{ // A renewal replaces the request's TTL, which a conversion does not bring back, but a plain renewal does.
+		{Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: briefTTL, Extend: longTTL}, convertStep(1, "a", "pr"),
+		{Actor: 2, Op: "lock", Name: "a", Mode: "ex", Timeout: longTimeout}, {Actor: 1, Op: "renew", Name: "a"},
+	},
+	{ // A set renews all of its keys, and takes them in the order of their file names.
+		{Actor: 1, Op: "lockAll", Keys: []string{"a", escapedKey}, Mode: "ex", TTL: briefTTL, Extend: longTTL},
+		{Actor: 2, Op: "lockAll", Keys: []string{"a", escapedKey}, Mode: "ex"}, {Actor: 1, Op: "leave"},
+	},
+	{ // A slot's expiry marks unfinished work, whether the TTL is that of its request or of a renewal.
+		{Actor: 1, Op: "lockSlot"}, {Actor: 2, Op: "lockSlot", TTL: briefTTL, Invalidate: true},
+		{Actor: 3, Op: "lockSlot", TTL: longTTL, Invalidate: true}, {Actor: 3, Op: "set", Name: slotName, Value: "1"},
+		{Actor: 4, Op: "lockSlot"}, {Actor: 3, Op: "renew", Name: slotName, TTL: briefTTL},
+	},
+	{ // A TTL runs from the grant, however long the request has waited.
+		lockStep(1, "a", "ex"), {Actor: 2, Op: "lock", Name: "a", Mode: "ex", TTL: briefTTL},
+		{Actor: 3, Op: "lock", Name: "a", Mode: "ex", Timeout: shortTimeout}, {Actor: 1, Op: "leave"},
+	},
+	{ // A leader campaigns again after a revocation, and a candidate can give up.
+		{Actor: 1, Op: "lead", Name: "a"}, {Actor: 2, Op: "lead", Name: "a"}, {Actor: 3, Op: "revoke", Name: "a"},
+		{Actor: 2, Op: "resign", Value: "bye"}, {Actor: 2, Op: "lead", Name: "a"}, {Actor: 3, Op: "revoke", Name: "a"},
+		{Actor: 1, Op: "cancel"}, {Actor: 2, Op: "fail"},
+	},
+	{ // Nobody waits for a leader whose TTL has expired, and its error does not end its campaign.
+		{Actor: 1, Op: "lead", Name: "a", TTL: briefTTL, Extend: longTTL}, lockStep(2, "a", "ex"),
+		{Actor: 1, Op: "renew", Name: "a"}, {Actor: 1, Op: "fail"}, {Actor: 2, Op: "leave"}, {Actor: 1, Op: "resign"},
+	},
+	{ // A lock is of no use after its block.
+		lockStep(1, "b", "ex"), {Actor: 1, Op: "lock", Name: "a", Mode: "ex", TTL: longTTL}, {Actor: 1, Op: "leave"},
+		lockStep(2, "a", "ex"), {Actor: 1, Op: "set", Name: releasedName, Value: "1"},
+		{Actor: 1, Op: "renew", Name: releasedName}, convertStep(1, releasedName, "pr"),
+	},
 }
+
+// parentExamples follow the others, and lock the parent of the keys' directory.
+var parentExamples = [][]step{
+	{ // A lock reaches the keys of a subdirectory for as long as it lasts.
+		{Actor: 1, Op: "lockDirectory", Mode: "ex", Explicit: true},
+		{Actor: 2, Op: "lock", Name: "a", Mode: "ex", Through: 1}, lockStep(3, "a", "ex"),
+		{Actor: 1, Op: "leave"}, {Actor: 4, Op: "lock", Name: "b", Mode: "ex", Through: 1}, {Actor: 2, Op: "leave"},
+	},
+}
+
+var exampleCount = len(examples) + len(parentExamples)
 
 // A reader nests a free key, while a backup of its process waits for a set that waits for the reader.
 var nestedKeyBehindABackup = []step{
@@ -100,42 +150,14 @@ func convertStep(actor int, name, mode string) step {
 
 // findExample returns false if there is none with this number, or if the setup makes it unpredictable.
 func findExample(s setup, number int) (scenario, bool) {
-	if number > len(examples) {
+	if number > exampleCount {
 		return scenario{}, false
 	}
-	sc := exampleScenario(examples[number-1])
+	sc := exampleScenario(slices.Concat(examples, parentExamples)[number-1])
+	sc.locksParent = number > len(examples)
 	return sc, sc.newModel(s) != nil
 }
 
 func exampleScenario(steps []step) scenario {
-	return scenario{keys: []string{"a", "b", "c"}, steps: steps}
-}
-
-// A model that rejected too much would let every other test pass.
-func TestScenariosCoverEveryStepAndOutcome(t *testing.T) {
-	s := setup{processes: []process{{language: golang}}}
-	counts := map[string]int{}
-	for number := 1; number <= 150; number++ {
-		if _, isAccepted := findExample(s, number); !isAccepted && number <= len(examples) {
-			t.Errorf("the model rejects example %d", number)
-		}
-		sc := newScenario(s, 1, number)
-		m := newModel(s, sc)
-		for _, next := range sc.steps {
-			m.apply(next)
-			counts[next.Op]++
-			counts[m.actors[next.Actor].outcomes[0]]++
-		}
-	}
-
-	wanted := []string{"ok", "waits", "failed", "busy", "canceled", "deadlock", "lost", "refused"}
-	wanted = append(wanted, timeoutPrefix+"it is held in EX by go-1")
-	for _, kind := range stepKinds {
-		wanted = append(wanted, kind.op)
-	}
-	for _, name := range wanted {
-		if counts[name] == 0 {
-			t.Errorf("no scenario has %q", name)
-		}
-	}
+	return scenario{keys: []string{"a", "b", "c", escapedKey}, steps: steps}
 }

@@ -22,6 +22,7 @@ const (
 //	number ID     the number of a slot
 //	status KEY    waiters=N locked=BOOL, and MODE HOST:PID #TOKEN for each holder
 //	status slot   waiters=N, and HOST:PID for each holder of a slot
+//	waiters NAME  N, only from a stand-in that has no status for that key or for the directory
 //	value KEY     the value, as read without a lock
 //	watch KEY N   all yields to actor N so far: value=VALUE, or unknown
 //	observe KEY N the same: HOST:PID #TOKEN value=VALUE, or nobody

@@ -1,6 +1,7 @@
 package agreement
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,18 +19,20 @@ var errWorkFailed = errors.New("the work failed")
 type goActor struct {
 	scenario        *goScenario
 	calls           chan goCall
-	cancelCall      context.CancelFunc
 	cancelFollowers []context.CancelFunc
 
 	mu           sync.Mutex
+	cancelCall   context.CancelFunc
 	outcome      string
+	releasedLock *client.KeyLock
 	blocks       []goBlock
 	explicitLock keyLocker
 }
 
 type goCall struct {
 	step
-	ctx context.Context
+	ctx    context.Context
+	cancel context.CancelFunc
 }
 
 type goBlock struct {
@@ -43,6 +46,11 @@ type keyLocker interface {
 	DoAll(context.Context, []string, client.LockOptions, func(context.Context, *client.LockSet) error) error
 }
 
+// A renewer is a *client.KeyLock or a *client.LockSet.
+type renewer interface {
+	Renew(context.Context, time.Duration) error
+}
+
 func (a *goActor) withMutex(action func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -50,27 +58,28 @@ func (a *goActor) withMutex(action func()) {
 }
 
 func (a *goActor) start(s step) {
-	a.withMutex(func() { a.outcome = "waits" })
 	ctx, cancel := context.WithCancel(a.scenario.ctx)
-	a.cancelCall = cancel
-	a.calls <- goCall{s, ctx}
+	a.withMutex(func() {
+		a.outcome = "waits"
+		a.cancelCall = cancel
+	})
+	a.calls <- goCall{s, ctx, cancel}
 	if s.CancelAfter > 0 {
 		time.AfterFunc(time.Duration(s.CancelAfter)*time.Microsecond, cancel)
 	}
 }
 
-// serve makes calls until it is told to end the innermost block.
-func (a *goActor) serve() error {
+func (a *goActor) cancel() { a.withMutex(func() { a.cancelCall() }) }
+
+// serve makes calls, and returns the step that ends the innermost block.
+func (a *goActor) serve() step {
 	for {
 		select {
 		case <-a.scenario.ctx.Done():
-			return nil
+			return step{Op: "leave"}
 		case c := <-a.calls:
-			switch c.Op {
-			case "leave":
-				return nil
-			case "fail":
-				return errWorkFailed
+			if c.Op == "leave" || c.Op == "fail" || c.Op == "resign" {
+				return c.step
 			}
 			outcome := describeGoError(a.call(c))
 			a.withMutex(func() { a.outcome = outcome })
@@ -87,6 +96,10 @@ func (a *goActor) call(c goCall) error {
 		DetectDeadlocks:   c.Detect,
 		InvalidateOnError: c.Invalidate,
 	}
+	if c.Shorthand {
+		o.Shared = o.Mode == client.PR
+		o.Mode = 0
+	}
 	var locker keyLocker = a.scenario.locks
 	if owner := a.scenario.actors[c.Through]; owner != nil {
 		owner.withMutex(func() { locker = owner.explicitLock })
@@ -101,18 +114,21 @@ func (a *goActor) call(c goCall) error {
 			for _, key := range c.Keys {
 				locks[key] = set.Get(key)
 			}
-			return a.runBlock(c, goBlock{ctx, locks})
+			return a.runBlock(c, set, goBlock{ctx, locks})
 		})
 	case "lockDirectory":
 		return a.lockDirectory(c, o)
 	case "lockSlot":
 		return a.scenario.slots.Do(c.ctx, o, a.workOn(c, slotName))
+	case "lead":
+		if o.TTL == 0 {
+			return a.scenario.locks.Lead(c.ctx, c.Name, a.workOn(c, c.Name))
+		}
+		return a.scenario.locks.LeadWithTTL(c.ctx, c.Name, o.TTL, a.workOn(c, c.Name))
 	case "convert":
 		return a.convert(c, o)
 	case "renew":
-		return a.findLock(c.Name).Renew(c.ctx, 0)
-	case "expire":
-		return a.findLock(c.Name).Renew(c.ctx, time.Millisecond)
+		return a.findLock(c.Name).Renew(c.ctx, o.TTL)
 	case "set":
 		return a.findLock(c.Name).SetValue([]byte(c.Value))
 	default:
@@ -123,11 +139,15 @@ func (a *goActor) call(c goCall) error {
 func (a *goActor) lockDirectory(c goCall, o client.LockOptions) error {
 	work := a.workOn(c, directoryName)
 	if !c.Explicit {
-		return a.scenario.locks.DoDirectory(c.ctx, o, work)
+		return a.scenario.directory.DoDirectory(c.ctx, o, work)
 	}
-	return a.scenario.locks.DoTree(c.ctx, o, func(ctx context.Context, d *client.DirectoryLock) error {
+	return a.scenario.directory.DoTree(c.ctx, o, func(ctx context.Context, d *client.DirectoryLock) error {
+		var locker keyLocker = d
+		if a.scenario.directory != a.scenario.locks {
+			locker = d.Within(a.scenario.locks)
+		}
 		if c.CancelAfter == 0 {
-			a.withMutex(func() { a.explicitLock = d })
+			a.withMutex(func() { a.explicitLock = locker })
 		}
 		return work(ctx, d.KeyLock)
 	})
@@ -145,23 +165,62 @@ func (a *goActor) convert(c goCall, o client.LockOptions) error {
 
 func (a *goActor) workOn(c goCall, name string) func(context.Context, *client.KeyLock) error {
 	return func(ctx context.Context, l *client.KeyLock) error {
-		return a.runBlock(c, goBlock{ctx, map[string]*client.KeyLock{name: l}})
+		return a.runBlock(c, l, goBlock{ctx, map[string]*client.KeyLock{name: l}})
 	}
 }
 
-func (a *goActor) runBlock(c goCall, b goBlock) error {
+func (a *goActor) runBlock(c goCall, held renewer, b goBlock) error {
 	if c.CancelAfter > 0 {
 		return nil
+	}
+	if c.Extend > 0 {
+		if err := held.Renew(b.ctx, time.Duration(c.Extend)*time.Millisecond); err != nil {
+			return err
+		}
 	}
 	a.withMutex(func() {
 		a.blocks = append(a.blocks, b)
 		a.outcome = "ok"
 	})
-	defer a.withMutex(func() { a.blocks = a.blocks[:len(a.blocks)-1] })
-	return a.serve()
+	end := a.serve()
+	a.withMutex(func() {
+		a.blocks = a.blocks[:len(a.blocks)-1]
+		a.cancelCall = c.cancel // Lead may campaign again
+		for _, l := range b.locks {
+			a.releasedLock = l
+		}
+	})
+
+	switch end.Op {
+	case "fail":
+		return errWorkFailed
+	case "resign":
+		return resign(c, b, end.Value)
+	default:
+		return nil
+	}
+}
+
+// resign is the end of a leader's function; see model.resign.
+func resign(campaign goCall, b goBlock, value string) error {
+	campaign.cancel()
+	<-b.ctx.Done()
+	l := b.locks[campaign.Name]
+	if value != "" {
+		if err := l.SetValue([]byte(value)); err != nil {
+			return err
+		}
+	}
+	if campaign.TTL > 0 {
+		return cmp.Or(l.Renew(b.ctx, 0), errWorkFailed)
+	}
+	return nil
 }
 
 func (a *goActor) findLock(name string) *client.KeyLock {
+	if name == releasedName {
+		return a.releasedLock
+	}
 	for _, b := range slices.Backward(a.blocks) {
 		if l := b.locks[name]; l != nil {
 			return l

@@ -34,7 +34,7 @@ func runGoDriver([]string) int {
 				cancel()
 			}
 		case "cancel":
-			sc.actors[s.Actor].cancelCall()
+			sc.actors[s.Actor].cancel()
 		default:
 			sc.actors[s.Actor].start(s)
 			isUnlisted := s.Op == "lockSlot" || s.Op == "lockDirectory" || s.Name == directoryName
@@ -47,14 +47,16 @@ func runGoDriver([]string) int {
 }
 
 type goScenario struct {
-	locks      *client.Locks
-	slots      *client.Slots
-	fakeLocks  *client.FakeLocks
-	fakeSlots  *client.FakeSlots
-	actors     map[int]*goActor
-	ctx        context.Context
-	cancel     context.CancelFunc
-	goroutines sync.WaitGroup
+	locks         *client.Locks
+	directory     *client.Locks // the one that gets locked: locks, or its parent
+	slots         *client.Slots
+	fakeLocks     *client.FakeLocks
+	fakeDirectory *client.FakeLocks
+	fakeSlots     *client.FakeSlots
+	actors        map[int]*goActor
+	ctx           context.Context
+	cancel        context.CancelFunc
+	goroutines    sync.WaitGroup
 
 	mu     sync.Mutex
 	yields map[string][]string // by the name of the fact
@@ -64,19 +66,29 @@ func openGoScenario(s step) *goScenario {
 	sc := &goScenario{actors: map[int]*goActor{}, yields: map[string][]string{}}
 	sc.ctx, sc.cancel = context.WithCancel(context.Background())
 	options := client.LocksOptions{KeepValues: s.KeepValues}
+	parentOptions := client.LocksOptions{KeepValues: true}
 	if s.Directory == "" {
 		sc.fakeLocks = client.NewFakeLocks(options)
 		sc.fakeSlots = client.NewFakeSlots(s.SlotCount)
+		sc.fakeDirectory = sc.fakeLocks
+		if s.LocksParent {
+			sc.fakeDirectory = client.NewFakeLocks(parentOptions)
+		}
 		sc.locks = sc.fakeLocks.Locks
+		sc.directory = sc.fakeDirectory.Locks
 		sc.slots = sc.fakeSlots.Slots
 	} else {
 		sc.locks = must(client.OpenLocks(s.Directory+"/keys", options))
-		sc.slots = must(client.OpenSlots(s.Directory+"/slots", s.SlotCount, client.SlotsOptions{}))
+		sc.directory = sc.locks
+		if s.LocksParent {
+			sc.directory = must(client.OpenLocks(s.Directory, parentOptions))
+		}
+		sc.slots = must(client.OpenSlots(s.Directory+"-slots", s.SlotCount, client.SlotsOptions{}))
 	}
 	for _, number := range s.Actors {
 		a := &goActor{scenario: sc, calls: make(chan goCall), outcome: "ok"}
 		sc.actors[number] = a
-		sc.goroutines.Go(func() { _ = a.serve() })
+		sc.goroutines.Go(func() { a.serve() })
 	}
 	return sc
 }
@@ -86,7 +98,7 @@ func (sc *goScenario) revoke(s step) {
 	case slotName:
 		sc.fakeSlots.Revoke(s.Slot)
 	case directoryName:
-		sc.fakeLocks.RevokeDirectory()
+		sc.fakeDirectory.RevokeDirectory()
 	default:
 		sc.fakeLocks.Revoke(s.Name)
 	}

@@ -25,22 +25,24 @@ func runInspector([]string) int {
 			opened = s
 		case "report":
 			for _, name := range s.Keys {
-				facts[name] = inspectFile(opened.Directory + "/" + relativePath(name))
+				facts[name] = inspectFile(pathOf(name, opened.Directory, opened.LocksParent))
 			}
 		}
 		return facts
 	})
 }
 
-// relativePath returns the place of one of the model's files in a scenario's directory.
-func relativePath(name string) string {
+// pathOf returns the place of one of the model's files, given a scenario's directory.
+func pathOf(name, directory string, locksParent bool) string {
 	switch {
+	case name == directoryName && locksParent:
+		return directory + "/.lock"
 	case name == directoryName:
-		return "keys/.lock"
+		return directory + "/keys/.lock"
 	case name == slotQueueName || slices.Contains(slotNumbers(), name):
-		return "slots/" + name
+		return directory + "-slots/" + name
 	default:
-		return "keys/" + name
+		return directory + "/keys/" + fileNameOf(name)
 	}
 }
 

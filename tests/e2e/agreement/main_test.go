@@ -6,11 +6,11 @@
 //	    │                                                       ▲
 //	    └──► player ──► drivers ──► package ──► mount or stand-in
 //
-// A scenario has four actors. Each is a goroutine or an asynchronous task that enters and leaves
-// nested blocks (`async with`, `using`, `Do`). After each step, the player waits until the drivers
-// report what the model expects. That includes the number of waiters, so a request is in its queue
-// before the next step starts. The model rejects a step whose result would depend on timing; see
-// model_limits_test.go.
+// A scenario has four actors. Each is a thread, a goroutine or an asynchronous task that enters and
+// leaves nested blocks (`with`, `using`, `Do`, `lead`). After each step, the player waits until the
+// drivers report what the model expects. That includes the number of waiters, so a request is in its
+// queue before the next step starts. The model rejects a step whose result would depend on timing;
+// see model_limits_test.go.
 //
 // To add a step, give it an entry in stepKinds, and a case in each driver. To check something more
 // after every step, add a fact to model_facts_test.go and to each driver's report.
@@ -18,12 +18,12 @@ package agreement
 
 import (
 	"flag"
-	"os/exec"
 	"sync"
 	"sync/atomic"
 	"testing"
 
 	"github.com/lockfs/lockfs/tests/support/effort"
+	"github.com/lockfs/lockfs/tests/support/fixture"
 	"github.com/lockfs/lockfs/tests/support/harness"
 )
 
@@ -35,35 +35,47 @@ var (
 // playerCount is how many scenarios run side by side. They spend most of their time waiting.
 const playerCount = 8
 
+// These run on three hosts.
+var (
+	mixedProcesses         = []process{{python, 0}, {node, 1}, {golang, 2}, {golang, 0}}
+	mixedProcessesWithJava = []process{{java, 0}, {node, 1}, {java, 2}, {python, 0}}
+)
+
 func TestMain(m *testing.M) {
 	harness.Main(m, map[string]harness.Program{golang: runGoDriver, inspector: runInspector})
 }
 
+// The default counts keep this test near 25 s of CPU time, because `make test` includes it.
 func TestStandInsFollowTheModel(t *testing.T) {
-	for _, language := range languages {
-		t.Run(language, func(t *testing.T) {
-			playScenarios(t, setup{processes: []process{{language: language}}}, chooseCount(150, 2000))
-		})
+	play := func(language string, count int) func(*testing.T) {
+		return func(t *testing.T) {
+			playScenarios(t, setup{processes: []process{{language: language}}}, chooseCount(count, 2000))
+		}
 	}
+	t.Run(python, func(t *testing.T) {
+		t.Run("asyncio", play(python, 120))
+		t.Run("threads", play(pythonThreads, 80))
+	})
+	t.Run(node, play(node, 150))
+	t.Run(golang, play(golang, 150))
 }
 
 func TestPackagesFollowTheModel(t *testing.T) {
-	for _, language := range languages {
+	for _, language := range []string{python, pythonThreads, node, golang} {
 		t.Run(language, func(t *testing.T) {
 			s := setup{mounts: startMounts(t, 1), processes: []process{{language: language}}}
-			playScenarios(t, s, chooseCount(40, 300))
+			playScenarios(t, s, chooseCount(exampleCount+20, 300))
 		})
 	}
 }
 
 func TestMixedLanguagesFollowTheModel(t *testing.T) {
-	processes := []process{{python, 0}, {node, 0}, {golang, 0}, {golang, 0}}
-	playScenarios(t, setup{mounts: startMounts(t, 1), processes: processes}, chooseCount(24, 300))
+	processes := []process{{python, 0}, {node, 0}, {golang, 0}, {pythonThreads, 0}}
+	playScenarios(t, setup{mounts: startMounts(t, 1), processes: processes}, chooseCount(exampleCount+4, 300))
 }
 
 func TestMixedHostsFollowTheModel(t *testing.T) {
-	processes := []process{{python, 0}, {node, 1}, {golang, 2}, {golang, 0}}
-	playScenarios(t, setup{mounts: startMounts(t, 3), processes: processes}, chooseCount(24, 300))
+	playScenarios(t, setup{mounts: startMounts(t, 3), processes: mixedProcesses}, chooseCount(exampleCount+4, 300))
 }
 
 // Each of two servers has two actors, whose locks the daemon counts as those of one process.
@@ -73,7 +85,7 @@ func TestServersOnTwoHostsFollowTheModel(t *testing.T) {
 	if exampleScenario(nestedKeyBehindABackup).newModel(s) == nil {
 		t.Error("the model rejects nestedKeyBehindABackup, which no other setup can make hang")
 	}
-	playScenarios(t, s, chooseCount(24, 300))
+	playScenarios(t, s, chooseCount(exampleCount+4, 300))
 }
 
 func chooseCount(short, long int) int {
@@ -100,19 +112,19 @@ func startMounts(t *testing.T, hosts int) (mounts []string) {
 func playScenarios(t *testing.T, s setup, count int) {
 	t.Helper()
 	for _, p := range s.processes {
-		if _, err := exec.LookPath(driverCommands[p.language][0]); err != nil {
-			t.Skipf("needs %s", p.language)
-		}
+		fixture.NeedPrograms(t, driverCommands[p.language][0])
 	}
 	seed := effort.Seed(t)
 	numbers := scenarioNumbers(count)
 
 	var hasFailed atomic.Bool
+	var replays atomic.Int64
 	var players sync.WaitGroup
 	for range playerCount {
 		players.Go(func() {
 			p := &player{setup: s}
 			defer p.stopDrivers()
+			defer func() { replays.Add(int64(p.replays)) }()
 			for number := range numbers {
 				if hasFailed.Load() {
 					return
@@ -125,6 +137,7 @@ func playScenarios(t *testing.T, s setup, count int) {
 		})
 	}
 	players.Wait()
+	t.Logf("replays with a longer TTL: %d", replays.Load())
 }
 
 func scenarioNumbers(count int) <-chan int {

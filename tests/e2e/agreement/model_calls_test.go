@@ -4,6 +4,7 @@ package agreement
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/lockfs/lockfs/lockd/queue"
 )
@@ -11,7 +12,8 @@ import (
 func (m *model) lockKey(a *actor, s step) bool { return m.startBlock(a, s, s.Name) }
 
 func (m *model) lockAll(a *actor, s step) bool {
-	return m.startBlock(a, s, slices.Compact(slices.Sorted(slices.Values(s.Keys)))...)
+	byFileName := func(a, b string) int { return strings.Compare(fileNameOf(a), fileNameOf(b)) }
+	return m.startBlock(a, s, slices.Compact(slices.SortedFunc(slices.Values(s.Keys), byFileName))...)
 }
 
 func (m *model) lockDirectory(a *actor, s step) bool { return m.startBlock(a, s, directoryName) }
@@ -61,14 +63,15 @@ func (m *model) awaitCall(a *actor, s step) bool {
 	}
 	switch {
 	case !a.isWaiting():
-		return s.Timeout == 0 // on a slow machine, it would expire first
+		return !s.timesOut() // on a slow machine, it would expire first
 	case s.Try:
 		m.refuse(a, "busy")
-	case s.Timeout > 0:
+	case s.timesOut():
+		m.timing.minDuration = s.Timeout
 		m.checkAbandonment(a.waiting)
 		outcomes := m.explainTimeout(a.waiting)
-		if !m.setup.isStandIn() {
-			outcomes = append(outcomes, describeTimeout(nil)) // the daemon may be slow
+		if !m.setup.isStandIn() || m.setup.languageOf(a.number) == java {
+			outcomes = append(outcomes, describeTimeout(nil)) // the daemon may be slow to explain
 		}
 		m.refuse(a, outcomes...)
 	case s.CancelAfter > 0:
@@ -78,6 +81,9 @@ func (m *model) awaitCall(a *actor, s step) bool {
 }
 
 func (m *model) cancel(a *actor, _ step) bool {
+	if a.waiting.isHeld() && m.setup.languageOf(a.number) == pythonThreads {
+		return false // convert has no `stop`
+	}
 	m.checkAbandonment(a.waiting)
 	m.refuse(a, "canceled")
 	return true
@@ -87,7 +93,7 @@ func (m *model) convert(a *actor, s step) bool {
 	l := a.findLock(s.Name)
 	switch {
 	case l == nil:
-		return false
+		return m.useReleasedLock(a, s)
 	case l.name == slotName:
 		a.finish("refused")
 		return !s.givesUp()
@@ -115,7 +121,9 @@ func (m *model) convert(a *actor, s step) bool {
 func (m *model) setValue(a *actor, s step) bool {
 	l := a.findLock(s.Name)
 	switch {
-	case l == nil || l.name == directoryName:
+	case l == nil:
+		return m.useReleasedLock(a, s)
+	case l.name == directoryName:
 		return false
 	case l.block.isLost():
 		a.finish("lost")
@@ -131,41 +139,24 @@ func (m *model) setValue(a *actor, s step) bool {
 	return true
 }
 
-// renew changes nothing that a driver can see: not the token, the order, `wanted` or the marks.
-func (m *model) renew(a *actor, s step) bool {
-	l := a.findLock(s.Name)
-	switch {
-	case l == nil:
-		return false
-	case l.block.step.TTL == 0:
-		a.finish("refused")
-	case l.block.isLost():
-		a.finish("lost")
-		return l.isLost
-	default:
-		a.finish("ok")
-	}
-	return true
-}
-
-// expire renews a lock for one millisecond, which may be over before the call returns.
-func (m *model) expire(a *actor, s step) bool {
-	l := a.findLock(s.Name)
-	if l == nil || l.block.step.TTL == 0 || l.block.isLost() {
+// useReleasedLock makes a call on the lock of a block that has ended.
+func (m *model) useReleasedLock(a *actor, s step) bool {
+	b := a.lastBlock
+	if s.Name != releasedName || b == nil || s.givesUp() {
 		return false
 	}
-	if l.block.step.Invalidate && l.mode.Writes() {
-		l.file.contents.isInvalid = true
+	a.finish("refused")
+	if b.isLost() || b.hasResigned {
+		a.finish("refused", "lost")
 	}
-	l.isLost = true
-	m.release(l)
-	a.finish("ok", "lost")
-	return true
+	m.touched[b.locks[0].name] = true
+	return s.Op != "set" || b.locks[0].file != m.directory
 }
 
 // leaveBlock ends the innermost block, normally or with an error of the application.
 func (m *model) leaveBlock(a *actor, s step) bool {
-	b := a.blocks[len(a.blocks)-1]
+	b := a.innermostBlock()
+	a.lastBlock = b
 	a.blocks = a.blocks[:len(a.blocks)-1]
 	a.finish("ok")
 	if s.Op == "fail" {
@@ -180,6 +171,9 @@ func (m *model) leaveBlock(a *actor, s step) bool {
 		a.finish("lost")
 	}
 	m.releaseAll(b)
+	if b.isLeader() && b.isLost() {
+		return m.campaignAgain(b)
+	}
 	return true
 }
 
@@ -189,19 +183,26 @@ func (m *model) revoke(a *actor, s step) bool {
 	if f == nil {
 		return false
 	}
+	if leader := m.findLeader(f); leader != nil {
+		return m.depose(leader)
+	}
 	holders := m.holdersOf(f)
-	m.checkRevocation(holders)
+	m.checkLosses(holders)
 	for _, l := range holders {
-		if l.mode.Writes() {
-			f.contents.isInvalid = true
-		}
-		l.isLost = true
-		m.release(l)
+		m.takeAway(l)
 		if owner := l.block.actor; owner.isWaiting() {
 			m.refuse(owner, "lost")
 		}
 	}
 	return len(holders) > 0
+}
+
+func (m *model) takeAway(l *lock) {
+	if l.mode.Writes() {
+		l.file.contents.isInvalid = true
+	}
+	l.isLost = true
+	m.release(l)
 }
 
 func (m *model) fileToRevoke(a *actor, s step) *file {

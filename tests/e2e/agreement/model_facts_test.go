@@ -16,13 +16,7 @@ const maxNamedLocks = 3
 // factsOf returns what the driver in a process must report.
 func (m *model) factsOf(process int) expectedFacts {
 	facts := expectedFacts{}
-	for _, key := range m.touchedKeys() {
-		facts.add("status "+key, m.describeStatus(m.files[key]))
-		facts.add("value "+key, m.files[key].contents.value)
-	}
-	if m.touched[slotName] {
-		facts.add("status "+slotName, m.describeSemaphore())
-	}
+	m.addStatuses(facts, m.setup.processes[process].language)
 	for _, number := range m.setup.actorsIn(process) {
 		a := m.actors[number]
 		facts.add(fmt.Sprint("actor ", number), a.outcomes...)
@@ -37,11 +31,27 @@ func (m *model) factsOf(process int) expectedFacts {
 			facts.add(followerName(f.step), summarizeYields(f.yields))
 		}
 	}
-	if m.setup.isStandIn() && m.setup.processes[process].language == python {
-		// The other stand-ins have no threads to wait for.
-		facts.add("directory waiters", fmt.Sprint(len(m.waitersFor(directoryName))))
-	}
 	return facts
+}
+
+// addStatuses adds what shows the player that a request has reached its queue.
+func (m *model) addStatuses(facts expectedFacts, language string) {
+	for _, key := range m.touchedKeys() {
+		switch {
+		case language != java:
+			facts.add("status "+key, m.describeStatus(m.files[key]))
+			facts.add("value "+key, m.files[key].contents.value)
+		case m.setup.isStandIn(): // Java has no status, but on a mount there is the inspector
+			facts.add("waiters "+key, fmt.Sprint(len(m.waitersFor(key))))
+		}
+	}
+	if m.touched[slotName] && language != java {
+		facts.add("status "+slotName, m.describeSemaphore())
+	}
+	if m.setup.isStandIn() && (language == python || language == pythonThreads) {
+		// The other stand-ins have no threads to wait for.
+		facts.add("waiters "+directoryName, fmt.Sprint(len(m.waitersFor(directoryName))))
+	}
 }
 
 // namesToReport returns the keys whose status the drivers report, and slotName for the semaphore's.
@@ -63,7 +73,7 @@ func (m *model) addLock(facts expectedFacts, id string, l *lock) {
 	}
 
 	switch {
-	case l.isLost && !isGo: // only Python and Node.js set `wanted` on a loss
+	case l.isLost && !isGo: // the others set `wanted` on a loss
 		facts.add("wanted "+id, "true")
 	case l.wanted == yes:
 		facts.add("wanted "+id, "true")
@@ -92,7 +102,7 @@ func (l *lock) tokenName() string {
 	if l.token == 0 {
 		return "#0"
 	}
-	return fmt.Sprintf("#%s_%03d", l.file.name, l.token)
+	return fmt.Sprintf("#%s_%03d", strings.TrimPrefix(fileNameOf(l.file.name), "%"), l.token)
 }
 
 func (m *model) processNameOf(l *lock) string {
@@ -148,7 +158,7 @@ func (m *model) inspectorFacts() expectedFacts {
 func (m *model) explainTimeout(waiter *lock) []string {
 	var parts []string
 	for _, l := range m.findLocks(func(l *lock) bool { return l.isHeld() && modesConflict(waiter, l, l.mode) }) {
-		subject := l.file.name
+		subject := fileNameOf(l.file.name)
 		switch l.file {
 		case waiter.file:
 			subject = "it"

@@ -1,7 +1,8 @@
 package agreement
 
 // This file lists the situations whose result depends on timing, or is left open by the manual. No
-// scenario gets into one of them.
+// scenario gets into one of them. Each exclusion names the rule that leaves the result open. The
+// numbered rules are those of "Exceptions to the order" in details.md.
 
 import (
 	"slices"
@@ -19,24 +20,26 @@ func (m *model) checkNewRequest(l *lock) {
 	if l.mode.Covers(l.request) {
 		return
 	}
-	// A set's next key races with the deletion of a file that the same step has released.
+	// A key's value "is deleted with the key's file, unless somebody is already waiting" (packages.md,
+	// "What marks a value"). So a set's next key races with a release in the same step.
 	m.rejectIf(l.isKey() && l.file.isEphemeral && l.file.queue.Empty() && l.file.contents != contents{})
 
 	for _, other := range m.findLocks(func(other *lock) bool { return other != l && other.isWaiting() }) {
-		// A set asks for its next key a moment after a grant, and so races with whatever else the
-		// same step has set in motion.
+		// A set takes its keys one by one (applications.md, "Lock several keys"). It asks for the next
+		// a moment after a grant, and so races with whatever else the same step has set in motion.
 		isMoving := other.file != nil && m.queueOf(other) == nil
 		m.rejectIf(isMoving && (other.name == l.name || len(other.block.remaining) > 0))
 
-		// A conversion from NL may stay behind another host's request; see "Exceptions to the order".
+		// By rule 1, a conversion from NL can stay behind another host's request.
 		m.rejectIf(m.setup.hasSeveralHosts() && l.mode == queue.NL && conflicts(l, other, other.request))
 
-		// Node.js queues a key's requests with a TTL one at a time.
+		// "In Node.js, a process's waiters with a ttl join a key's queue one at a time" (below rule 4).
 		haveTTLs := l.block.step.TTL > 0 && other.block.step.TTL > 0
 		isNode := m.setup.languageOf(l.block.actor.number) == node && !m.setup.isStandIn()
 		m.rejectIf(haveTTLs && isNode && other.name == l.name)
 
-		// The model's queue does not learn of the keys that a task takes while it waits.
+		// By rule 2, a task's request for the directory can start to pass others once that task has a
+		// key. The model's queue knows only of the keys that the task had when it made the request.
 		m.rejectIf(other.name == directoryName && other.block.task == l.block.task)
 	}
 }
@@ -50,30 +53,39 @@ func (m *model) checkWaiters() {
 	for _, l := range m.findLocks(func(l *lock) bool { return m.queueOf(l) != nil }) {
 		isBlockedByHolder := len(m.holdersInTheWay(l)) > 0
 		m.checkOrderAtDirectory(l, isBlockedByHolder)
+
+		// "A TTL runs from each key's own grant" (applications.md, "Lock several keys"), so a brief one
+		// races with the wait for a set's next key.
+		m.rejectIf(l.isLaterKeyOfSet() && l.block.step.TTL == briefTTL)
+
 		if m.setup.hasSeveralHosts() {
 			m.checkOrderAmongHosts(l, isBlockedByHolder)
 		}
 	}
 }
 
-// checkOrderAtDirectory leaves out the key pause, and the order among waiters that may pass each other
-// because their processes have locks in the directory.
 func (m *model) checkOrderAtDirectory(l *lock, isBlockedByHolder bool) {
 	q := m.queueOf(l)
 	directoryWaiters := len(m.waitersFor(directoryName))
 	switch {
 	case l.isKey() && q == &m.directory.queue:
+		// A waiting request for the directory holds keys back only during its pauses (packages.md,
+		// "While a directory is wanted"), and by rule 2 a holder can pass another process there.
 		m.rejectIf(!isBlockedByHolder || directoryWaiters > 0 || m.mayPassOtherProcess(l))
 	case l.isKey():
 		for _, other := range m.waitersFor(l.name) {
+			// By rule 2, a request that has passed the directory can overtake one that still waits there.
 			m.rejectIf(m.queueOf(other) != q && (m.isEarlier(other, l) || other.isHeld()))
 		}
 	default:
 		own := m.findLocks(func(other *lock) bool { return other.block.task == l.block.task && other.isHeld() })
+		// By rule 2, a process with a key in the directory can pass earlier requests for the directory.
 		m.rejectIf(m.waitersFor(directoryName)[0] != l && m.mayBorrowPriority(l))
 		for _, key := range m.findLocks(func(key *lock) bool { return key.isKey() && key.isWaiting() }) {
 			isOtherProcess := m.processNameOf(key) != m.processNameOf(l)
 			mayPassKey := len(own) > 0 || (isOtherProcess && m.mayBorrowPriority(l))
+			// "Keys can pass a request for their directory, at certain times" (below rule 4), and by rule 2
+			// a holder's request for the directory can pass a key.
 			m.rejectIf(m.isEarlier(l, key) || (mayPassKey && !isBlockedByHolder))
 		}
 	}
@@ -100,17 +112,17 @@ func (m *model) mayPassOtherProcess(l *lock) bool {
 	return slices.ContainsFunc(m.keysOfProcess(l), (*lock).isHeld) && slices.ContainsFunc(earlier, isOtherProcess)
 }
 
-// checkOrderAmongHosts covers "Exceptions to the order" in the manual. Hosts keep only conflicting
-// requests in order, and let a process pass if others may be waiting for it.
 func (m *model) checkOrderAmongHosts(l *lock, isBlockedByHolder bool) {
 	rivals := m.findLocks(func(other *lock) bool { return other.isWaiting() && conflicts(l, other, other.request) })
 	isBehindRival := slices.ContainsFunc(rivals, func(other *lock) bool { return m.queueOf(l).IsAhead(other, l) })
+	// The sentence above rule 1 promises an order among hosts only for requests that conflict.
 	m.rejectIf(!isBlockedByHolder && !isBehindRival)
 
 	ownLocks := m.findLocks(func(other *lock) bool { return m.processNameOf(other) == m.processNameOf(l) && other.isHeld() })
 	hasRivalElsewhere := slices.ContainsFunc(rivals, func(other *lock) bool {
 		return other.file != l.file && m.isEarlier(other, l) && !other.isLaterKeyOfSet()
 	})
+	// By rule 2, a process can pass if others may be waiting for it.
 	m.rejectIf(len(ownLocks) > 0 && (isBehindRival || hasRivalElsewhere) && !isInCycle(l, m.certainDependencies))
 }
 
@@ -118,25 +130,51 @@ func (m *model) checkOrderAmongHosts(l *lock, isBlockedByHolder bool) {
 // because that key stays in the way.
 func (l *lock) isLaterKeyOfSet() bool { return l.block.locks[0] != l && !l.isHeld() }
 
-// checkAbandonment rejects giving up a conversion between CW and PR, which loses the lock if the
-// daemon is slow to confirm it.
+// checkAbandonment rejects giving up a conversion between CW and PR, after which "the lock counts as
+// lost" if the daemon is slow to confirm it (packages.md, "Modes and conversions").
 func (m *model) checkAbandonment(l *lock) { m.rejectIf(!l.request.Covers(l.mode)) }
 
-func (m *model) checkRevocation(holders []*lock) {
-	// Holders are revoked one by one, and a waiter could get in between.
+// checkLosses is for the locks that are revoked or expire together.
+func (m *model) checkLosses(holders []*lock) {
+	// Each lock ends by itself, when its holder has been told or its TTL is over (packages.md,
+	// "Guarantees"), and a waiter could get in between.
 	m.rejectIf(len(holders) > 1 && len(m.findLocks((*lock).isWaiting)) > 0)
 
 	for i, l := range holders {
-		// In Python, a loss cancels the task once for each block, whatever the task is waiting for.
+		// A loss cancels an `async with` block, but "a plain `with` block keeps running" (applications.md,
+		// "Handle errors"). So the languages differ on purpose if the block is waiting for another lock.
 		a := l.block.actor
 		isEntered := slices.Contains(a.blocks, l.block)
 		m.rejectIf(isEntered && a.isWaiting() && a.waiting != l)
-		m.rejectIf(slices.ContainsFunc(holders[:i], func(other *lock) bool { return other.block.actor == a }))
+
+		// By the same rule, each block cancels the task, and asyncio may merge two cancellations.
+		isOtherBlock := func(other *lock) bool { return other.block.actor == a && other.block != l.block }
+		m.rejectIf(m.setup.languageOf(a.number) == python && slices.ContainsFunc(holders[:i], isOtherBlock))
 	}
 }
 
-// checkVictim rejects a cycle whose newest request is a matter of opinion.
+// checkDeposal is for a leader that is about to be revoked. It "campaigns again" (coordination.md,
+// "Elect a leader") after a pause, which races with the deletion of its file, and with any request
+// that needs more than one grant to come to rest.
+func (m *model) checkDeposal(leader *lock) {
+	m.rejectIf(leader.file.isEphemeral && len(m.waitersFor(leader.name)) == 0)
+	for _, l := range m.findLocks((*lock).isWaiting) {
+		isPlainRival := m.queueOf(l) == &leader.file.queue && len(l.block.remaining) == 0
+		m.rejectIf(!isPlainRival || l.block.step.TTL == briefTTL)
+	}
+}
+
+// checkLastWords is for a value that is set just before a release. A follower "may skip a value
+// that is quickly replaced" (coordination.md, "Watch a value").
+func (m *model) checkLastWords() { m.rejectIf(len(m.followers) > 0) }
+
+// checkVictim rejects a deadlock in which more than one request may be refused. The manual says which
+// request of a cycle fails, but not which of two cycles is broken first (locks.md, "Deadlocks").
 func (m *model) checkVictim(victim *lock) {
+	// "Each FakeLocks is one directory, unrelated to any other" (packages.md, "The stand-ins"), so
+	// neither sees a cycle that leads through both.
+	m.rejectIf(!m.files[m.keys[0]].isCovered && len(m.waitersFor(directoryName)) > 0)
+
 	for _, l := range m.findLocks((*lock).detectsDeadlocks) {
 		withoutVictim := func(waiter *lock) []*lock {
 			return slices.DeleteFunc(m.possibleDependencies(waiter), func(next *lock) bool { return next == victim })
@@ -145,6 +183,9 @@ func (m *model) checkVictim(victim *lock) {
 	}
 }
 
+// checkNoDeadlock rejects a cycle that may or may not be broken. "Some deadlocks go undetected"
+// (details.md, "Deadlocks"), and independent handlers or workers can "look like a deadlock"
+// (coordination.md, "Detect deadlocks").
 func (m *model) checkNoDeadlock() {
 	for _, l := range m.findLocks((*lock).detectsDeadlocks) {
 		m.rejectIf(isInCycle(l, m.possibleDependencies))

@@ -23,6 +23,8 @@ type model struct {
 	// afterwards, because those reads are most of a scenario's cost.
 	touched map[string]bool
 
+	timing timing
+
 	// chooseSlot says which of the free slots an actor gets, because the packages may take any.
 	chooseSlot func(a *actor, free []string) string
 
@@ -38,22 +40,25 @@ type actor struct {
 	blocks       []*block // the innermost last
 	waiting      *lock    // the request or conversion that it waits for
 	outcomes     []string // of its latest call; any of them is right
+	lastBlock    *block   // the one that has ended last
 	explicitLock *lock    // its latest on the directory, even after the release
 }
 
 // A block is one call that takes locks, and then the code that runs under them.
 type block struct {
-	step      step
-	actor     *actor
-	task      int
-	locks     []*lock
-	remaining []string // the names that it has yet to request
+	step        step
+	actor       *actor
+	task        int
+	locks       []*lock
+	remaining   []string // the names that it has yet to request
+	hasResigned bool
 }
 
 type file struct {
 	name        string
 	queue       queue.Queue[*lock]
 	isEphemeral bool
+	isCovered   bool // by the lock on the directory
 	contents    contents
 	lastToken   int
 }
@@ -72,6 +77,7 @@ type lock struct {
 	isTry      bool
 	token      int      // counts the file's writers; 0 below PW
 	contents   contents // as of the grant, or of its own write
+	expiresIn  int      // ms; 0 unless its TTL ends within the current step
 	hasWritten bool
 	isLost     bool
 	wanted     certainty
@@ -92,8 +98,11 @@ func newModel(s setup, sc scenario) *model {
 		m.actors[number] = &actor{number: number, outcomes: []string{"ok"}}
 	}
 	for _, name := range slices.Concat(sc.keys, slotNumbers(), []string{directoryName}) {
-		isEphemeral := !sc.keepsValues && slices.Contains(sc.keys, name)
-		m.files[name] = &file{name: name, queue: queue.New[*lock](queue.EX), isEphemeral: isEphemeral}
+		m.files[name] = &file{name: name, queue: queue.New[*lock](queue.EX)}
+	}
+	for _, key := range sc.keys {
+		m.files[key].isEphemeral = !sc.keepsValues
+		m.files[key].isCovered = !sc.locksParent || !s.isStandIn() // two stand-ins are unrelated
 	}
 	m.directory = m.files[directoryName]
 	return m
@@ -110,6 +119,8 @@ func (a *actor) isWaiting() bool { return a.waiting != nil }
 func (a *actor) isIdle() bool    { return a.waiting == nil }
 func (a *actor) isInBlock() bool { return a.isIdle() && len(a.blocks) > 0 }
 func (a *actor) canNest() bool   { return a.isIdle() && len(a.blocks) < maxNesting }
+
+func (a *actor) innermostBlock() *block { return a.blocks[len(a.blocks)-1] }
 
 func (a *actor) finish(outcomes ...string) {
 	a.waiting = nil
@@ -137,6 +148,7 @@ func (b *block) isLost() bool {
 func (l *lock) isHeld() bool    { return l.mode != queue.None }
 func (l *lock) isWaiting() bool { return l.request != queue.None }
 func (l *lock) isKey() bool     { return l.name != directoryName && l.name != slotName }
+func (l *lock) isCovered() bool { return l.file != nil && l.file.isCovered }
 
 func (m *model) findLocks(matches func(*lock) bool) (found []*lock) {
 	for _, l := range m.locks {
@@ -171,6 +183,7 @@ func (m *model) continueBlock(b *block) {
 		for _, l := range b.locks {
 			l.wanted = min(l.wanted, maybe) // nobody was listening for a request that has since given up
 		}
+		b.startTTLs()
 		if b.step.Explicit {
 			b.actor.explicitLock = b.locks[0]
 		}
@@ -202,16 +215,22 @@ func (m *model) settle() {
 			f.contents = contents{}
 		}
 	}
+	if m.expireLocks() {
+		m.settle()
+	}
 }
 
 // advance reports whether a request has moved.
 func (m *model) advance(l *lock) bool {
+	if m.queueOf(l) == nil && l.block.step.TTL == briefTTL {
+		m.timing.canBeTooSlow = true
+	}
 	switch intent := l.request.Intent(); {
 	case l.file == nil:
 		return m.takeSlot(l)
 	case m.queueOf(l) != nil:
 		return false
-	case l.isKey() && !m.directory.queue.GrantedMode(l).Covers(intent):
+	case l.isCovered() && !m.directory.queue.GrantedMode(l).Covers(intent):
 		m.enqueue(l, m.directory, intent)
 	case l.file.queue.GrantedMode(l) != l.request:
 		m.enqueue(l, l.file, l.request)
@@ -280,6 +299,10 @@ func (m *model) grant(l *lock) {
 		l.wanted = min(l.wanted, maybe)
 	} else {
 		l.wanted = no
+	}
+
+	if l.block.step.Extend > 0 {
+		m.timing.outlastsTTL = true
 	}
 
 	if oldMode == queue.None {
@@ -369,9 +392,9 @@ func modesConflict(waiter, other *lock, mode queue.Mode) bool {
 	switch {
 	case waiter.name == other.name:
 		return waiter != other && !queue.Compatible(waiter.request, mode)
-	case waiter.isKey() && other.name == directoryName:
+	case waiter.isCovered() && other.name == directoryName:
 		return !queue.Compatible(waiter.request.Intent(), mode)
-	case waiter.name == directoryName && other.isKey():
+	case waiter.name == directoryName && other.isCovered():
 		return !queue.Compatible(waiter.request, mode.Intent())
 	default:
 		return false

@@ -23,6 +23,9 @@ const (
 	lingerTime = 1300 * time.Millisecond
 )
 
+// briefTTLs are what a request's briefTTL stands for, in one attempt after the other.
+var briefTTLs = []time.Duration{briefTTL * time.Millisecond, 500 * time.Millisecond, 10 * time.Second}
+
 var lastDirectory atomic.Int64
 
 // A player plays one scenario after another through the same drivers. Two scenarios cannot share a
@@ -31,6 +34,7 @@ type player struct {
 	setup        setup
 	drivers      []*driver         // one for each process, and then an inspector for each host
 	processNames map[string]string // by HOST:PID
+	replays      int               // of scenarios for which the machine was too slow
 }
 
 func (p *player) startDrivers() error {
@@ -61,54 +65,94 @@ func (p *player) stopDrivers() {
 }
 
 // play returns nil if the scenario goes as the model predicts.
+//
+// A slow machine can let a brief TTL run out before the actor has entered its block. If such a step
+// goes wrong, the scenario starts over with a longer TTL. A bug also fails with the longest.
 func (p *player) play(sc scenario, patience time.Duration) *failure {
-	r := &round{
-		player:    p,
-		model:     newModel(p.setup, sc),
-		directory: fmt.Sprint("scenario-", lastDirectory.Add(1)),
-		patience:  patience,
-		tokens:    knownTokens{},
+	for i, ttl := range briefTTLs {
+		r := &round{
+			player:    p,
+			scenario:  sc,
+			model:     newModel(p.setup, sc),
+			directory: fmt.Sprint("scenario-", lastDirectory.Add(1)),
+			patience:  patience,
+			briefTTL:  ttl,
+			canReplay: i+1 < len(briefTTLs) && briefTTLs[i+1] < patience,
+			tokens:    knownTokens{},
+		}
+		r.model.chooseSlot = r.awaitSlot
+		played, err := r.playAll()
+		if err == nil {
+			break
+		}
+		p.stopDrivers()
+		if !r.hasSecondChance() {
+			sc.steps = sc.steps[:played]
+			return &failure{setup: p.setup, scenario: sc, problem: err}
+		}
+		p.replays++
 	}
-	r.model.chooseSlot = r.awaitSlot
-	played, err := r.playAll(sc)
-	if err == nil {
-		return nil
-	}
-	p.stopDrivers()
-	sc.steps = sc.steps[:played]
-	return &failure{setup: p.setup, scenario: sc, problem: err}
+	return nil
 }
 
 // A round is one scenario while it is being played.
 type round struct {
 	*player
+	scenario  scenario
 	model     *model
 	directory string
 	patience  time.Duration
+	briefTTL  time.Duration
+	canReplay bool
 	tokens    knownTokens
 	current   step
 }
 
-func (r *round) playAll(sc scenario) (played int, err error) {
+func (r *round) hasSecondChance() bool { return r.canReplay && r.model.timing.canBeTooSlow }
+
+func (r *round) playAll() (played int, err error) {
 	if r.drivers == nil {
 		if err := r.startDrivers(); err != nil {
 			return 0, err
 		}
 	}
-	if err := r.tellAll(step{Op: "open", KeepValues: sc.keepsValues, SlotCount: slotCount}); err != nil {
+	sc := r.scenario
+	open := step{Op: "open", KeepValues: sc.keepsValues, LocksParent: sc.locksParent, SlotCount: slotCount}
+	if err := r.tellAll(open); err != nil {
 		return 0, err
 	}
 	for i, s := range sc.steps {
-		r.current = s
-		if err := r.perform(s); err != nil {
-			return i + 1, err
-		}
-		r.model.apply(s)
-		if err := r.awaitFacts(); err != nil {
+		if err := r.playStep(s); err != nil {
 			return i + 1, err
 		}
 	}
+	r.model.timing = timing{}
 	return len(sc.steps), r.tellAll(step{Op: "close"})
+}
+
+func (r *round) playStep(s step) error {
+	r.current = s
+	r.model.timing = timing{}
+	start := time.Now()
+	if err := r.perform(s); err != nil {
+		return err
+	}
+	r.model.apply(s)
+	if err := r.awaitFacts(); err != nil {
+		return err
+	}
+
+	// A slow machine can only make a step take longer. Half of the time allows for rounding.
+	minDuration := time.Duration(r.model.timing.minDuration) * time.Millisecond
+	if took := time.Since(start); took < minDuration/2 {
+		r.canReplay = false
+		return fmt.Errorf("but that took only %v, with a timeout or a TTL of %v", took, minDuration)
+	}
+	if r.model.timing.outlastsTTL {
+		time.Sleep(r.briefTTL)
+		return r.awaitFacts()
+	}
+	return nil
 }
 
 func (r *round) tellAll(s step) error {
@@ -132,13 +176,47 @@ func (r *round) perform(s step) error {
 		time.Sleep(lingerTime)
 		return nil
 	case "revoke":
-		f := r.model.fileToRevoke(r.model.actors[s.Actor], s)
-		if !r.setup.isStandIn() {
-			return r.revokeOnMount(f)
-		}
-		s.Slot = slices.Index(slotNumbers(), f.name) + 1
+		return r.revoke(s)
+	}
+	if s.TTL == briefTTL && s.Op != "renew" {
+		s.TTL = int(r.briefTTL.Milliseconds())
 	}
 	_, err := r.driverOf(s.Actor).ask(s)
+	return err
+}
+
+func (r *round) revoke(s step) (err error) {
+	f := r.model.fileToRevoke(r.model.actors[s.Actor], s)
+	if r.setup.isStandIn() {
+		s.Slot = slices.Index(slotNumbers(), f.name) + 1
+		_, err = r.driverOf(s.Actor).ask(s)
+	} else {
+		err = r.revokeOnMount(f)
+	}
+	if leader := r.model.findLeader(f); leader != nil && err == nil {
+		return r.endTerm(leader)
+	}
+	return err
+}
+
+// endTerm lets a leader's function return, once it has heard of its loss.
+func (r *round) endTerm(leader *lock) error {
+	a := leader.block.actor
+	d := r.driverOf(a.number)
+	name := fmt.Sprintf("lock %d.%d.%s", a.number, len(a.blocks)-1, leader.name)
+	var facts reportedFacts
+	var err error
+	r.poll(func() bool {
+		facts, err = d.ask(step{Op: "report"})
+		return facts[name] == "lost" || err != nil
+	})
+	if err != nil {
+		return err
+	}
+	if facts[name] != "lost" {
+		return fmt.Errorf("but %s reports:\n%s = %q, want \"lost\"", d.name, name, facts[name])
+	}
+	_, err = d.ask(step{Actor: a.number, Op: "leave"})
 	return err
 }
 
@@ -151,7 +229,7 @@ func (r *round) revokeOnMount(f *file) error {
 		hosts[r.driverOf(l.block.actor.number).host] = true
 	}
 	for host := range hosts {
-		path := filepath.Join(r.setup.mounts[host], r.directory, relativePath(f.name))
+		path := pathOf(f.name, filepath.Join(r.setup.mounts[host], r.directory), r.scenario.locksParent)
 		output, err := exec.CommandContext(ctx, harness.Binary(), "revoke", path, harness.HostName(host)).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("lockfs revoke: %w: %s", err, output)
@@ -162,10 +240,14 @@ func (r *round) revokeOnMount(f *file) error {
 
 // poll calls isDone until it returns true, or the round's patience is used up.
 func (r *round) poll(isDone func() bool) {
+	patience := r.patience
+	if r.hasSecondChance() {
+		patience = shrinkPatience + 2*r.briefTTL
+	}
 	for start := time.Now(); ; {
 		waited := time.Since(start)
 		time.Sleep(min(time.Millisecond+waited, 200*time.Millisecond))
-		if isDone() || waited > r.patience {
+		if isDone() || waited > patience {
 			return
 		}
 	}
@@ -245,5 +327,5 @@ func (r *round) shouldRepeat(outcome string) bool {
 	if r.current.Try {
 		return outcome == "busy" && r.model.hasStrays
 	}
-	return r.current.Timeout > 0 && strings.HasPrefix(outcome, timeoutPrefix)
+	return r.current.timesOut() && strings.HasPrefix(outcome, timeoutPrefix)
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/lockfs/lockfs/fs/client"
 )
 
 const (
@@ -13,19 +15,33 @@ const (
 	stepCount  = 24
 	maxNesting = 3
 	slotCount  = 2
-	longTTL    = 3_600_000 // ms
+
+	// Times are in ms. The long ones outlast the scenario.
+	shortTimeout = 40 // only for a request that cannot be granted
+	longTimeout  = 3_600_000
+	briefTTL     = 50 // a request gets more if the machine is too slow for this; see player.play
+	longTTL      = 3_600_000
 
 	// A step names a lock by its key, or by one of these.
 	directoryName = "directory"
 	slotName      = "slot"
+	releasedName  = "released" // of the actor's block that has ended last
+
+	// escapedKey comes after the letters, but the name of its file comes before them.
+	escapedKey = "~"
 )
 
 // A scenario is a list of steps in a new directory of keys, and a new semaphore.
 type scenario struct {
 	keys        []string
 	keepsValues bool
+	// locksParent makes the parent of the keys' directory the one that is locked. Sublocks then reach
+	// the keys with `within`.
+	locksParent bool
 	steps       []step
 }
+
+func fileNameOf(key string) string { return must(client.KeyName(key)) }
 
 // newModel returns the model after the scenario's steps, or nil if it rejects one of them.
 func (sc scenario) newModel(s setup) *model {
@@ -54,23 +70,25 @@ func newScenario(s setup, seed uint64, number int) scenario {
 		return example
 	}
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, uint64(number)))}
-	g.keys = []string{"a", "b", "c"}[:1+g.IntN(3)]
+	g.keys = []string{"a", escapedKey, "b"}[:1+g.IntN(3)]
 	g.modes = strings.Fields(pick(g, []string{"pr ex", "pr pw ex ex", "cr cw pr pw", "nl cr cw pr pw ex"}))
 	g.detectPercent = pick(g, []int{0, 0, 50, 100})
-	g.ttlPercent = pick(g, []int{0, 70})
+	g.ttlPercent = pick(g, []int{0, 30, 70})
 	kinds := g.chooseKinds()
 
-	sc := scenario{keys: g.keys, keepsValues: g.chance(65)}
+	sc := scenario{keys: g.keys, keepsValues: g.chance(65), locksParent: g.chance(30)}
 	g.model = sc.newModel(s)
-	for attempt := 0; attempt < 20*stepCount && len(sc.steps) < stepCount; attempt++ {
+	for attempt := 0; attempt < 50*stepCount && len(sc.steps) < stepCount; attempt++ {
 		kind := pick(g, kinds)
 		next := step{Op: kind.op, Actor: 1 + g.IntN(actorCount)}
-		if !kind.suits(g.model.actors[next.Actor]) {
+		language := s.languageOf(next.Actor)
+		if !offersOp(language, next.Op) || !kind.suits(g.model.actors[next.Actor]) {
 			continue
 		}
 		if kind.draw != nil {
 			kind.draw(g, &next)
 		}
+		next = fitToLanguage(language, next)
 		if g.model.apply(next) {
 			sc.steps = append(sc.steps, next)
 		} else {
@@ -103,7 +121,8 @@ type failure struct {
 
 func (f *failure) String() string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "%v; values are kept: %t\n", f.setup, f.scenario.keepsValues)
+	fmt.Fprintf(&text, "%v\n", f.setup)
+	fmt.Fprintf(&text, "values are kept: %t; the parent is locked: %t\n", f.scenario.keepsValues, f.scenario.locksParent)
 	m := newModel(f.setup, f.scenario)
 	for _, s := range f.scenario.steps {
 		m.apply(s)

@@ -20,24 +20,27 @@ type step struct {
 	Slot  int      `json:"slot,omitempty"` // filled in by the player
 
 	Try     bool `json:"try,omitempty"`
-	Timeout int  `json:"timeout,omitempty"` // in ms; only for a request that cannot be granted
+	Timeout int  `json:"timeout,omitempty"` // in ms
 	// CancelAfter cancels the call after this many µs, wherever it is by then. If it has succeeded,
 	// the actor leaves the block, or converts back.
 	CancelAfter int `json:"cancelAfter,omitempty"`
 
-	// TTL is in ms. That of a request outlasts the scenario, so only the step "expire" ends one.
-	TTL int `json:"ttl,omitempty"`
+	TTL int `json:"ttl,omitempty"` // in ms; of a request or a renewal
+	// Extend is the TTL, in ms, with which the actor renews its locks as soon as it has them.
+	Extend int `json:"extend,omitempty"`
 
+	Shorthand  bool `json:"shorthand,omitempty"`  // ask for PR with `shared`, and for EX with no option
 	Detect     bool `json:"detect,omitempty"`     // detect_deadlocks
 	Invalidate bool `json:"invalidate,omitempty"` // invalidate_on_error
 	Explicit   bool `json:"explicit,omitempty"`   // inherit=False
 	Through    int  `json:"through,omitempty"`    // the actor whose latest explicit lock takes the keys
 
 	// These are for the command "open".
-	Directory  string `json:"directory,omitempty"` // empty for the stand-ins
-	Actors     []int  `json:"actors,omitempty"`
-	KeepValues bool   `json:"keepValues,omitempty"`
-	SlotCount  int    `json:"slotCount,omitempty"`
+	Directory   string `json:"directory,omitempty"` // empty for the stand-ins
+	Actors      []int  `json:"actors,omitempty"`
+	KeepValues  bool   `json:"keepValues,omitempty"`
+	LocksParent bool   `json:"locksParent,omitempty"`
+	SlotCount   int    `json:"slotCount,omitempty"`
 }
 
 func (s step) String() string {
@@ -54,7 +57,9 @@ func (s step) mode() queue.Mode {
 }
 
 // givesUp reports whether a call that waits ends within its own step.
-func (s step) givesUp() bool { return s.Timeout > 0 || s.CancelAfter > 0 }
+func (s step) givesUp() bool { return s.timesOut() || s.CancelAfter > 0 }
+
+func (s step) timesOut() bool { return s.Timeout == shortTimeout }
 
 type stepKind struct {
 	op      string
@@ -73,10 +78,11 @@ var stepKinds = []stepKind{
 	{op: "lockAll", percent: 40, weight: 5, suits: (*actor).canNest, draw: drawLockAll, apply: (*model).lockAll},
 	{op: "lockDirectory", percent: 40, weight: 6, suits: (*actor).canNest, draw: drawLockDirectory, apply: (*model).lockDirectory},
 	{op: "lockSlot", percent: 20, weight: 20, suits: (*actor).canNest, draw: drawRequestOptions, apply: (*model).lockSlot},
+	{op: "lead", percent: 35, weight: 12, suits: (*actor).canNest, draw: drawCampaign, apply: (*model).lockKey},
+	{op: "resign", percent: 60, weight: 6, suits: (*actor).isLeading, draw: drawResignation, apply: (*model).resign},
 	{op: "convert", percent: 60, weight: 14, suits: (*actor).isInBlock, draw: drawConversion, apply: (*model).convert},
 	{op: "set", percent: 70, weight: 8, suits: (*actor).isInBlock, draw: drawValue, apply: (*model).setValue},
-	{op: "renew", percent: 40, weight: 4, suits: (*actor).isInBlock, draw: drawHeldLock, apply: (*model).renew},
-	{op: "expire", percent: 40, weight: 4, suits: (*actor).isInBlock, draw: drawHeldLock, apply: (*model).expire},
+	{op: "renew", percent: 60, weight: 7, suits: (*actor).isInBlock, draw: drawRenewal, apply: (*model).renew},
 	{op: "leave", percent: 100, weight: 8, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "fail", percent: 60, weight: 5, suits: (*actor).isInBlock, apply: (*model).leaveBlock},
 	{op: "cancel", percent: 100, weight: 2, suits: (*actor).isWaiting, apply: (*model).cancel},
@@ -92,7 +98,8 @@ func (m *model) apply(s step) bool {
 	kind := stepKinds[slices.IndexFunc(stepKinds, func(kind stepKind) bool { return kind.op == s.Op })]
 	a := m.actors[s.Actor]
 	m.touched = map[string]bool{s.Name: true}
-	if !kind.suits(a) || !kind.apply(m, a, s) {
+	m.timing = timing{}
+	if !offersStep(m.setup.languageOf(s.Actor), s) || !kind.suits(a) || !kind.apply(m, a, s) {
 		return false
 	}
 	m.settle()
@@ -119,8 +126,24 @@ func drawLockAll(g *generator, s *step) {
 	drawKeyOptions(g, s)
 }
 
-func drawKeyOptions(g *generator, s *step) {
+func drawCampaign(g *generator, s *step) {
+	drawKey(g, s)
+	s.Detect = g.chance(g.detectPercent)
+	s.Invalidate = g.chance(30)
+	if g.chance(60) {
+		drawTTL(g, s)
+	}
+}
+
+func drawResignation(g *generator, s *step) { s.Value = pick(g, []string{"", "bye"}) }
+
+func drawMode(g *generator, s *step) {
 	s.Mode = pick(g, g.modes)
+	s.Shorthand = (s.Mode == "pr" || s.Mode == "ex") && g.chance(50)
+}
+
+func drawKeyOptions(g *generator, s *step) {
+	drawMode(g, s)
 	s.Detect = g.chance(g.detectPercent)
 	drawRequestOptions(g, s)
 	for number := 1; number <= actorCount; number++ {
@@ -132,7 +155,7 @@ func drawKeyOptions(g *generator, s *step) {
 }
 
 func drawLockDirectory(g *generator, s *step) {
-	s.Mode = pick(g, g.modes)
+	drawMode(g, s)
 	s.Detect = g.chance(g.detectPercent)
 	s.Explicit = g.chance(60)
 	drawRequestOptions(g, s)
@@ -142,8 +165,25 @@ func drawRequestOptions(g *generator, s *step) {
 	drawPatience(g, s)
 	s.Invalidate = s.CancelAfter == 0 && g.chance(40)
 	if g.chance(g.ttlPercent) {
-		s.TTL = longTTL
+		drawTTL(g, s)
 	}
+}
+
+func drawTTL(g *generator, s *step) {
+	switch percentile := g.IntN(100); {
+	case percentile < 50 || s.givesUp():
+		s.TTL = longTTL
+	case percentile < 80:
+		s.TTL = briefTTL
+		s.Extend = longTTL
+	default:
+		s.TTL = briefTTL
+	}
+}
+
+func drawRenewal(g *generator, s *step) {
+	drawHeldLock(g, s)
+	s.TTL = pick(g, []int{0, 0, 0, 1, briefTTL, longTTL})
 }
 
 func drawPatience(g *generator, s *step) {
@@ -151,15 +191,20 @@ func drawPatience(g *generator, s *step) {
 	case percentile < 15:
 		s.Try = true
 	case percentile < 27:
-		s.Timeout = 30
+		s.Timeout = shortTimeout
 	case percentile < 32:
 		s.CancelAfter = 1 << g.IntN(13)
+	case percentile < 66:
+		s.Timeout = longTimeout
 	}
 }
 
 func drawHeldLock(g *generator, s *step) {
-	if blocks := g.model.actors[s.Actor].blocks; len(blocks) > 0 {
-		s.Name = pick(g, pick(g, blocks).locks).name
+	switch a := g.model.actors[s.Actor]; {
+	case a.lastBlock != nil && g.chance(10):
+		s.Name = releasedName
+	case len(a.blocks) > 0:
+		s.Name = pick(g, pick(g, a.blocks).locks).name
 	}
 }
 

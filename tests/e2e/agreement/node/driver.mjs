@@ -1,4 +1,5 @@
 // The driver for the Node.js package. driver_test.go and facts_test.go describe its protocol.
+import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
@@ -32,7 +33,19 @@ function describeHolder({ host, pid, token }) {
 	return `${host}:${pid} #${token}`;
 }
 
+/** The end of a leader's function; see model_leaders_test.go. */
+async function resign(lock, campaign, { ttl }, { value }) {
+	campaign.abort(new CanceledError());
+	if (!lock.signal.aborted) await once(lock.signal, "abort");
+	if (value) await lock.setValue(value);
+	if (ttl) {
+		await lock.renew();
+		throw new WorkError();
+	}
+}
+
 class Actor {
+	/** @type {lockfs.Sublocks | undefined} */
 	explicitLock;
 	/** @type {AsyncGenerator[]} */
 	followers = [];
@@ -41,6 +54,7 @@ class Actor {
 	/** @type {{signal: AbortSignal, locks: Record<string, lockfs.Lock>}[]} */
 	#blocks = [];
 	#controller = new AbortController();
+	#releasedLock;
 	#onStep;
 
 	/** @param {Scenario} scenario */
@@ -77,44 +91,48 @@ class Actor {
 		}
 	}
 
-	/** Makes calls until it is time to end the innermost block. */
+	/** Makes calls, and returns the step that ends the innermost block. */
 	async #serve() {
 		while (!this.#scenario.closing.signal.aborted) {
 			const step = await new Promise((resolve) => {
 				this.#onStep = resolve;
 			});
-			if (step.op === "leave") return;
-			if (step.op === "fail") throw new WorkError();
+			if (["leave", "fail", "resign"].includes(step.op)) return step;
 			this.#outcome = await this.#call(step).then(() => "ok", describeError);
 		}
+		return { op: "leave" };
 	}
 
 	async #call(step) {
-		const { locks, slots, actors } = this.#scenario;
+		const { locks, directory, slots, actors } = this.#scenario;
 		const { name, keys, mode, ttl, detect = false, invalidate = false } = step;
 		const limits = { timeout: step.try ? 0 : step.timeout, signal: this.#controller.signal };
-		const options = { ...limits, ttl, detectDeadlocks: detect, invalidateOnError: invalidate };
+		const terms = { ttl, detectDeadlocks: detect, invalidateOnError: invalidate };
+		const options = { ...limits, ...terms };
+		const access = step.shorthand ? { shared: mode === "pr" } : { mode };
 		const locker = step.through ? actors.get(step.through).explicitLock : locks;
-		const workOn = (lockName) => (lock) => this.#runBlock(step, lock, { [lockName]: lock });
+		const controller = this.#controller;
+		const work = (held, byName) => this.#runBlock(step, controller, held, byName);
+		const workOn = (lockName) => (lock) => work(lock, { [lockName]: lock });
 
 		switch (step.op) {
 			case "lock":
-				return locker.using(name, { ...options, mode }, workOn(name));
+				return locker.using(name, { ...options, ...access }, workOn(name));
 			case "lockAll":
-				return locker.usingAll(keys, { ...options, mode }, (set) =>
-					this.#runBlock(step, set, Object.fromEntries(keys.map((key) => [key, set.get(key)]))),
+				return locker.usingAll(keys, { ...options, ...access }, (set) =>
+					work(set, Object.fromEntries(keys.map((key) => [key, set.get(key)]))),
 				);
 			case "lockDirectory":
 				options.inherit = !step.explicit;
-				return locks.usingDirectory({ ...options, mode }, workOn("directory"));
+				return directory.usingDirectory({ ...options, ...access }, workOn("directory"));
 			case "lockSlot":
 				return slots.using(options, workOn("slot"));
+			case "lead":
+				return locks.lead(name, { ...terms, signal: controller.signal }, workOn(name));
 			case "convert":
 				return this.#convert(step, limits);
 			case "renew":
-				return this.#findLock(name).renew();
-			case "expire":
-				return this.#findLock(name).renew(1);
+				return this.#findLock(name).renew(ttl);
 			case "set":
 				return this.#findLock(name).setValue(step.value ?? "");
 			default:
@@ -129,20 +147,25 @@ class Actor {
 		if (step.cancelAfter) await lock.convert(oldMode);
 	}
 
-	async #runBlock(step, held, locks) {
+	async #runBlock(step, controller, held, locks) {
 		if (step.cancelAfter) return;
-		if (step.explicit) this.explicitLock = held;
+		if (step.extend) await held.renew(step.extend);
+		if (step.explicit) this.explicitLock = this.#scenario.sublocksOf(held);
 		this.#blocks.push({ signal: held.signal, locks });
 		this.#outcome = "ok";
-		try {
-			await this.#serve();
-		} finally {
-			this.#blocks.pop();
-		}
+		const end = await this.#serve();
+		this.#blocks.pop();
+		[this.#releasedLock] = Object.values(locks);
+		this.#controller = controller; // lead may campaign again.
+		if (this.#scenario.closing.signal.aborted) this.cancel();
+
+		if (end.op === "fail") throw new WorkError();
+		if (end.op === "resign") await resign(held, controller, step, end);
 	}
 
 	/** @param {string} name */
 	#findLock(name) {
+		if (name === "released") return this.#releasedLock;
 		return this.#blocks.findLast(({ locks }) => name in locks).locks[name];
 	}
 }
@@ -152,15 +175,23 @@ class Scenario {
 	/** @type {Map<string, string[]>} */
 	#yields = new Map();
 
-	constructor({ directory, actors, slotCount, keepValues = false }) {
+	constructor({ directory, actors, slotCount, keepValues = false, locksParent = false }) {
 		if (directory) {
 			this.locks = new lockfs.Locks(`${directory}/keys`, { keepValues });
-			this.slots = new lockfs.Slots(`${directory}/slots`, slotCount);
+			this.slots = new lockfs.Slots(`${directory}-slots`, slotCount);
+			if (locksParent) this.directory = new lockfs.Locks(directory, { keepValues: true });
 		} else {
 			this.locks = new lockfs.FakeLocks({ keepValues });
 			this.slots = new lockfs.FakeSlots(slotCount);
+			if (locksParent) this.directory = new lockfs.FakeLocks({ keepValues: true });
 		}
+		this.directory ??= this.locks;
 		this.actors = new Map(actors.map((number) => [number, new Actor(this)]));
+	}
+
+	/** @param {lockfs.DirectoryLock} lock */
+	sublocksOf(lock) {
+		return this.directory === this.locks ? lock : lock.within(this.locks);
 	}
 
 	async handle(step) {
@@ -197,7 +228,7 @@ class Scenario {
 
 	#revoke({ name, slot }) {
 		if (name === "slot") this.slots.revoke(slot);
-		else if (name === "directory") this.locks.revokeDirectory();
+		else if (name === "directory") this.directory.revokeDirectory();
 		else this.locks.revoke(name);
 	}
 
