@@ -33,6 +33,8 @@ type Host interface {
 	LocalHolders(ctx context.Context, ino uint64) ([]lockd.LockInfo, error)
 	// LocalWriter returns this host's PW or EX lock on a resource, or nil.
 	LocalWriter(ctx context.Context, q lockd.WriterQuery) (*lockd.LockInfo, error)
+	// LocalWriters is like LocalWriter for many files.
+	LocalWriters(ctx context.Context, q lockd.WritersQuery) ([]lockd.Writer, error)
 	// RevokeLocal revokes a lock held by a process on this host, and reports whether the process
 	// held it.
 	RevokeLocal(r lockd.Revocation) (held bool)

@@ -85,6 +85,44 @@ func (s *service) FindWriter(ctx context.Context, req *clusterpb.FindWriterReque
 	return answer, nil
 }
 
+// FindWriters asks another host for its writers of many files.
+func (n *Node) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+	var answer *clusterpb.FindWritersAnswer
+	err := n.hostCaller.callHost(ctx, host, func(c clusterpb.ClusterClient) (err error) {
+		answer, err = c.FindWriters(ctx, &clusterpb.FindWritersRequest{Inos: q.Inos, Session: q.Session, Index: q.Index})
+		return err
+	})
+	if status.Code(err) == codes.Unimplemented {
+		return nil, lockd.ErrOlderVersion
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	writers := make([]lockd.Writer, len(answer.Writers))
+	for i, x := range answer.Writers {
+		writers[i] = lockd.Writer{Token: x.Token, FirstCommit: x.FirstCommit, PID: x.Pid}
+	}
+	return writers, nil
+}
+
+// FindWriters tells another member about this host's writers of many files.
+func (s *service) FindWriters(ctx context.Context, req *clusterpb.FindWritersRequest) (*clusterpb.FindWritersAnswer, error) {
+	if err := s.node.checkMember(ctx); err != nil {
+		return nil, err
+	}
+	writers, err := s.node.host.LocalWriters(ctx, lockd.WritersQuery{Inos: req.Inos, Session: req.Session, Index: req.Index})
+	if err != nil {
+		return nil, status.FromContextError(err).Err()
+	}
+
+	answer := &clusterpb.FindWritersAnswer{Writers: make([]*clusterpb.Writer, len(writers))}
+	for i, w := range writers {
+		answer.Writers[i] = &clusterpb.Writer{Token: w.Token, FirstCommit: w.FirstCommit, Pid: w.PID}
+	}
+	return answer, nil
+}
+
 func encodeHolder(l *lockd.LockInfo) *clusterpb.Holder {
 	return &clusterpb.Holder{
 		Mode: uint32(l.Mode), Flags: uint32(l.Flags), Token: l.Token, SinceUnixNs: l.Since.UnixNano(), FirstCommit: l.FirstCommit,

@@ -33,6 +33,10 @@ func (noLocks) HoldsLock(context.Context, lockd.LockRef) (bool, error) { return 
 func (noLocks) RevokeLocal(lockd.Revocation) bool                      { return false }
 func (noLocks) ReadHistory(history.Query) (history.Result, error)      { return history.Result{}, nil }
 
+func (noLocks) LocalWriters(_ context.Context, q lockd.WritersQuery) ([]lockd.Writer, error) {
+	return make([]lockd.Writer, len(q.Inos)), nil
+}
+
 func (noLocks) LocalWriter(context.Context, lockd.WriterQuery) (*lockd.LockInfo, error) {
 	return nil, nil
 }

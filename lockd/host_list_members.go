@@ -6,6 +6,7 @@ package lockd
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"golang.org/x/sync/errgroup"
@@ -146,7 +147,11 @@ func (h *Host) localWriters(inos []uint64) []Writer {
 
 // askForWriters implements members.Config.Ask.
 func (h *Host) askForWriters(ctx context.Context, host string, q WritersQuery) ([]Writer, error) {
-	return h.askForEachWriter(ctx, host, q)
+	writers, err := h.cfg.Log.FindWriters(ctx, host, q)
+	if errors.Is(err, ErrOlderVersion) {
+		return h.askForEachWriter(ctx, host, q)
+	}
+	return writers, err
 }
 
 // askForEachWriter asks a host of version 0.11, which answers for one file at a time.

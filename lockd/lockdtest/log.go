@@ -364,6 +364,15 @@ func (m *Member) FindWriter(ctx context.Context, host string, q lockd.WriterQuer
 	return h.LocalWriter(ctx, q)
 }
 
+// FindWriters implements lockd.Log.
+func (m *Member) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+	h, err := m.reachableHost(host)
+	if err != nil {
+		return nil, err
+	}
+	return h.LocalWriters(ctx, q)
+}
+
 // RevokeLock implements lockd.Log.
 func (m *Member) RevokeLock(_ context.Context, host string, r lockd.Revocation) (bool, error) {
 	h, err := m.reachableHost(host)

@@ -33,6 +33,7 @@ const (
 	Cluster_ConfirmLock_FullMethodName = "/lockfs.cluster.v1.Cluster/ConfirmLock"
 	Cluster_ListHolders_FullMethodName = "/lockfs.cluster.v1.Cluster/ListHolders"
 	Cluster_FindWriter_FullMethodName  = "/lockfs.cluster.v1.Cluster/FindWriter"
+	Cluster_FindWriters_FullMethodName = "/lockfs.cluster.v1.Cluster/FindWriters"
 	Cluster_RevokeLock_FullMethodName  = "/lockfs.cluster.v1.Cluster/RevokeLock"
 	Cluster_History_FullMethodName     = "/lockfs.cluster.v1.Cluster/History"
 	Cluster_Upgrade_FullMethodName     = "/lockfs.cluster.v1.Cluster/Upgrade"
@@ -81,6 +82,9 @@ type ClusterClient interface {
 	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
 	// first committed during that lock. Hosts before version 0.11 do not implement it.
 	FindWriter(ctx context.Context, in *FindWriterRequest, opts ...grpc.CallOption) (*FindWriterAnswer, error)
+	// FindWriters is like FindWriter for many files, but returns only the locks during which a value
+	// was committed. Hosts before version 0.12 do not implement it.
+	FindWriters(ctx context.Context, in *FindWritersRequest, opts ...grpc.CallOption) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -224,6 +228,16 @@ func (c *clusterClient) FindWriter(ctx context.Context, in *FindWriterRequest, o
 	return out, nil
 }
 
+func (c *clusterClient) FindWriters(ctx context.Context, in *FindWritersRequest, opts ...grpc.CallOption) (*FindWritersAnswer, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(FindWritersAnswer)
+	err := c.cc.Invoke(ctx, Cluster_FindWriters_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) RevokeLock(ctx context.Context, in *RevokeLockRequest, opts ...grpc.CallOption) (*RevokeLockAnswer, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RevokeLockAnswer)
@@ -333,6 +347,9 @@ type ClusterServer interface {
 	// FindWriter returns the called host's PW or EX lock on one resource, and when the value was
 	// first committed during that lock. Hosts before version 0.11 do not implement it.
 	FindWriter(context.Context, *FindWriterRequest) (*FindWriterAnswer, error)
+	// FindWriters is like FindWriter for many files, but returns only the locks during which a value
+	// was committed. Hosts before version 0.12 do not implement it.
+	FindWriters(context.Context, *FindWritersRequest) (*FindWritersAnswer, error)
 	// RevokeLock revokes a lock held by a process on the called host, at a user's request.
 	RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error)
 	// History returns the lock history of the called host.
@@ -390,6 +407,9 @@ func (UnimplementedClusterServer) ListHolders(context.Context, *ListHoldersReque
 }
 func (UnimplementedClusterServer) FindWriter(context.Context, *FindWriterRequest) (*FindWriterAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method FindWriter not implemented")
+}
+func (UnimplementedClusterServer) FindWriters(context.Context, *FindWritersRequest) (*FindWritersAnswer, error) {
+	return nil, status.Error(codes.Unimplemented, "method FindWriters not implemented")
 }
 func (UnimplementedClusterServer) RevokeLock(context.Context, *RevokeLockRequest) (*RevokeLockAnswer, error) {
 	return nil, status.Error(codes.Unimplemented, "method RevokeLock not implemented")
@@ -584,6 +604,24 @@ func _Cluster_FindWriter_Handler(srv interface{}, ctx context.Context, dec func(
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_FindWriters_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(FindWritersRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).FindWriters(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_FindWriters_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).FindWriters(ctx, req.(*FindWritersRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_RevokeLock_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RevokeLockRequest)
 	if err := dec(in); err != nil {
@@ -744,6 +782,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "FindWriter",
 			Handler:    _Cluster_FindWriter_Handler,
+		},
+		{
+			MethodName: "FindWriters",
+			Handler:    _Cluster_FindWriters_Handler,
 		},
 		{
 			MethodName: "RevokeLock",

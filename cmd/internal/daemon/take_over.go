@@ -342,6 +342,14 @@ func (l *pendingLog) FindWriter(ctx context.Context, host string, q lockd.Writer
 	return nil, errNotOpen
 }
 
+// FindWriters implements lockd.Log.
+func (l *pendingLog) FindWriters(ctx context.Context, host string, q lockd.WritersQuery) ([]lockd.Writer, error) {
+	if n := l.node.Load(); n != nil {
+		return n.FindWriters(ctx, host, q)
+	}
+	return nil, errNotOpen
+}
+
 // History implements lockd.Log.
 func (l *pendingLog) History(ctx context.Context, host string, q history.Query) (history.Result, error) {
 	if n := l.node.Load(); n != nil {
