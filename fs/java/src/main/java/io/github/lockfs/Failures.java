@@ -1,0 +1,98 @@
+package io.github.lockfs;
+
+import java.io.IOException;
+
+/** Turns the failures of system calls into exceptions that say what to do. */
+final class Failures {
+  private static final String NO_MOUNT =
+      "not on a lockfs mount with the lock view; check the path, and that the daemon is running";
+
+  private Failures() {}
+
+  /** Explains why a directory could not be prepared. */
+  static LockException ofDirectory(String path, Throwable wrapped) {
+    Throwable cause = Errno.unwrap(wrapped);
+    String at = path + ": ";
+    return switch (Errno.of(cause)) {
+      case EINVAL -> new UnsupportedDaemonException(
+          at + "the Java package needs lockfs 0.11 or later; upgrade the daemon", cause);
+      case EOPNOTSUPP -> new NotMountedException(at + NO_MOUNT, cause);
+      case EACCES -> new LockException(
+          at + "this user cannot create or write the directory; " + accessAdvice(), cause);
+      case EPERM -> new LockException(
+          at + "only the directory's owner can set it up, and its parent must not be ephemeral;"
+              + " chown it, or use another directory",
+          cause);
+      case ENOTEMPTY -> new LockException(
+          at + "it has files to keep; use Locks.keepingValues, or give the keys a new directory",
+          cause);
+      case EEXIST -> new LockException(
+          at + "it is ephemeral and cannot keep values; use a new directory", cause);
+      default -> ofRequest(path, cause);
+    };
+  }
+
+  /** Explains the failure of a request, or of a call on its lock. */
+  static LockException ofRequest(String path, Throwable wrapped) {
+    Throwable cause = Errno.unwrap(wrapped);
+    String at = path + ": ";
+    return switch (Errno.of(cause)) {
+      case EAGAIN -> new LockBusyException(at + "the lock is busy; try later, or wait for it");
+      case ENOENT, ESTALE -> new NotMountedException(at + NO_MOUNT, cause);
+      case EIO -> new DisconnectedException(
+          at + "this host cannot reach its cluster; see lockfs status, and try again", cause);
+      case ENOTCONN, ECONNABORTED, ENXIO -> new DisconnectedException(
+          at + "the lockfs daemon has exited; try again once it has restarted", cause);
+      case ENOLCK -> new DisconnectedException(
+          at + "the daemon is shutting down, or a lock limit was reached; see lockfs status",
+          cause);
+      case EACCES, EPERM -> new LockException(
+          at + "this user cannot lock or create the key's file; " + accessAdvice(), cause);
+      case EROFS -> new LockException(at + "the mount is read-only; use a writable one", cause);
+      case EFBIG -> new LockException(
+          at + "the value is too large; store less, or raise the setting max-value", cause);
+      case ENOSPC, EDQUOT -> new LockException(
+          at + "there is no space left; compare the use with the limits in lockfs status", cause);
+      case ENOMEM -> new LockException(
+          at + "this user has used up their share of the daemon's memory; make fewer requests at"
+              + " a time, or raise the setting max-user-client-memory",
+          cause);
+      case EMFILE, ENFILE -> new LockException(
+          at + "too many open files; each lock and each waiter needs one, so raise ulimit -n",
+          cause);
+      case ENOTDIR, EISDIR, ENAMETOOLONG -> new LockException(
+          at + "the path cannot be used (" + cause + "); give the keys a new directory", cause);
+      default -> ofUnknownCause(at, cause);
+    };
+  }
+
+  /**
+   * Explains ENOLCK.
+   *
+   * @param isDraining null if the daemon does not tell
+   */
+  static LockException ofRefusal(String path, Boolean isDraining, Throwable refusal) {
+    if (isDraining == null) {
+      return ofRequest(path, refusal);
+    }
+    String problem =
+        isDraining
+            ? "the daemon is shutting down; try again once it has restarted"
+            : "a lock limit was reached (see lockfs status),"
+                + " or the file's fence cannot be enforced";
+    return new DisconnectedException(path + ": " + problem, Errno.unwrap(refusal));
+  }
+
+  /** An error whose text is not recognized may well be an outage, which a leader must outlast. */
+  private static LockException ofUnknownCause(String at, Throwable cause) {
+    String message = at + "the call failed (" + cause + "); see lockfs status and the daemon's log";
+    boolean mayBeOutage = cause instanceof IOException && Errno.of(cause) == Errno.OTHER;
+    return mayBeOutage
+        ? new DisconnectedException(message, cause)
+        : new LockException(message, cause);
+  }
+
+  private static String accessAdvice() {
+    return "give user " + System.getProperty("user.name") + " access with chown or chmod";
+  }
+}

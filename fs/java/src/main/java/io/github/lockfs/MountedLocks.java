@@ -1,0 +1,25 @@
+package io.github.lockfs;
+
+/** The locks of a directory on a mount. */
+final class MountedLocks extends AbstractLocks {
+  private final Directory directory;
+
+  MountedLocks(Directory directory) {
+    this.directory = directory;
+  }
+
+  @Override
+  Acquisition start(Request request) {
+    return MountedAcquisition.start(directory, request);
+  }
+
+  @Override
+  Object scope() {
+    return directory.path();
+  }
+
+  @Override
+  public String toString() {
+    return "Locks[" + directory.path() + "]";
+  }
+}

@@ -1,0 +1,25 @@
+package io.github.lockfs;
+
+/** This host's daemon is older than version 0.11. */
+public final class UnsupportedDaemonException extends LockException {
+  private static final long serialVersionUID = 1;
+
+  /**
+   * Creates an exception without a cause.
+   *
+   * @param message what went wrong, and what to do
+   */
+  public UnsupportedDaemonException(String message) {
+    super(message);
+  }
+
+  /**
+   * Creates an exception.
+   *
+   * @param message what went wrong, and what to do
+   * @param cause the underlying failure, or null
+   */
+  public UnsupportedDaemonException(String message, Throwable cause) {
+    super(message, cause);
+  }
+}
