@@ -29,6 +29,7 @@
 //     the mode without releasing it.
 //   - [Locks.Lead] elects a leader, and [Locks.Observe] tells other processes who that is.
 //   - [Locks.LeadWithTTL] replaces a leader that stops calling [KeyLock.Renew].
+//   - [Locks.ObserveAll] follows a directory's members, and [Locks.WatchAll] all of its values.
 //   - [Locks.Status] says who holds a key, and how many wait.
 //   - [Slots.Do] lets at most N holders work at a time.
 //
@@ -41,6 +42,7 @@
 //   - [Update] changes several values in a directory atomically.
 //   - [Watch] reports each event on locks, values and names.
 //   - [Campaign] and [Observe] hold an election by path. Like Watch, they end if the daemon restarts.
+//   - [FollowFile], [FollowValues] and [FollowMembers] outlast an outage, and tell you its reason.
 //
 // Both kinds of call take the same locks. [KeyName] returns the file name for a key.
 //

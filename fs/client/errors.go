@@ -47,6 +47,15 @@ func (e oldDaemonError) Error() string {
 
 func (oldDaemonError) Unwrap() error { return ErrUnsupported }
 
+// A noListingsError means that the daemon is too old for the calls that follow a whole directory.
+type noListingsError struct{}
+
+func (noListingsError) Error() string {
+	return "following a directory needs lockfs 0.12 or later; upgrade the daemon"
+}
+
+func (noListingsError) Unwrap() error { return ErrUnsupported }
+
 // isOutage reports whether an error can end with a restart of the daemon or the end of a partition.
 func isOutage(err error) bool {
 	return errors.Is(err, ErrDisconnected) || errors.Is(err, ErrNotMounted)

@@ -105,13 +105,35 @@ func (f *FakeLocks) follow(ctx context.Context, name string, s subject) iter.Seq
 func (f *FakeLocks) readState(name string, s subject) (state keyState, changed <-chan struct{}) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if s.isDirectory() {
+		return listingState(f.listingOf(s)), f.table.nextChange()
+	}
 	if s == leaderSubject {
 		return leaderState(f.statusOf(name), f.valueOf(name)), f.table.nextChange()
 	}
 	return valueState(f.valueOf(name)), f.table.nextChange()
 }
 
-// The caller of valueOf and statusOf must hold f.mu.
+// The caller of listingOf, valueOf and statusOf must hold f.mu.
+func (f *FakeLocks) listingOf(what subject) *listing {
+	l := newListing()
+	for name, file := range f.table.files {
+		if file == f.table.directory {
+			continue
+		}
+		listed := listedFile{value: string(file.value)}
+		for _, holder := range file.listHolders("") {
+			if holder.hasWritten && holder.Mode.writes() && !file.isInvalid {
+				listed.host = holder.Host
+				listed.pid = holder.PID
+				listed.token = holder.Token
+			}
+		}
+		l.add(what, name, listed)
+	}
+	return l
+}
+
 func (f *FakeLocks) valueOf(name string) []byte {
 	if file := f.table.files[name]; file != nil {
 		return bytes.Clone(file.value)

@@ -7,7 +7,8 @@ import (
 	"path"
 )
 
-// A Leader is the process that holds a key in EX, as [Locks.Lead] does.
+// A Leader is the process that holds a key in EX, as [Locks.Lead] does. For [Locks.ObserveAll], it
+// can also hold the key in PW.
 type Leader struct {
 	Value []byte // empty until this leader has set a value, so it is never a former leader's
 	Host  string
@@ -70,18 +71,33 @@ func (s *Locks) Observe(ctx context.Context, key string) iter.Seq2[*Leader, erro
 type subject string
 
 const (
-	valueSubject  subject = "watch"
-	leaderSubject subject = "observe"
+	valueSubject   subject = "watch"
+	leaderSubject  subject = "observe"
+	valuesSubject  subject = "watch the values in"
+	membersSubject subject = "observe the members of"
 )
 
-// A keyState is a key's value or its leader. The zero value means unknown, or no leader.
+func (s subject) isDirectory() bool { return s == valuesSubject || s == membersSubject }
+
+// A keyState is a key's value or its leader, or else a directory's listing. The zero value means
+// unknown, or no leader.
 type keyState struct {
 	isPresent bool
 	value     string
 	host      string
 	pid       int
 	token     uint64
+	listing   *listing
+	outage    error // why the state is unknown, if there is a known reason
 }
+
+// equals ignores the reason for an outage, which can vary while it lasts.
+func (s keyState) equals(other keyState) bool {
+	isSameHolder := s.host == other.host && s.pid == other.pid && s.token == other.token
+	return s.isPresent == other.isPresent && s.value == other.value && isSameHolder && s.listing.equals(other.listing)
+}
+
+func listingState(l *listing) keyState { return keyState{isPresent: true, listing: l} }
 
 func valueState(value []byte) keyState { return keyState{isPresent: true, value: string(value)} }
 
@@ -107,16 +123,27 @@ func (s *Locks) follow(ctx context.Context, key string, what subject, report fun
 		return s.keyError(string(what), name, err)
 	}
 
-	var last *keyState
-	for state, err := range s.source.follow(ctx, name, what) {
+	for state, err := range withoutRepeats(s.source.follow(ctx, name, what)) {
 		if err != nil {
 			return &fs.PathError{Op: string(what), Path: path.Join(s.dir, name), Err: err}
 		}
-		isNew := last == nil || *last != state
-		if isNew && !report(state) {
+		if !report(state) {
 			break
 		}
-		last = &state
 	}
 	return nil
+}
+
+// withoutRepeats leaves out each state that equals the one before it.
+func withoutRepeats(states iter.Seq2[keyState, error]) iter.Seq2[keyState, error] {
+	return func(yield func(keyState, error) bool) {
+		var last *keyState
+		for state, err := range states {
+			isNew := err != nil || last == nil || !last.equals(state)
+			if isNew && !yield(state, err) {
+				return
+			}
+			last = &state
+		}
+	}
 }

@@ -104,7 +104,7 @@ func (g *followGroup) publish(r keyReport) {
 	}
 
 	r.expiry = 0 // the group watches that for its members
-	if r.state != g.state || hasFailed {
+	if !r.state.equals(g.state) || hasFailed {
 		g.state = r.state
 		for reports := range g.members {
 			reports.replace(r)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"sync/atomic"
@@ -17,10 +18,13 @@ import (
 
 // A keyFollower rereads a key after each of its events. Silence proves nothing once the host's
 // lease has expired, so it also repeats its report with each new reading of the lease.
+//
+// It follows a whole directory in the same way, with the directory's lock file as the key's file.
 type keyFollower struct {
 	followedKey
 	dir     *keyDirectory
 	reports latestReport
+	lister  *listingReader // nil unless the subject is a directory
 
 	requestedRead atomic.Uint64 // counts the calls of requestRead
 	wake          chan struct{}
@@ -28,7 +32,11 @@ type keyFollower struct {
 }
 
 func newKeyFollower(d *keyDirectory, key followedKey) *keyFollower {
-	return &keyFollower{followedKey: key, dir: d, reports: make(latestReport, 1), wake: make(chan struct{}, 1)}
+	f := &keyFollower{followedKey: key, dir: d, reports: make(latestReport, 1), wake: make(chan struct{}, 1)}
+	if key.subject.isDirectory() {
+		f.lister = newListingReader(d.path, key.subject)
+	}
+	return f
 }
 
 // requestRead makes the follower read the key again, and returns the number of that read.
@@ -96,16 +104,30 @@ func (f *keyFollower) run(ctx context.Context) {
 		case errors.Is(err, errNoDirectory):
 			f.reportMissingDirectory(ctx)
 		case isOutage(err), errors.Is(err, unix.ENOLCK), errors.Is(err, io.ErrUnexpectedEOF):
-			f.report(keyReport{})
-			deadMounts.noteFailure(f.dir.path, err)
-			select {
-			case <-time.After(outageRetryInterval):
-			case <-ctx.Done():
-			}
+			f.reportOutage(ctx, err)
+		case f.lister != nil:
+			f.report(keyReport{err: f.lister.explain(err)})
+			return
 		default:
 			f.report(keyReport{err: err})
 			return
 		}
+	}
+}
+
+// reportOutage reports an unknown state, and waits until it is time to try again.
+func (f *keyFollower) reportOutage(ctx context.Context, err error) {
+	if !isOutage(err) {
+		err = fmt.Errorf("%w (%w)", ErrDisconnected, err)
+	}
+	if f.lister != nil {
+		f.lister.roster.noteOutage()
+	}
+	f.report(keyReport{state: keyState{outage: err}})
+	deadMounts.noteFailure(f.dir.path, err)
+	select {
+	case <-time.After(outageRetryInterval):
+	case <-ctx.Done():
 	}
 }
 
@@ -122,6 +144,8 @@ func (f *keyFollower) reportMissingDirectory(ctx context.Context) {
 	r := keyReport{expiry: boottime.Now() + directoryPollExpiry}
 	if f.subject == valueSubject {
 		r.state = valueState(nil)
+	} else if f.lister != nil {
+		r.state = f.lister.stateOf(newListing())
 	}
 	f.report(r)
 	select {
@@ -193,6 +217,9 @@ func (f *keyFollower) followStream(ctx context.Context) error {
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+		if f.lister != nil {
+			f.lister.rest(ctx)
+		}
 	}
 }
 
@@ -203,7 +230,7 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	}
 	defer endTurn()
 
-	if exists, err := f.dir.prepareForWatch(); err != nil {
+	if exists, err := f.checkDirectory(); err != nil {
 		return nil, err
 	} else if !exists {
 		return nil, errNoDirectory
@@ -221,6 +248,13 @@ func (f *keyFollower) openStream(ctx context.Context) (*keyStream, error) {
 	return &keyStream{target: target, events: events}, err
 }
 
+func (f *keyFollower) checkDirectory() (exists bool, _ error) {
+	if f.lister != nil {
+		return f.lister.checkDirectory(f.dir)
+	}
+	return f.dir.prepareForWatch()
+}
+
 func (f *keyFollower) subscribe(target streamTarget) (keyEvents, error) {
 	if target.path != f.file {
 		return joinDirectoryStream(target, filepath.Base(f.file))
@@ -229,7 +263,11 @@ func (f *keyFollower) subscribe(target streamTarget) (keyEvents, error) {
 	if err != nil {
 		return nil, err
 	}
-	return fileEvents{stream: stream, subject: f.subject}, nil
+	events := fileEvents{stream: stream, subject: f.subject}
+	if f.subject.isDirectory() {
+		return directoryEvents{fileEvents: events, roster: &f.lister.roster}, nil
+	}
+	return events, nil
 }
 
 func (f *keyFollower) findTarget() (streamTarget, error) {
@@ -271,11 +309,12 @@ func (f *keyFollower) refresh(ctx context.Context, s *keyStream) error {
 		return errReplaced
 	}
 
-	if s.isCurrent {
+	isDue := f.lister != nil && f.lister.isDue(s.lease)
+	if s.isCurrent && !isDue {
 		return nil
 	}
 	s.isCurrent = true
-	s.state, err = retryInterrupted(f.readState)
+	s.state, err = retryInterrupted(func() (keyState, error) { return f.readState(s.lease) })
 	switch {
 	case s.target.path == f.file:
 		return err
@@ -307,15 +346,25 @@ func (e fileEvents) take() (isChanged bool, err error) {
 	}
 	signal(e.stream.ready) // there may be more
 
+	for kind := range e.takeBuffered {
+		if e.subject.isChangedBy(kind) {
+			isChanged = true
+		}
+	}
+	return isChanged, nil
+}
+
+// takeBuffered yields the kind of each event that has been read in full.
+func (e fileEvents) takeBuffered(yield func(kind string) bool) {
 	for {
 		line, rest, isComplete := bytes.Cut(e.stream.buffered, []byte("\n"))
 		if !isComplete {
-			return isChanged, nil
+			return
 		}
 		e.stream.buffered = rest
 		kind, _, _ := bytes.Cut(line, []byte(" "))
-		if e.subject.isChangedBy(string(kind)) {
-			isChanged = true
+		if !yield(string(kind)) {
+			return
 		}
 	}
 }
@@ -324,15 +373,20 @@ func (s subject) isChangedBy(eventKind string) bool {
 	switch eventKind {
 	case "blocking", "deadlock", "jeopardy":
 		return false
-	case "granted", "converted", "released", "lost":
+	case "granted": // a member appears only with its value
 		return s == leaderSubject
+	case "converted", "released", "lost":
+		return s == leaderSubject || s == membersSubject
 	default:
 		return true
 	}
 }
 
 // readState returns the state of a key without a file along with any error.
-func (f *keyFollower) readState() (keyState, error) {
+func (f *keyFollower) readState(l lease.Reading) (keyState, error) {
+	if f.lister != nil {
+		return f.lister.read(l)
+	}
 	if f.subject == valueSubject {
 		value, err := readUnlockedValue(f.file)
 		return valueState(value), err
@@ -353,7 +407,7 @@ func (f *keyFollower) readState() (keyState, error) {
 			return keyState{}, err
 		}
 		state := leaderState(after, value)
-		if leaderState(before, value) == state {
+		if leaderState(before, value).equals(state) {
 			return state, nil
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io/fs"
+	"net/url"
 )
 
 // The file name for a key has at most maxKeyName bytes. A longer name is truncated to keptKeyName
@@ -34,4 +35,15 @@ func KeyName(key string) (string, error) {
 		}
 	}
 	return string(name), nil
+}
+
+// keyOfName is the inverse of KeyName. It fails for a truncated name, and for one that KeyName would
+// have spelled differently.
+func keyOfName(name string) (key string, isKey bool) {
+	key, err := url.PathUnescape(name)
+	if err != nil {
+		return "", false
+	}
+	canonical, err := KeyName(key)
+	return key, err == nil && canonical == name
 }

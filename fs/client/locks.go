@@ -35,7 +35,8 @@ type keySource interface {
 	isLocked(ctx context.Context, name string) (bool, error)
 	readValue(ctx context.Context, name string) ([]byte, error)
 	readStatus(ctx context.Context, name string) (fileStatus, error)
-	// follow yields a key's state, and again whenever it may have changed. It ends with an error.
+	// follow yields a key's or the directory's state, and again whenever it may have changed. It
+	// ends with an error.
 	follow(ctx context.Context, name string, s subject) iter.Seq2[keyState, error]
 }
 

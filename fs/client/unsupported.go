@@ -59,6 +59,18 @@ func Watch(ctx context.Context, path string) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) { yield(Event{}, unsupported("watch", path)) }
 }
 
+func FollowFile(ctx context.Context, path string) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) { yield(nil, unsupported("watch", path)) }
+}
+
+func FollowValues(ctx context.Context, dir string) iter.Seq2[map[string][]byte, error] {
+	return func(yield func(map[string][]byte, error) bool) { yield(nil, unsupported("watch", dir)) }
+}
+
+func FollowMembers(ctx context.Context, dir string) iter.Seq2[map[string]Leader, error] {
+	return func(yield func(map[string]Leader, error) bool) { yield(nil, unsupported("observe", dir)) }
+}
+
 func Update(ctx context.Context, dir string, change func(tx *Tx) error) error {
 	return unsupported("update", dir)
 }
