@@ -58,7 +58,7 @@ demo: ## run a self-checking tour; mounts in this directory and cleans up afterw
 	@examples/demo.sh
 
 .PHONY: test
-test: ## run the Go tests, and the basic tests on real mounts; installs a few small packages (as root on Debian)
+test: ## run the Go tests, and basic tests of real mounts and of the packages; installs Node.js and a few small programs
 	@tests/scripts/all.sh basic
 
 .PHONY: help
@@ -68,7 +68,7 @@ help: ## show this list
 ## Development
 
 .PHONY: test-all
-test-all: test ## run make test, then the linters, the race detector and all other tests on real mounts, as CI does; installs their tools
+test-all: test ## run make test, then the linters, the race detector and all other tests, as CI does; installs their tools
 	@tests/scripts/all.sh rest
 
 .PHONY: release-check
