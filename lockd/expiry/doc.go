@@ -6,6 +6,7 @@
 //
 //	renewals of all hosts ── Renew ──────►┌─────────┐──► TakeDue
 //	applied changes ── HandleChanges ────►│ Tracker │──► NextDue
+//	results of entries ── NoteResult ────►│         │
 //	leadership ─── Start-, StopLeading ──►└─────────┘──► TakeRenewals
 //
 //	TakeDue       commands to propose: one Renew, some EndSession, a Barrier, an AdvanceClock

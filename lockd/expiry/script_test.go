@@ -26,6 +26,9 @@ import (
 //	put-off               report that an entry has deferred its deadlock search
 //	lose                  start dropping the proposed commands
 //	find                  stop dropping them
+//	stall                 start holding back the proposed commands, as a slow disk would
+//	resume                apply those commands, and stop holding them back
+//	fail                  drop those commands, and stop holding them back
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		r := &script{d: New(1), s: state.New()}
@@ -49,6 +52,9 @@ type script struct {
 	now  int64
 	lost bool
 	out  strings.Builder
+
+	isStalled bool
+	inFlight  [][]*statepb.Command
 }
 
 // until advances the clock to the given time, printing and applying the commands that become due.
@@ -85,11 +91,22 @@ func (r *script) until(t *testing.T, end int64) {
 		}
 		r.out.WriteByte('\n')
 
-		if !r.lost {
-			r.apply(t, cmds...)
+		r.inFlight = append(r.inFlight, cmds)
+		if !r.isStalled {
+			r.finishEntries(t, !r.lost)
 		}
 	}
 	r.now = max(r.now, end)
+}
+
+func (r *script) finishEntries(t *testing.T, areCommitted bool) {
+	for _, cmds := range r.inFlight {
+		if areCommitted {
+			r.apply(t, cmds...)
+		}
+		r.d.NoteResult(cmds)
+	}
+	r.inFlight = nil
 }
 
 func (r *script) apply(t *testing.T, cmds ...*statepb.Command) {
@@ -150,6 +167,11 @@ func (r *script) line(t *testing.T, line string) {
 		r.d.HandleChanges(r.now, []state.Change{{Kind: state.SearchDeferred}}, r.s.View())
 	case "lose", "find":
 		r.lost = verb == "lose"
+	case "stall":
+		r.isStalled = true
+	case "resume", "fail":
+		r.isStalled = false
+		r.finishEntries(t, verb == "resume")
 	default:
 		t.Fatalf("unknown script line %q", line)
 	}

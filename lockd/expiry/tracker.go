@@ -44,6 +44,9 @@ type Tracker struct {
 	pending        map[uint64]int64   // stamps of the renewals not yet proposed, by session
 	firstPendingAt int64              // when the oldest pending renewal arrived
 	lastProposed   int64              // when renewals were last proposed
+	// renewalInFlight is the command with those renewals until NoteResult is called for it, and
+	// otherwise nil.
+	renewalInFlight *statepb.Command
 	// nextDeferredAt is when to propose the next entry that continues deferred work or an
 	// unfinished deadlock search. It is 0 if no such entry is needed.
 	nextDeferredAt int64
@@ -84,6 +87,7 @@ func New(clock uint64) *Tracker {
 func (t *Tracker) StartLeading(now int64, view *state.View) {
 	t.isLeader, t.hasBatches = true, view.HasRelays()
 	t.stateClock.observe(now, view)
+	t.renewalInFlight = nil
 
 	clear(t.sessions)
 	for s := range view.Sessions() {
@@ -244,13 +248,28 @@ func (t *Tracker) NextDue() (at int64, ok bool) {
 		return 0, false
 	}
 	at = min(t.firstExpiry, t.stateClock.stepDue())
-	if t.hasPending() {
+	if t.canProposeRenewals() {
 		at = min(at, t.renewalsDue())
 	}
 	if t.nextDeferredAt != 0 {
 		at = min(at, t.nextDeferredAt)
 	}
 	return at, at != math.MaxInt64
+}
+
+// canProposeRenewals reports whether renewals are pending, and the previous ones have their result.
+//
+// A host repeats its renewal until it is applied. If the disks are slow, one entry for each
+// repetition would keep the log busy, and a busy log needs several syncs for one commit. Nothing is
+// lost by waiting, because a later entry could not be committed before the one in flight.
+func (t *Tracker) canProposeRenewals() bool { return t.hasPending() && t.renewalInFlight == nil }
+
+// NoteResult records that an entry has been applied or has failed. cmds is what TakeDue returned
+// for it. The caller must call NextDue afterward.
+func (t *Tracker) NoteResult(cmds []*statepb.Command) {
+	if slices.Contains(cmds, t.renewalInFlight) {
+		t.renewalInFlight = nil
+	}
 }
 
 // renewalsDue returns the time at which to propose the pending renewals. Two delays must both have
@@ -264,16 +283,17 @@ func (t *Tracker) renewalsDue() int64 {
 	return max(t.firstPendingAt+int64(t.shortestTTL)/gatherTimesPerTTL, t.lastProposed+pause)
 }
 
-// TakeDue returns the commands that are due, which the caller must propose in a single entry. It
-// also returns the sessions that will expire as a result. The wall argument is the commands'
-// timestamp, in Unix nanoseconds.
+// TakeDue returns the commands that are due, which the caller must propose in a single entry, and
+// later pass to NoteResult. It also returns the sessions that will expire as a result. The wall
+// argument is the commands' timestamp, in Unix nanoseconds.
 func (t *Tracker) TakeDue(now, wall int64) (cmds []*statepb.Command, ended []ExpiredSession) {
 	if !t.isLeader {
 		return nil, nil
 	}
 
-	if t.hasPending() && now >= t.renewalsDue() {
-		cmds = append(cmds, t.takePending(now, wall))
+	if t.canProposeRenewals() && now >= t.renewalsDue() {
+		t.renewalInFlight = t.takePending(now, wall)
+		cmds = append(cmds, t.renewalInFlight)
 		t.lastProposed = now
 	}
 

@@ -25,7 +25,7 @@ type SessionExpirer struct {
 	RenewLease func(session uint64, stamp int64)
 
 	log        *ratelog.Log
-	propose    func(cmds []*statepb.Command)
+	propose    ProposeFunc
 	wakeStream func()
 	start      time.Time // origin of the monotonic clock
 
@@ -48,10 +48,14 @@ type SessionExpirer struct {
 	isGathering bool // a gatherTime timer is pending
 }
 
+// ProposeFunc proposes commands as one entry. Unless it returns an error, it later calls done from
+// another goroutine, once the entry has been applied or has failed.
+type ProposeFunc func(cmds []*statepb.Command, done func(error)) error
+
 // NewSessionExpirer returns a SessionExpirer that acts as a follower until StartLeading is called.
 // The expirer submits its commands by calling propose. It calls wakeStream, which may be nil, when
 // there are renewals to send to the leader.
-func NewSessionExpirer(log *ratelog.Log, propose func([]*statepb.Command), wakeStream func()) *SessionExpirer {
+func NewSessionExpirer(log *ratelog.Log, propose ProposeFunc, wakeStream func()) *SessionExpirer {
 	return &SessionExpirer{
 		log: log, propose: propose, wakeStream: wakeStream, start: time.Now(), tracker: expiry.New(rand.Uint64()),
 		senders: map[expiry.Sender]func(expiry.Receipt){}, expiring: map[uint64]expiry.ExpiredSession{},
@@ -199,8 +203,18 @@ func (e *SessionExpirer) proposeDue() {
 		for _, x := range ended {
 			e.expiring[x.Session] = x
 		}
-		e.propose(cmds)
+		// If the entry fails, the hosts repeat their renewals, and the tracker its expiries.
+		if e.propose(cmds, func(error) { e.handleResult(cmds) }) != nil {
+			e.tracker.NoteResult(cmds)
+		}
 	}
+}
+
+func (e *SessionExpirer) handleResult(cmds []*statepb.Command) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.tracker.NoteResult(cmds)
+	e.proposeDue()
 }
 
 // Stop stops the timer. Nothing is proposed afterwards.

@@ -26,12 +26,14 @@ type expirerTest struct {
 	lines []string
 	lost  atomic.Bool // drop proposals instead of applying them
 
+	isRefusing atomic.Bool
+
 	logText strings.Builder
 }
 
 func newExpirerTest() *expirerTest {
 	d := &expirerTest{start: time.Now(), state: state.New()}
-	d.SessionExpirer = NewSessionExpirer(ratelog.New(slog.New(slog.NewTextHandler(&d.logText, nil))), func(cmds []*statepb.Command) {
+	d.SessionExpirer = NewSessionExpirer(ratelog.New(slog.New(slog.NewTextHandler(&d.logText, nil))), func(cmds []*statepb.Command, done func(error)) error {
 		for _, c := range cmds {
 			switch op := c.Op.(type) {
 			case *statepb.Command_Renew:
@@ -44,9 +46,18 @@ func newExpirerTest() *expirerTest {
 				d.line("end %d renewed %d", op.EndSession.Session, op.EndSession.RenewedIndex)
 			}
 		}
-		if !d.lost.Load() {
-			go d.apply(cmds...)
+		switch {
+		case d.isRefusing.Load():
+			return ErrTooMany
+		case d.lost.Load():
+			go done(ErrNoLeader)
+		default:
+			go func() {
+				d.apply(cmds...)
+				done(nil)
+			}()
 		}
+		return nil
 	}, nil)
 	return d
 }
@@ -145,5 +156,22 @@ func TestExpiryIsLoggedOnlyWhenItIsApplied(t *testing.T) {
 				t.Errorf("the proposal is lost: %v; the log has %q", isLost, text)
 			}
 		}
+	})
+}
+
+func TestFailedRenewalDoesNotDelayTheNext(t *testing.T) {
+	faketime.Test(t, func(t *testing.T) {
+		d := newExpirerTest()
+		defer d.Stop()
+		d.open("a", 1)
+		d.StartLeading(d.state.View)
+
+		for i, failure := range []*atomic.Bool{&d.lost, &d.isRefusing, new(atomic.Bool)} {
+			failure.Store(true)
+			d.Renew(1, int64(i))
+			time.Sleep(time.Second)
+			failure.Store(false)
+		}
+		d.want(t, "0.1 renew 1@0", "1.1 renew 1@1", "2.1 renew 1@2")
 	})
 }

@@ -34,10 +34,10 @@ func (l *Lease) AlignWithRenewals(now int64, own bool) (renewNow bool) {
 	switch {
 	case l.session == 0:
 	case own && l.nextRenewalDue != 0:
-		l.renewalDue = l.nextRenewalDue
+		l.renewalDue = min(l.nextRenewalDue, l.latestRenewalTime(now))
 		l.nextRenewalDue = 0
 	case own:
-		l.renewalDue = now + interval
+		l.renewalDue = min(now+interval, l.latestRenewalTime(now))
 	case l.isRenewalInFlight():
 		l.nextRenewalDue = now + interval
 	case l.renewalDue-now <= interval/2:
@@ -68,6 +68,15 @@ func (l *Lease) AlignWithBatch(now int64, index uint64, view *state.View) (renew
 	}
 	l.renewalDue = now
 	return true
+}
+
+// latestRenewalTime returns the time by which the next renewal must be sent, whatever the other
+// hosts do. The lease runs from when the last one was sent, so a slow commit has already used up
+// part of the interval. The extra quarter is for the time that the leader spends collecting
+// renewals. Without it, hosts would not stay in step even if commits were fast.
+func (l *Lease) latestRenewalTime(now int64) int64 {
+	interval := l.renewalInterval()
+	return max(now, l.start+interval+interval/4)
 }
 
 func (l *Lease) renewalInterval() int64 { return l.ttl / renewalsPerTTL }

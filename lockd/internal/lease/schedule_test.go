@@ -51,6 +51,8 @@ func TestRenewalSchedule(t *testing.T) {
 	}{
 		{"a lost renewal is resent every TTL/10", nil, []int64{3000, 4000, 5000, 6000}},
 		{"the next one is due TTL/5 after the reply", []entry{{3100, true}, {5200, true}}, []int64{3000, 5100}},
+		{"a slow commit uses up part of the interval", []entry{{3900, true}, {5600, true}}, []int64{3000, 5500}},
+		{"it does so even if others have renewed meanwhile", []entry{{3800, false}, {3900, true}, {5600, true}}, []int64{3000, 5500}},
 		{"others renew too early to join them", []entry{{1999, false}, {3100, true}, {5200, true}}, []int64{3000, 5100}},
 		{"it joins others, and stays in step", []entry{{2000, false}, {2300, true}, {4100, true}}, []int64{2000, 4000, 6100}},
 		{"others renew while its own is in flight", []entry{{3050, false}, {3300, true}, {5200, true}}, []int64{3000, 5050}},
@@ -106,6 +108,7 @@ func TestOldestSessionSetsRenewalSchedule(t *testing.T) {
 			var got schedule
 			got.renewsNow = l.AlignWithBatch(test.now*ms, view.Index(), view)
 			got.due = l.RenewalDue() / ms
+			l.Extend(Renewal{SentAt: min(test.now, 3000) * ms, Now: (test.now + 100) * ms})
 			l.AlignWithRenewals((test.now+100)*ms, true)
 			got.nextDue = l.RenewalDue() / ms
 			if got != test.want {

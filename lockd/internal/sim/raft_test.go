@@ -33,6 +33,7 @@ type raft struct {
 	noQuorumSince int64 // when the leader lost its majority; 0 if it has one
 	electionAfter int64 // there is no election before this time
 	uncommitted   []uncommittedEntry
+	onCommit      map[string]func() // by entry; tells a leader's tracker of the result
 }
 
 // uncommittedEntry is an entry that the leader has appended but not committed.
@@ -45,7 +46,7 @@ type uncommittedEntry struct {
 func newRaft(s *sim) *raft {
 	return &raft{
 		s: s, state: s.withSteps(state.New()), digests: map[uint64][32]byte{}, endedSessions: map[uint64]bool{},
-		lockDelayStart: map[uint64]int64{}, staleEntries: map[string]bool{},
+		lockDelayStart: map[uint64]int64{}, staleEntries: map[string]bool{}, onCommit: map[string]func(){},
 	}
 }
 
@@ -140,6 +141,10 @@ func (r *raft) commit(n int) {
 		a := r.uncommitted[0]
 		r.uncommitted = r.uncommitted[1:]
 		r.commitEntry(a.data, a.since)
+		if notify := r.onCommit[string(a.data)]; notify != nil {
+			delete(r.onCommit, string(a.data))
+			notify()
+		}
 		if a.barrier == r.term {
 			r.leader.barrier = uint64(len(r.log))
 		}
@@ -384,6 +389,14 @@ func (h *host) proposeDue() {
 			}
 		}
 		entry := state.EncodeEntry(cmds)
+		// An entry fails only if its leader is deposed, which the tracker learns from StopLeading.
+		tracker := h.tracker
+		h.s.raft.onCommit[string(entry)] = func() {
+			h.schedule(0, func() {
+				tracker.NoteResult(cmds)
+				h.proposeDue()
+			})
+		}
 		h.appendEntry(entry)
 		// Up to version 0.9, a deposed leader may forward the entry that it could not append.
 		if h.s.hasOldVersions() && h.leadsTerm != h.s.raft.term && h.s.chance(0.5) {
