@@ -40,6 +40,7 @@ type diskTrouble string
 const (
 	diskWorks      diskTrouble = ""
 	diskHangs      diskTrouble = "hangs"
+	diskIsSlow     diskTrouble = "is slow"
 	diskIsFull     diskTrouble = "is full"
 	diskLacksRoom  diskTrouble = "has only its reserve"
 	diskFails      diskTrouble = "fails"
@@ -48,6 +49,10 @@ const (
 	diskFailsRead  diskTrouble = "cannot read the log"
 	diskFailsOpen  diskTrouble = "cannot open a segment"
 )
+
+// slowestSync is the longest time that a sync of the log takes on a slow disk. It is beyond the time
+// after which a disk counts as hung.
+const slowestSync = 3 * time.Second
 
 // errorOf returns the error that an operation of the given kind gets in this failure mode, or nil.
 func (t diskTrouble) errorOf(kind storage.OperationKind) error {
@@ -169,6 +174,9 @@ func (d *simDisk) wait(op storage.Operation) {
 
 	if op.Kind != storage.OpWrite {
 		time.Sleep(effort.RandomBelow(d.latency))
+	}
+	if trouble, _ := d.condition(); trouble == diskIsSlow && op.Kind == storage.OpSync {
+		time.Sleep(effort.RandomBelow(slowestSync))
 	}
 	if op.Kind == storage.OpSnapshot {
 		time.Sleep(time.Millisecond) // raft names snapshots by the millisecond

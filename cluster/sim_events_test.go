@@ -220,6 +220,13 @@ func (r *randomRun) anyTrouble() diskTrouble {
 	return choose(r.random, diskHangs, diskIsFull, diskLacksRoom, diskFails, diskFailsWrite, diskFailsWrite, diskFailsSync, diskFailsRead, diskFailsOpen)
 }
 
+// slowDisks makes all disks slow, as a backup does on shared storage.
+func (r *randomRun) slowDisks(*simHost) {
+	for _, h := range r.hosts {
+		h.disk.setTrouble(diskIsSlow)
+	}
+}
+
 func (r *randomRun) troubleDisk(h *simHost) {
 	trouble := r.anyTrouble()
 	r.logf("the disk of %s %s", h, trouble)

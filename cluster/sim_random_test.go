@@ -83,6 +83,7 @@ var simFaults = []simFault{
 	{"reset connections", (*randomRun).resetConnections, nil},
 	{"delay messages", func(r *randomRun, _ *simHost) { r.delay(choose(r.random, messageKinds...)) }, nil},
 	{"trouble the disk", (*randomRun).troubleDisk, nil},
+	{"slow the disks", (*randomRun).slowDisks, nil},
 	{"trap the disks", func(r *randomRun, _ *simHost) { r.trapDisks(choose(r.random, diskMoments...)) }, nil},
 	{"keep the machines busy", func(r *randomRun, _ *simHost) { r.isBusy.Store(true) }, nil},
 	{"let a host fall behind", (*randomRun).fallBehind, catchUp},
