@@ -2,11 +2,9 @@ package cluster
 
 import (
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/lockfs/lockfs/cluster/internal/gossip"
 	"github.com/lockfs/lockfs/cluster/storage"
 )
 
@@ -66,59 +64,4 @@ func (r *diskSpace) check() error {
 		return fmt.Errorf("lockfs: %w: %s needs %d MiB more; free some space there", storage.ErrNoSpace, r.config.Dir, (-left>>20)+1)
 	}
 	return nil
-}
-
-// FullDisks returns the names of the hosts whose disks are known to be full. Programs on those
-// hosts get ENOSPC. If the leader's disk is full, programs on every host get ENOSPC.
-func (n *Node) FullDisks() []string { return n.roster.fullDisks(n.roster.otherHosts()) }
-
-func (r *roster) fullDisks(others []gossip.Member) []string {
-	var names []string
-	if r.space.full.Load() {
-		names = append(names, r.Name())
-	}
-	for _, m := range others {
-		if m.DiskFull && m.State == gossip.Alive {
-			names = append(names, printable(m.Name))
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-// diskReporter logs when any host's disk fills up or recovers, and publishes the state of the local
-// disk by gossip. Only the watchMembers goroutine uses it.
-type diskReporter struct {
-	roster *roster
-	full   []string // names of the hosts last reported as full
-}
-
-func (r *diskReporter) report(others []gossip.Member) {
-	full := r.roster.fullDisks(others)
-	if slices.Equal(full, r.full) {
-		return
-	}
-
-	own := r.roster.Name()
-	for _, name := range full {
-		switch {
-		case slices.Contains(r.full, name):
-		case name == own:
-			r.roster.log.Warn("the disk of the data directory is full: new files and larger values are refused here, and on all hosts while this one is the leader; "+
-				"free some space", "dir", r.roster.config.Dir)
-		default:
-			r.roster.log.Warn("the disk of another host is full: new files and larger values are refused there, and here if it is the leader", "host", name)
-		}
-	}
-
-	for _, name := range r.full {
-		if !slices.Contains(full, name) {
-			r.roster.log.Info("the disk of a host is no longer full", "host", name)
-		}
-	}
-
-	if slices.Contains(full, own) != slices.Contains(r.full, own) {
-		r.roster.updateGossip()
-	}
-	r.full = full
 }

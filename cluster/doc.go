@@ -40,7 +40,7 @@
 //	                                                           spares.go, join_clone.go,
 //	                                                           transient_hosts.go
 //	memberWatcher      reacts to changes in other hosts        member_watcher.go, voter_review.go,
-//	                                                           voter_choice.go
+//	                                                           voter_choice.go, disk_problems.go
 //	creator            creates a cluster                       cluster_creation.go
 //	announcer          asks the leader to admit this host      join_announcer.go
 //	leaver             asks the leader to remove a host        leave.go

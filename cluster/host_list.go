@@ -30,6 +30,7 @@ type HostStatus struct {
 	Transient bool // the leader removes the host after a long absence
 	Relayed   bool // the host is outside the Raft configuration, and follows a relay
 	DiskFull  bool // the disk that holds its data directory is full
+	DiskSlow  bool // see Node.SlowDisks
 }
 
 // HostState says whether a host seems to be alive.
@@ -51,10 +52,11 @@ func (n *Node) Hosts() []HostStatus {
 	all := n.roster.hostsWithRoles(view, leader.ID)
 
 	var list []HostStatus
-	full := n.FullDisks()
+	full, slow := n.FullDisks(), n.SlowDisks()
 	for id, h := range all {
 		h.State = census.hostState(id)
 		h.DiskFull = slices.Contains(full, h.Name)
+		h.DiskSlow = slices.Contains(slow, h.Name)
 		h.Vote, h.Zone = census.votePreferenceOf(id)
 		h.Fence = census.members[id].Fence
 		h.Secrets = census.members[id].Secrets

@@ -45,7 +45,9 @@ func (w *memberWatcher) watchMembers() {
 
 	review := time.NewTicker(reviewPeriod)
 	review.Stop()
-	votes, disks := voteReviewer{membership: w.membership}, diskReporter{roster: w.roster}
+	votes := voteReviewer{membership: w.membership}
+	fullDisks := diskReporter{roster: w.roster, problem: fullDisk}
+	slowDisks := diskReporter{roster: w.roster, problem: slowDisk}
 	absences := absenceReviewer{membership: w.membership}
 	var pause <-chan time.Time // nil unless rounds are currently rate-limited
 
@@ -82,7 +84,8 @@ func (w *memberWatcher) watchMembers() {
 		w.updatePeers(others)
 		w.placement.saveRoots()
 		w.dropRemovedHosts()
-		disks.report(others)
+		fullDisks.report(others)
+		slowDisks.report(others)
 
 		l, _ := w.replica.leadership.get()
 		if l == nil {

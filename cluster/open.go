@@ -113,6 +113,7 @@ func openNode(c Config, dir *storage.LockedDirectory, listener *listenPort, g *g
 	n.data, err = storage.Open(dir, storage.Options{
 		Limits: c.limits, Logger: c.Logger, LibraryLogger: n.libraryLogger,
 		Disconnect: n.disconnectLeader, Fail: n.fail, Fault: c.fault,
+		OnSpeedChange: func() { signal(n.wakeups.reviewMembers) },
 	})
 	if err != nil {
 		return nil, err

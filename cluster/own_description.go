@@ -31,7 +31,7 @@ func (r *roster) gossipMember() gossip.Member {
 		ID: id.Host, Name: id.Name, Address: r.book.Own, Version: r.config.Version,
 		MaxFormatLevel: state.NewestLevel, Durable: r.data.IsLogOnDisk(), DiskFull: r.space.full.Load(),
 		Vote: string(r.config.Vote), Zone: r.config.Zone, Fence: r.ownFence(),
-		Witness: r.config.Witness,
+		Witness: r.config.Witness, DiskSlow: r.data.IsSlow(),
 	}
 	if id.Stage() == storage.Member {
 		m.Cluster = id.Cluster
@@ -40,7 +40,8 @@ func (r *roster) gossipMember() gossip.Member {
 }
 
 // updateGossip publishes this host's current details by gossip, such as its address, version and
-// whether its disk is full. It does so in the background, because publishing can take a second.
+// whether its disk is full or slow. It does so in the background, because publishing can take a
+// second.
 func (r *roster) updateGossip() {
 	if r.gossip == nil {
 		return

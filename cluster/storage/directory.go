@@ -47,6 +47,9 @@ type Options struct {
 	// Fail is called when the node must stop, because a log entry is corrupt or a snapshot from the
 	// leader was written by a newer version.
 	Fail func(error)
+	// OnSpeedChange is called when the result of Directory.IsSlow changes. It may be nil, and must
+	// neither block nor call IsSlow.
+	OnSpeedChange func()
 	// Fault injects disk failures in tests. It may be nil.
 	Fault Fault
 }
@@ -118,6 +121,7 @@ func (d *Directory) openLog(was *Contents, o Options) (err error) {
 	d.Log.onAppend = d.noteAppend
 	d.Log.onGrowth = d.trigger.addEntries
 	d.Log.onDamage = o.Fail
+	d.Log.appends.onChange = o.OnSpeedChange
 	d.Log.droppable = func(last uint64) uint64 {
 		if sent, is := d.Snapshots.outgoing.oldest(time.Now()); is {
 			return d.trigger.droppable(last, sent)

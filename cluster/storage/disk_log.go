@@ -38,6 +38,7 @@ type DiskLog struct {
 	droppable func(last uint64) uint64
 	// onDamage, if not nil, is called when a corrupt entry is read.
 	onDamage func(error)
+	appends  appendWatch
 
 	mu                   ioLock     // held for writing by every method that changes wal or memory
 	memory               *memoryLog // if not nil, it holds the log and wal is ignored
@@ -153,7 +154,9 @@ func (l *DiskLog) StoreLogs(logs []*raft.Log) error {
 	if l.memory != nil {
 		err = l.memory.append(logs)
 	} else {
+		l.appends.begin()
 		err = l.appendWithRetry(logs)
+		l.appends.end()
 		if l.onAppend != nil {
 			l.onAppend(err)
 		}

@@ -89,6 +89,18 @@ groups:
             line of lockfs status gives the reason.
             See lockfs help production on-one-host.
 
+      - alert: LockfsSlowDisk
+        expr: max by (job, host) (lockfs_disk_slow) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The disk of {{ $labels.host }} is slow'
+          description: >-
+            Syncs of its log keep taking 0.5 s or more. That delays locks, and slower ones make
+            hosts lose them. Move the data directory to a faster disk, or away from other writers.
+            See lockfs help production slow-disks.
+
       - alert: LockfsStateDiffers
         expr: lockfs_state_differs > 0
         labels:

@@ -35,6 +35,8 @@ tests:
         values: 2x1500
       - series: lockfs_disk_left_bytes{job="lockfs", instance="10.0.0.1:7422"}
         values: 1073741824x1500
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="host2"}
+        values: 0x4 1 1 0x1500
       - series: lockfs_disk_error{job="lockfs", instance="10.0.0.1:7422"}
         values: 0x1500
       - series: lockfs_nodes{job="lockfs", instance="10.0.0.1:7422"}
@@ -216,6 +218,29 @@ tests:
                   The host cannot participate in the cluster until its disk works again. The
                   disk-error line of lockfs status gives the reason.
                   See lockfs help production on-one-host.
+
+  - name: LockfsSlowDisk
+    interval: 1m
+    input_series:
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.1:7422", host="host2"}
+        values: 0 1x10
+      - series: lockfs_disk_slow{job="lockfs", instance="10.0.0.2:7422", host="host2"}
+        values: 0 1x10
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: LockfsSlowDisk
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              host: host2
+              job: lockfs
+            exp_annotations:
+                summary: 'The disk of host2 is slow'
+                description: >-
+                  Syncs of its log keep taking 0.5 s or more. That delays locks, and slower ones make
+                  hosts lose them. Move the data directory to a faster disk, or away from other
+                  writers.
+                  See lockfs help production slow-disks.
 
   - name: LockfsStateDiffers
     interval: 1m

@@ -34,6 +34,7 @@ type Member struct {
 	Witness        bool   // it only votes, and serves no programs
 	// DiskFull is set if the disk that holds the host's data directory is full.
 	DiskFull bool
+	DiskSlow bool   // that disk has recently been slow
 	Gossip   string // gossip ADDR:PORT; only set by Members
 	Secrets  string // identifies the host's shared secrets; only set by Members
 	State    State  // only set by Members
@@ -51,6 +52,9 @@ func (g *Gossip) tagsOf(m Member) map[string]string {
 	if m.DiskFull {
 		tags["disk"] = diskFullTag
 	}
+	if m.DiskSlow {
+		tags["slow"] = "true"
+	}
 	if g.config.Secrets != "" {
 		tags["secrets"] = g.config.Secrets
 	}
@@ -67,7 +71,7 @@ func memberOf(m serf.Member) Member {
 	}
 	return Member{
 		ID: m.Name, Cluster: m.Tags["cluster"], Name: m.Tags["name"], Address: m.Tags["addr"], Version: m.Tags["version"], MaxFormatLevel: uint32(reads),
-		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag,
+		Durable: m.Tags["durable"] == "true", DiskFull: m.Tags["disk"] == diskFullTag, DiskSlow: m.Tags["slow"] == "true",
 		Gossip: net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))), State: states[m.Status],
 		Vote: m.Tags["vote"], Zone: m.Tags["zone"], Fence: m.Tags["fence"], Secrets: m.Tags["secrets"], Witness: m.Tags["witness"] == "true",
 	}

@@ -66,7 +66,7 @@ func NonUTF8(s string) []byte {
 // textKeys lists the fields whose values are names or free text. They are encoded as JSON strings
 // even if they consist only of digits.
 var textKeys = map[string]bool{
-	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "zone": true, "by": true,
+	"host": true, "leader": true, "relay": true, "missing": true, "disk-full": true, "disk-slow": true, "zone": true, "by": true,
 	"comm": true, "of-comm": true, "command": true, "job": true, "of-job": true, "note": true,
 	"owner": true, "sudo-user": true, "user": true,
 }

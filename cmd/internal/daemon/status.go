@@ -54,6 +54,7 @@ func (d *daemon) statusFields() []fs.StatusField {
 		{Key: "log-first", Value: number(s.First)}, {Key: "log-last", Value: number(s.Last)}, {Key: "snapshot", Value: number(s.Snapshot)},
 		{Key: "log-bytes", Value: strconv.FormatInt(s.LogBytes, 10)}, {Key: "disk-left", Value: strconv.FormatInt(s.Free, 10)},
 		{Key: "disk-full", Value: strings.Join(d.node.FullDisks(), ", ")},
+		{Key: "disk-slow", Value: strings.Join(d.node.SlowDisks(), ", ")},
 		{Key: "disk-error", Value: s.DiskError}, {Key: "differs-from", Value: strings.Join(s.DiffersFrom, ", ")},
 		{Key: "quarantined", Value: flagValue[d.node.IsQuarantined()]},
 		{Key: "drain", Value: d.o.Drain.String()},

@@ -260,15 +260,16 @@ func (g collection) sendLog(s *Sources) {
 
 	type kind struct{ role, state string }
 	count := map[kind]int{}
-	full := map[string]bool{}
+	byName := map[string]cluster.HostStatus{}
 	for _, h := range s.Node.Hosts() {
-		full[h.Name] = h.DiskFull
+		byName[h.Name] = h
 		count[kind{cmp.Or(h.Role, "none"), string(h.State)}]++
 	}
 	for k, n := range count {
 		g.send(hosts, float64(n), k.role, k.state)
 	}
-	for name, is := range full {
-		g.sendBool(diskFull, is, name)
+	for name, h := range byName {
+		g.sendBool(diskFull, h.DiskFull, name)
+		g.sendBool(diskSlow, h.DiskSlow, name)
 	}
 }

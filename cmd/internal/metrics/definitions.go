@@ -118,6 +118,7 @@ var (
 	snapshots     = counter("snapshots", "Snapshots taken, or received from the leader.")
 	diskLeft      = gauge("disk_left_bytes", "Free space for values and the log on the data directory's disk.")
 	diskFull      = gauge("disk_full", "1 while the disk that holds a host's data directory is full.", "host")
+	diskSlow      = gauge("disk_slow", "1 if a host has needed 0.5 s or more to write and sync its log in the last minute.", "host")
 	diskError     = gauge("disk_error", "1 while the log cannot be written.")
 	stateDiffers  = gauge("state_differs", "Hosts whose state was found to differ from that of this host.")
 	appended      = counter("entries_appended", "Entries that this host appended to the log as the leader.")
