@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# make lint: runs the linters on all Go, Python, JavaScript and shell code, including the tests, and
-# the type checkers on the Python and Node.js packages. It also checks the Helm chart and the GitHub
-# workflows. It installs the tools first.
+# make lint: runs the linters on all Go, Python, JavaScript, Java and shell code, including the
+# tests, and the type checkers on the Python and Node.js packages. It also checks the Helm chart and
+# the GitHub workflows. It installs the tools first.
 #
 #   tests/scripts/lint.sh              all languages
 #   tests/scripts/lint.sh LANGUAGE…    only these
@@ -12,7 +12,7 @@ set -u
 cd "$(dirname "$0")/../.." || exit 1
 . tests/scripts/tools.bash
 
-languages=(python js shell workflows helm go)
+languages=(python js java shell workflows helm go)
 
 # Compiling golangci-lint takes minutes, so it comes from conda-forge if possible.
 lint_go() {
@@ -64,6 +64,17 @@ lint_js() {
 		'{fs,tests/e2e/apps,tests/e2e/agreement}/node/**/*.{js,mjs,ts,mts}' "$tools/js/thread.js" || status=1
 	NODE_PATH=$modules "$modules/.bin/eslint" --max-warnings 0 --config tests/scripts/linters/eslint.config.cjs "${files[@]}" || status=1
 	"$modules/.bin/tsc" --project tests/scripts/linters && return "$status"
+}
+
+# The tests compile their own Java programs, also with -Xlint:all -Werror.
+lint_java() {
+	local files status=0
+	apt_install default-jdk-headless checkstyle || return
+	mapfile -t files < <(list_sources 'fs/java/src/main/*.java')
+	javac --release 17 -encoding UTF-8 -Xlint:all -Xdoclint:all/protected -Werror -d "$tools/java-lint" "${files[@]}" || status=1
+	# Checkstyle cannot parse the declaration of a module.
+	mapfile -t files < <(list_sources '*.java' | grep -v '/module-info\.java$')
+	checkstyle -c tests/scripts/linters/checkstyle.xml "${files[@]}" && return "$status"
 }
 
 install_shellcheck() {
